@@ -11,6 +11,7 @@ instance must be gone.
 from __future__ import annotations
 
 import enum
+import zlib
 from pathlib import Path
 from typing import Iterable, Mapping, NamedTuple
 
@@ -33,6 +34,8 @@ UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 # This variable is set for an emergency stop: programs get a few seconds instead of their `stop_timeout`.
 AT_ONCE_VARIABLE = "OPENSVC_HB_AT_ONCE"
 
+_UNIT_SLACKS_NS = range(50_001, 100_000)  # just above the kernel's default
+
 TAGS = (SERVICE_TAG, ROOT_TAG, ACTION_TAG, RESOURCE_TAG, TOKEN_TAG)
 
 
@@ -40,6 +43,7 @@ class HoldingKind(enum.Enum):
     """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
 
     MOUNT_POINT = "mount point"
+    DEVICE = "device"  # the block device or image file of a file system, by its path or a tag such as LABEL=
     ADDRESS = "address"
     VOLUME_GROUP = "volume group"
     POOL = "pool"  # a ZFS pool
@@ -59,9 +63,10 @@ class HoldingKind(enum.Enum):
     def endangers(self) -> bool:
         """Tell whether the kernel lists such an object, and it forbids a start on another node."""
         # A loop device writes nothing by itself; only the file system on it does. Containers, virtual
-        # machines and the like are detected by their processes instead.
+        # machines and the like are detected by their processes instead. A device is in no list, and
+        # needs a probe (`linux/storage/device_use`).
         process_kinds = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
-        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *process_kinds)
+        return self not in (HoldingKind.LOOP_FILE, HoldingKind.DEVICE, HoldingKind.UNSEEN, *process_kinds)
 
 
 CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
@@ -82,6 +87,10 @@ WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # stands for a service that on
 UNKNOWN_HOLDING = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
 
 
+def names_of(holdings: Iterable[Holding], kind: HoldingKind) -> list[str]:
+    return [holding.name for holding in holdings if holding.kind is kind]
+
+
 def identity_of(holding: Holding) -> Holding:
     """Return a holding without the details in which two declarations of one object may differ."""
     if holding.kind is HoldingKind.CONTAINER:
@@ -99,6 +108,11 @@ def comparable_names(holdings: Iterable[Holding]) -> list[str]:
 def action_tags(root_dir: Path, svcname: str, verb: str) -> dict[str, str]:
     """Return the environment variables that tag the processes of an action."""
     return {SERVICE_TAG: svcname, ROOT_TAG: str(root_dir), ACTION_TAG: verb}
+
+
+def timer_slack_of(unit: str) -> int:
+    """Return the timer slack, in nanoseconds, that tags a unit's descendants; an action's tags are lower."""
+    return _UNIT_SLACKS_NS[zlib.crc32(unit.encode(errors="surrogateescape")) % len(_UNIT_SLACKS_NS)]
 
 
 def container_notes(runtime: str, svcname: str) -> Path:

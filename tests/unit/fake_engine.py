@@ -26,6 +26,13 @@ def image_id(number):
     return f"{number:02x}" * 32
 
 
+def compose_variables(**values):
+    """What `compose config` prints for the file `variables.yaml`."""
+    names = ("files", "host", "profiles", "project", "separator")
+    labels = "".join(f"      {name}: <{values.get(name, '')}>\n" for name in names)
+    return f"services:\n  variables:\n    image: none\n    labels:\n{labels}"
+
+
 class FakeContainer:
     """A container: what it is, and what will become of it.
 
@@ -67,6 +74,7 @@ class FakeContainer:
         self.started_at = self.finished_at = "0001-01-01T00:00:00Z"
         self.stop_signal = None
         self.signals = []
+        self.earlier_signal = None  # the number of a signal that the daemon's events show
 
     def inspected(self):
         return {
@@ -175,6 +183,10 @@ class FakeEngine:
             return 200, [
                 {"Id": it.id, "Names": [f"/{it.name}"], "Labels": it.labels} for it in self.containers
             ]
+        if path == "/events":
+            (wanted_id,) = json.loads(parse_qs(query)["filters"][0])["container"]
+            (number,) = (each.earlier_signal for each in self.containers if each.id == wanted_id)
+            return 200, number and {"Actor": {"Attributes": {"signal": str(number)}}}
         if path.startswith("/images/"):
             return self.image(path[len("/images/") : -len("/json")])
         verbs = "json|start|stop|kill|unpause|wait|rename|update"
@@ -221,6 +233,20 @@ class FakeEngine:
             container.exit_code = container.ends_at_once or 0
         elif verb == "kill" or not container.survives_stop:
             container.state = "exited"
+
+
+class InstantTime:
+    """A clock for `module` on which a sleep takes no time; `on_sleep` is called after each."""
+
+    def __init__(self, monkeypatch, module):
+        self.now = 0.0
+        self.on_sleep = lambda: None
+        monkeypatch.setattr(module, "time", self)
+        monkeypatch.setattr(module, "boottime", lambda: self.now)
+
+    def sleep(self, seconds):
+        self.now += seconds
+        self.on_sleep()
 
 
 class SilentEngine:

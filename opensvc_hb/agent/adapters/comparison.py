@@ -18,28 +18,33 @@ import re
 import shutil
 import sys
 from fnmatch import fnmatch
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, Callable, Iterable, Iterator, Sequence
+from typing import Any, Callable, Iterable, Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
+from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import ActionError, Concern, Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, local_data_warnings, read_paths, service_pids
+from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.kernel_files import command_line, text_of
-from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
+from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.linux.tracking.unit_file import UnitFile
+from opensvc_hb.linux.tracking.strangers import tcp_listeners
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
 COMPARE_LIMIT_S = 15.0
+_NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 DIFFS_MAX = 5  # the most differences that one warning lists
 FILES_MAX = 300  # the most files that are read in one directory tree
 FIRST_RANDOM_PORT = 32768  # the lowest ephemeral port of the kernel
@@ -91,12 +96,7 @@ def _groups_of(user: str) -> str:
     return " ".join(sorted(group.gr_name for group in grp.getgrall() if user in group.gr_mem)) or "none"
 
 
-@lru_cache(maxsize=1)
-def _listeners() -> dict[str, str]:
-    """Return the TCP ports on which this node listens, by the name that /proc/PID/fd gives each socket."""
-    socket_lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
-    listen_rows = (fields for fields in map(str.split, socket_lines) if fields[3:4] == ["0A"])
-    return {f"socket:[{fields[9]}]": fields[1] for fields in listen_rows}
+_listeners = cache(tcp_listeners)
 
 
 def _port_of(socket_address: str) -> str:
@@ -137,27 +137,32 @@ def probe(fact: Fact) -> object:
     return ""
 
 
-def unit_prerequisites(unit: str) -> Iterator[Fact]:
-    """Yield the programs, files and accounts without which systemd cannot start a unit."""
-    conf = UnitFile(unit, paths_of_unit(unit))
-    exec_lines = (*(cmd for cmd in conf.values("ExecStartPre") if cmd[0] != "-"), *conf.values("ExecStart"))
-    needed = [("program", line.lstrip("-+!:@").partition(" ")[0]) for line in exec_lines]
-    needed += [("file", path) for path in conf.values("EnvironmentFile")]
-    # With one of these settings, systemd creates the working directory itself.
-    if not any(conf.last(f"{key}Directory") for key in ("State", "Cache", "Logs")):
-        needed.append(("directory", conf.last("WorkingDirectory")))
-    if not (conf.last("RootDirectory") or conf.last("RootImage")):
-        yield from (Fact(*it, must_exist=True) for it in needed if re.fullmatch(r"/(?!run/)[^%$*\\]*", it[1]))
-    for account_key in () if conf.last("DynamicUser") in ("yes", "true", "on", "1") else ("User", "Group"):
-        if re.fullmatch(r"[^\d%][^%]*", conf.last(account_key)):
-            yield Fact(account_key.lower(), conf.last(account_key), must_exist=True)
+def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
+    """Yield the programs, files and accounts without which systemd cannot start a unit; asks systemd."""
+    settings = UnitGraph(run_tool).settings_of(unit)
+    paths = []
+    for command in settings.commands:
+        if command.key == "ExecStart" or not command.is_optional:
+            paths.append(("program", command.argv[0]))
+    paths += [("file", file.path) for file in settings.environment_files if not file.is_optional]
+    if settings.needs_folder:
+        paths.append(("directory", settings.folder))
+    accounts = [("user", settings.user), ("group", settings.group)]
+    needed = []
+    if not settings.has_own_root:
+        needed += [(kind, path) for kind, path in paths if re.fullmatch(r"/(?!run/)[^*]*", path)]
+    if not settings.has_dynamic_user:
+        needed += [(kind, name) for kind, name in accounts if name and not name.isdigit()]
+    for kind, name in needed:
+        if "@." not in unit or SAMPLE_INSTANCE not in name:
+            yield Fact(kind, name, must_exist=True)
 
 
 def _unit_facts(unit: str, running_programs: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     unit_files = paths_of_unit(unit)[:1]
     is_installed = any(not path.startswith("/run/") for path in unit_files)  # units in /run are temporary
-    facts = [Fact("unit", unit, must_exist=is_installed), *unit_prerequisites(unit)]
+    facts = [Fact("unit", unit, must_exist=is_installed), *unit_prerequisites(unit, run)]
     paths = (*unit_files, *running_programs, *(fact.name for fact in facts if fact.kind == "program"))
     facts += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
     return facts + [Fact("file", path) for file in unit_files for path in _package(file)[1]]
@@ -213,13 +218,29 @@ def _owner_facts(top_dir: Path, uids: list[int], has_containers: bool) -> Iterat
                 yield Fact("gid of", grp.getgrgid(st.st_gid).gr_name)
 
 
-def run_comparisons(loader: Loader, is_embedded: bool) -> dict[str, Any]:
+def run_comparisons(
+    loader: Loader, is_embedded: bool, applications_of: Callable[[str], Mapping[str, Belongings]]
+) -> dict[str, Any]:
     """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
     tasks, holds, secret_key = json.loads((loader.root.run / "hb.comparison").read_text())
     result: dict[str, Any] = {"running": {}, "described": {}, "local": []}
+    holdings_by_service = {
+        name: [Holding(HoldingKind(kind), text) for kind, text in rows] for name, rows in holds.items()
+    }
+    observer = Observer(loader.root, holdings_by_service)
+
+    def observe(name: str) -> list[str]:
+        if find_script_service(loader.root, name) is not None:
+            return []
+        section = "DEFAULT" if is_embedded else "env"
+        accepted = read_paths(loader.read_config(name), section, "accept_differences")
+        applications = {rid: belongings.declaration for rid, belongings in applications_of(name).items()}
+        return observer.observe(
+            name, Declared(applications, accepted, section), partial(is_svc_busy, loader.root, name)
+        )
 
     def run_task(task_kind: str, name: str) -> Any:
-        holdings = [Holding(HoldingKind(kind), holding_name) for kind, holding_name in holds.get(name, ())]
+        holdings = holdings_by_service.get(name, [])
         try:
             if find_script_service(loader.root, name) is not None:
                 return {}  # a script-driven service has no file that lists its needs
@@ -234,6 +255,10 @@ def run_comparisons(loader: Loader, is_embedded: bool) -> dict[str, Any]:
             error_text = error if isinstance(error, ActionError) else format_fault(error)
             return {"warnings": f"the nodes were not compared: {loader.node}: {error_text}"}
 
+    # Observation comes first: the guardian relies on it, and a description may take seconds.
+    for name in tasks.get("running", ()):
+        warnings = run_limited({name: partial(observe, name)}, COMPARE_LIMIT_S).get(name, [_NOT_OBSERVED])
+        result["local"] += [(name, text) for text in warnings]
     for task_kind, names in tasks.items():
         for name in names:
             result[task_kind].update(run_limited({name: partial(run_task, task_kind, name)}, COMPARE_LIMIT_S))

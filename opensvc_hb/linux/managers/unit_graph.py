@@ -9,21 +9,36 @@ Source: systemd.unit(5), systemd.special(7).
 
 from __future__ import annotations
 
+import itertools
 import re
 from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties
+from opensvc_hb.linux.managers import unit_settings
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties, unit_blocks
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, HoldingKind
 
+SAMPLE_INSTANCE = "opensvc"  # stands for the instances of a template, which systemd cannot show itself
 _DEP_KEYS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
 _RDEP_KEYS = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy")
-_PROPS = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths")
+# The properties that list the units to which systemd passes a stop on, each with its setting in those units.
+STOP_SETTINGS = {
+    "RequiredBy": "Requires",
+    "RequisiteOf": "Requisite",
+    "BoundBy": "BindsTo",
+    "ConsistsOf": "PartOf",
+    "PropagatesStopTo": "StopPropagatedFrom",
+}
+_PROPS = (
+    *STOP_SETTINGS,
+    *("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths"),
+    *unit_settings.PROPERTIES,
+)
 # Units that always belong to the node, never to a service. Listing the targets here only saves a query.
 _NODE_UNITS = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
-    r"|rpcbind|rpc-statd|iscsid|multipathd"
+    r"|rpcbind|rpc-statd(-notify)?|rpc-gssd|auth-rpcgss-module|iscsid|multipathd"
     r"|systemd-(?!nspawn).*|(modprobe|user|user-runtime-dir)@.*)\.\w+|(sysinit|basic|network|network-online)\.target"
 )
 
@@ -35,22 +50,30 @@ class UnitGraph:
         self._run_command = run
         self._named_units = named  # units named in service files; they may not have our drop-in yet
         self._unit_props: dict[str, Mapping[str, str]] = {}
+        self._settings: dict[str, unit_settings.UnitSettings] = {}
 
     def fetch(self, units: Iterable[str]) -> None:
         """Query these units in one call."""
         unseen_units = [unit for unit in dict.fromkeys(units) if unit not in self._unit_props]
         if unseen_units:
             show_result = self._run_command(graph_argv(unseen_units), ORDER_LIMIT_S)
-            unit_blocks = show_result.stdout.strip().split("\n\n")
-            if show_result.status != 0 or len(unit_blocks) != len(unseen_units):
+            blocks = unit_blocks(show_result.stdout)
+            if show_result.status != 0 or len(blocks) != len(unseen_units):
                 raise ActionError(f"systemd does not answer: {' '.join(show_result.stderr.split())}")
-            self._unit_props.update(zip(unseen_units, map(parse_properties, unit_blocks)))
+            self._unit_props.update(zip(unseen_units, map(parse_properties, blocks)))
 
     def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
         self.fetch([unit])
         prop_words = (word for key in property_names for word in self._unit_props[unit].get(key, "").split())
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in prop_words]
+
+    def settings_of(self, unit: str) -> unit_settings.UnitSettings:
+        if unit not in self._settings:
+            self.fetch([unit])
+            shown = unit_settings.shown_settings(self._unit_props[unit])
+            self._settings[unit] = unit_settings.with_exact_words(_instance(unit), shown, self._run_command)
+        return self._settings[unit]
 
     def pulled_in(
         self, units: Sequence[str], node_units: Collection[str], former: Sequence[str] = ()
@@ -60,15 +83,10 @@ class UnitGraph:
         `former` were pulled in when it was started.
         """
 
-        def is_declared(unit: str) -> bool:
-            return unit in units or self._is_declared(unit)
-
         def is_svc_unit(unit: str) -> bool:
             if not self._may_be_ours(unit, node_units) or unit in units:
                 return False
-            # A service's unit may be enabled, but the boot does not start it.
-            dependent_units = self._walk([unit], _RDEP_KEYS, lambda name: not is_declared(name))
-            return not any(self._is_node_unit(name, node_units) for name in dependent_units)
+            return not self.node_dependents(unit, units, node_units)
 
         return list(dict.fromkeys((*self._walk(units, _DEP_KEYS, is_svc_unit), *filter(is_svc_unit, former))))
 
@@ -76,6 +94,29 @@ class UnitGraph:
         """Return the units that `own_units` pull in, and that only the boot makes the node's."""
         next_units = dict.fromkeys(name for unit in own_units for name in self.values_of(unit, *_DEP_KEYS))
         return [unit for unit in next_units if unit not in own_units and self._may_be_ours(unit, node_units)]
+
+    def is_enabled(self, unit: str) -> bool:
+        """Tell whether one of systemd's targets pulls in a unit, or the timer or socket that triggers it."""
+        for name in (unit, *self.values_of(unit, "TriggeredBy")):
+            if any(map(self._is_special_target, self.values_of(name, *_RDEP_KEYS))):
+                return True
+        return False
+
+    def node_dependents(
+        self, unit: str, own_units: Collection[str], node_units: Collection[str]
+    ) -> list[str]:
+        """Return the units that pull in `unit`, and that the node starts by itself."""
+
+        def is_undeclared(name: str) -> bool:
+            # A service's unit may be enabled, but the boot does not start it.
+            return name not in own_units and not self._is_declared(name)
+
+        def is_started_by_node(name: str) -> bool:
+            dependents = itertools.chain([name], self._walk([name], _RDEP_KEYS, is_undeclared))
+            return any(self._is_node_unit(dependent, node_units) for dependent in dependents)
+
+        names = dict.fromkeys(self.values_of(unit, *_RDEP_KEYS))
+        return [name for name in names if is_undeclared(name) and is_started_by_node(name)]
 
     def _may_be_ours(self, unit: str, node_units: Collection[str]) -> bool:
         is_not_ours = self._is_node_unit(unit, node_units) or self._is_declared(unit)
@@ -115,8 +156,12 @@ class UnitGraph:
         return "systemd.special" in words or "default.target" in words.split()
 
 
+def _instance(unit: str) -> str:
+    return unit.replace("@.", f"@{SAMPLE_INSTANCE}.")
+
+
 def graph_argv(units: Iterable[str]) -> list[str]:
-    names = (unit.replace("@.", "@opensvc.") for unit in units)  # systemctl cannot show a bare template
+    names = map(_instance, units)
     return ["systemctl", "show", f"--property={','.join((*_PROPS, *_DEP_KEYS, *_RDEP_KEYS))}", "--", *names]
 
 

@@ -1,6 +1,7 @@
 """Does a script or a command hand work to another manager? Only patterns can tell, so the result only warns.
 
-Nothing is stopped or changed because of a pattern. Source: sh(1), as far as simple commands go.
+Nothing is stopped or changed because of a pattern. Logins have none, because the kernel shows their
+processes (`escaped`). Source: sh(1), as far as simple commands go.
 """
 
 from __future__ import annotations
@@ -37,14 +38,14 @@ _MANAGER_PATTERNS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
     ),
 }
 _CONTAINER_ENGINES = ("docker", "docker.io", "docker-compose", "podman")
-# These commands open a login session, which takes a process out of its unit's cgroup but keeps our tags.
-_LOGIN_COMMAND = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
 _SH_NAME = r"(?:ba|da|k|z)?sh"
 _WRAPPER_COMMAND = re.compile(
     rf"{_SH_NAME}|su|sudo|runuser|setpriv|env|exec|eval|nohup|setsid|timeout|nice|ionice|chrt|flock|source|\."
 )
 _KEYWORD_OR_ASSIGNMENT = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
 _SHELL_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
+# A here-document that is only printed or ignored, such as a message. Group 1 is the line of its command.
+_PRINTED_TEXT = re.compile(r"""(?m)((?:\bcat|:)[^\n|;]*<<-? *['"\\]?(\w+)[^\n|]*\n)(?:.*\n)*?\t*\2$""")
 _QUOTED_TEXT = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _RUN_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _SHELL_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
@@ -67,10 +68,9 @@ class HandOff(NamedTuple):
 class HandOffScanner:
     """Follows the commands of one unit or start script, and the scripts that these call."""
 
-    def __init__(self, source: str, folder: str = "", variables: Optional[dict[str, str]] = None) -> None:
+    def __init__(self, source: str, variables: Optional[dict[str, str]] = None) -> None:
         self._caller = source
         self._is_unit = source.endswith(UNIT_SUFFIXES)
-        self._cwd = folder
         self._variables = dict(variables or {})
 
     def scan_argv(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
@@ -80,11 +80,7 @@ class HandOffScanner:
         if not argv or depth > _SCRIPT_DEPTH_MAX:
             return
         program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
-        if self._is_unit and _LOGIN_COMMAND.fullmatch(f"{program} {arguments}"):
-            yield HandOff(self._caller, program, remedy="User=  in the unit, instead of the login")
-        if program == "cd" and arguments.startswith("/"):
-            self._cwd = arguments
-        elif _WRAPPER_COMMAND.fullmatch(program):
+        if _WRAPPER_COMMAND.fullmatch(program):
             i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
             is_inline = " " in "".join(argv[i : i + 1])
             yield from self._scan_text(argv[i], depth) if is_inline else self.scan_argv(argv[i:], depth + 1)
@@ -101,7 +97,7 @@ class HandOffScanner:
 
     def _scan_text(self, script: str, nesting_depth: int) -> Iterator[HandOff]:
         self._variables.update((name, self._expand(value)) for name, value in parse_variables(script).items())
-        for argv in _split_commands(script):
+        for argv in _split_commands(_PRINTED_TEXT.sub(r"\1", script)):
             yield from self.scan_argv(argv, nesting_depth + 1)
 
     def _expand(self, word: str) -> str:
@@ -109,14 +105,14 @@ class HandOffScanner:
 
     def _scan_container_cmd(self, argv: Sequence[str]) -> Iterator[HandOff]:
         args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
-        cmd = container_command(args, self._cwd, self._variables)
+        cmd = container_command(args, self._variables)
         if cmd is None:
             if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
                 yield HandOff(self._caller, argv[0].rpartition("/")[2])
             return
         for ctr in cmd.started:
-            word = f"compose:{ctr.name.split()[0]}" if ctr.kind is HoldingKind.PROJECT else ctr.name
-            yield HandOff(self._caller, cmd.engine, ctr, f"containers = {word.replace('?', 'PROJECT')}")
+            word = f"compose:{ctr.name}" if ctr.kind is HoldingKind.PROJECT else ctr.name
+            yield HandOff(self._caller, cmd.engine, ctr, f"containers = {word}")
         if cmd.is_nameless:
             hint = "" if self._caller.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
             yield HandOff(self._caller, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{hint}")

@@ -6,13 +6,13 @@ import json
 
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
-from fake_engine import FakeContainer, FakeEngine, short_directory
+from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
-from opensvc_hb.linux.containers import declared
+from opensvc_hb.linux.containers import compose, declared
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.process.table import read_pid
 
@@ -37,6 +37,12 @@ def call(file, words, options=""):
 def config(file, *services, options=""):
     answer = json.dumps({"services": {name: {} for name in services}})
     return call(file, "config --format=json", options), (0, answer, "")
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    """The time in which a start watches its containers."""
+    return InstantTime(monkeypatch, declared)
 
 
 @pytest.fixture
@@ -99,7 +105,7 @@ def test_stopped_container_of_another_compose_profile_is_not_a_failure(shop):
     [
         ({"compose.override.yaml": ""}, {}, "--file={0}/compose.override.yaml "),
         ({"compose.override.yaml": ""}, {"overrides": "none"}, ""),
-        ({".env": "COMPOSE_FILE=compose.yaml:b.yml", "b.yml": ""}, {}, "--file={0}/b.yml "),
+        ({".env": "COMPOSE_FILE = compose.yaml:b.yml", "b.yml": ""}, {}, "--file={0}/b.yml "),
         (
             {"b.yml": "", "c.env": ""},
             {"overrides": "b.yml", "env_files": "c.env", "profiles": "x y"},
@@ -112,7 +118,11 @@ def test_compose_is_called_with_configured_files_and_options(shop, present, writ
     _, make, file = shop
     for name, text in present.items():
         file.with_name(name).write_text(text)
-    command = make([PLUGIN], **written).managed.compose.command("up")
+    program = call(file, "").partition(" --project-name")[0]
+    question = f"{program} --file={compose._VARIABLES_FILE} --project-directory={file.parent} config"
+    answer = (0, compose_variables(files="compose.yaml:b.yml"), "")
+    transcript = [PLUGIN, (question, answer)] if ".env" in present else [PLUGIN]
+    command = make(transcript, **written).managed.compose.command("up")
     assert " ".join(command) == call(file, "up", options.format(file.parent))
 
 
@@ -284,3 +294,97 @@ def test_running_containers_are_found_from_files_without_docker_daemon(shop, mon
         kept = {"Name": "/web", "Config": {"Labels": labels}}
         (tmp_path / "containers/1/config.v2.json").write_text(json.dumps(kept))
         assert (resource.status(), bool(resource.held())) == (status, labels is OWN)
+
+
+def test_each_run_of_a_container_gets_one_stop_signal(shop, monkeypatch):
+    """Many programs abort their save at a second one. A container that was started again needs its own."""
+    engine, make, _ = shop
+    web = engine.named("web")
+    web.state = "running"
+    monkeypatch.setattr(engine, "act", lambda *_: None)
+    project = make().managed
+    for now in (0.0, 3.0, 50.0):
+        monkeypatch.setattr(declared, "boottime", lambda now=now: now)
+        project.order_stop()
+    assert web.signals == ["SIGTERM"]
+    web.started_at = "2026-01-01T00:00:01Z"
+    project.order_stop()
+    assert (web.signals, engine.named("other").signals) == (["SIGTERM", "SIGTERM"], [])
+
+
+@pytest.mark.parametrize(
+    ("stop_signal", "earlier", "is_sent"),
+    [
+        ("SIGTERM", 15, False),
+        ("SIGRTMIN+3", 37, False),
+        ("2", 2, False),
+        ("INT", 15, True),
+        ("TERM", 1, True),
+    ],
+)
+def test_stop_signal_that_somebody_else_has_sent_is_not_repeated(shop, stop_signal, earlier, is_sent):
+    """A unit's docker client passes SIGTERM on. Another signal, such as that of a reload, does not count."""
+    engine, make, _ = shop
+    web = engine.named("web")
+    web.state = "running"
+    web.stop_signal = stop_signal
+    web.earlier_signal = earlier
+    make().managed.order_stop()
+    assert bool(web.signals) is is_sent
+
+
+def test_grace_period_of_a_database_follows_that_of_its_application(shop):
+    """Independent containers stop side by side. The check names a period that the service would cut short."""
+    engine, make, file = shop
+    engine.containers.append(FakeContainer("cache", 4, labels=of("cache"), stop_timeout=40))
+    engine.named("web").stop_timeout = 20
+    engine.named("db").stop_timeout = 30
+    assert declared.total_grace_s(make().managed.existing()) == 50
+    (concern,) = make([PLUGIN, config(file)], timeout="35").concerns()
+    assert "compose gives cache 40 s to stop" in concern
+
+
+@pytest.mark.parametrize(("code", "database_s"), [(1, 20), (0, 20), (0, 100), (1, 100)])
+def test_start_restarts_an_application_that_exits_until_its_database_answers(shop, clock, code, database_s):
+    """That takes at most ready_timeout. A job without a policy and another project's container stay down."""
+    engine, make, file = shop
+    web = engine.named("web")
+    engine.containers.append(FakeContainer("job", 4, state="exited", labels=of("job")))
+    engine.named("other").state = "exited"
+    engine.named("other").policy = "always"
+
+    def up():
+        web.state = engine.named("db").state = "running"
+        return 0, "", ""
+
+    def exit_without_database():
+        if clock.now < database_s:
+            web.state = "exited"
+            web.exit_code = code
+
+    clock.on_sleep = exit_without_database
+    starts = [(call(file, "up --no-start"), (0, "", "")), (call(file, "up --detach"), up)]
+    resource = make([PLUGIN, config(file, "web", "db", "job"), *starts])
+    resource.ready_limit_s = 60
+    if database_s < 60 or code == 0:
+        resource.start()
+        assert (web.state, web.policy) == ("running" if database_s < 60 else "exited", "no")
+    else:
+        with pytest.raises(ActionError, match="web has exited with 1, after restarts for 60 s"):
+            resource.start()
+    assert {each for each in engine.requests if "/start" in each} == {f"POST /containers/{web.id}/start"}
+
+
+@pytest.mark.parametrize(("name", "has_policy"), [("web", True), ("db", False)])
+def test_container_with_a_restart_policy_is_restarted_without_a_stop_of_the_others(shop, name, has_policy):
+    """Its exit just after the start is the monitor's matter, and does not fail that start."""
+    engine, make, file = shop
+    engine.named("web").state = engine.named("db").state = "running"
+    make().protect()
+    engine.named(name).state = "exited"
+    engine.named(name).exit_code = 1
+    resource = make([PLUGIN, *[config(file, "web", "db")] * 3])
+    assert resource.status() is Status.DOWN
+    assert resource.can_resume() is has_policy
+    resource.was_just_started = True
+    assert (resource.status() is Status.UP) is has_policy

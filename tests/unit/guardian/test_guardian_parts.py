@@ -35,9 +35,7 @@ from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import log as guardian_log
-from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
-from opensvc_hb.guardian.processes import ServiceProcesses, flock_holders, service_of_cgroup
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.server import ACCEPT_RETRY_S, GuardianServer
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
@@ -51,7 +49,9 @@ from opensvc_hb.linux.network.addresses import (
     write_record,
 )
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.tracking import service_processes as processes_module
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, flock_holders, service_of_cgroup
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed
@@ -207,7 +207,8 @@ def test_leftover_loop_device_causes_no_node_reset_and_long_resource_lists_are_s
     """A node is not reset for an image file that nobody has mounted."""
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
     others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
-    assert [kind for kind in HoldingKind if not kind.endangers] == [HoldingKind.LOOP_FILE, *others]
+    unlisted = [HoldingKind.DEVICE, HoldingKind.LOOP_FILE]  # a device has a probe of its own
+    assert [kind for kind in HoldingKind if not kind.endangers] == [*unlisted, *others]
     assert describe("abcdefghi") == "a, b, c, d, e, f and 3 more"
     assert str(Holding(HoldingKind.MOUNT_POINT, "/srv/web")) == "mount point /srv/web"
 

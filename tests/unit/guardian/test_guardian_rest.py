@@ -10,11 +10,11 @@ import pytest
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, END_SHARE, KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
-from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 T, LONG_T = 10.0, 60.0
@@ -29,6 +29,7 @@ class OneProcessor:
     """Time passes for a process of the service only while the guardian rests or waits."""
 
     def __init__(self):
+        self.runtime = "/nowhere"
         self.now = 1000.0
         self.others_s = 0.0
         self.was_killed = False
@@ -118,6 +119,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
             lambda _svcname: False,
             lambda _svcname, _was_stopped: None,
             lambda _svcname: was_shown_gone,
+            str(folder),
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
         daemon.connect(address)

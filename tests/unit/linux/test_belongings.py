@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import functools
+import json
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 
 import pytest
 from driver_loader import context, converted, driver
-from fake_engine import FakeContainer, FakeEngine, short_directory
-from fake_systemd import SPECIAL, FakeSystemd
+from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
+from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
-from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
+from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
+from opensvc_hb.linux.containers import declared as declared_containers
 from opensvc_hb.linux.containers.declared import PROJECT, Containers
 from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking import belongings
-from opensvc_hb.linux.tracking.belongings import container_list
+from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
 
 NODE = {
     "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},
@@ -26,6 +29,7 @@ NODE = {
     "rotate.service": {"Requires": "spool.service"},
     **{f"{name}.service": {} for name in ("redis", "spool", "collector", "chrony-wait", "docker", "queue")},
 }
+HEARTBEAT = SimpleNamespace(group="hb", holds=tuple, belongings=None)
 
 
 def runs(line, more=""):
@@ -38,6 +42,7 @@ class Node:
     def __init__(self, top, engine):
         self.top, self.engine = top, engine
         self.runtime = str(top / "run")
+        self.daemon_reply = {"ok": True}
 
     def has(self, units, *containers):
         self.systemd = FakeSystemd(self.top, {**NODE, **units})
@@ -45,10 +50,30 @@ class Node:
 
     def app(self, unit="app", **written):
         kind = driver("app.unit")
-        lent = context(self.top, self.systemd, runtime=self.runtime, svcname=unit, default=lambda _: None)
+        lent = context(
+            self.top,
+            self.systemd,
+            runtime=self.runtime,
+            svcname=unit,
+            default=lambda _: None,
+            ask_daemon=lambda _: self.daemon_reply,
+            service_resources=lambda: [HEARTBEAT],
+        )
         resource = kind("app#1", converted(kind, unit=unit, **written), lent)
         resource.stop_by = float("inf")
         return resource
+
+    def compose_reports(self, name, version="2.26.1", **variables):
+        """Let compose answer with this project; with None it finds an error in the project's file."""
+
+        def answer(argv):
+            if argv[-1] == "config":
+                return 0, compose_variables(**variables), ""
+            if argv[-1] == "--short":
+                return 0, version, ""
+            return (0, json.dumps({"name": name}), "") if name else (15, "", "yaml: line 2: no key")
+
+        self.systemd.transient = answer
 
     def containers(self):
         return {each.name: (each.state, each.policy) for each in self.engine.containers}
@@ -61,6 +86,7 @@ def node(tmp_path, monkeypatch):
         engine = FakeEngine(folder / "docker.sock")
         monkeypatch.setattr(belongings, "Containers", functools.partial(Containers, socket=str(engine.path)))
         monkeypatch.setattr(unit_drop_ins, "UNIT_FOLDER", tmp_path / "etc")
+        InstantTime(monkeypatch, declared_containers)
         yield Node(tmp_path, engine)
         engine.close()
 
@@ -150,6 +176,51 @@ def test_dependency_unit_keeps_its_restart_setting_but_may_start_only_while_serv
     assert drop_ins.installed() == {}, "it was enabled meanwhile, and is the node's own"
 
 
+@pytest.mark.parametrize("how", ["Requires", "BindsTo", "PartOf", "Requisite", "StopPropagatedFrom"])
+@pytest.mark.parametrize(("needed", "line"), [("app", "report.service"), ("queue", "queue.service")])
+def test_unit_of_the_node_that_a_stop_would_take_along_is_reported(node, how, needed, line):
+    """The line in the alarm ends it. A unit that only wants ours, or that nobody uses, is no tie."""
+    node.has(
+        {
+            "app.service": {"Requires": "queue.service"},
+            "report.service": {how: f"{needed}.service", "ActiveState": "active"},
+            "viewer.service": {"Wants": f"{needed}.service", "ActiveState": "active"},
+            "unused.service": {how: f"{needed}.service"},
+        }
+    )
+    (alarm,) = node.app().dangers()
+    assert f"as report.service has {how}={needed}.service" in alarm
+    assert f"write  node_units = {line}  into" in alarm
+    assert node.app(node_units=line).dangers() == ()
+    assert node.app().belongings.dangers(lambda: [Holding(HoldingKind.UNIT, "report.service")]) == ()
+
+
+@pytest.mark.parametrize(
+    ("other", "queue", "remedy"),
+    [
+        ({"Requires": "app.service"}, {}, "by Wants= (systemctl edit --full other.service)"),
+        ({"Requires": "queue.service"}, {"PartOf": "app.service"}, "remove PartOf="),
+        ({"Wants": "queue.service"}, {"PartOf": "app.service"}, "edit --full queue.service"),
+        pytest.param({"Requires": "queue.service"}, {}, "", id="it stops with the last service"),
+    ],
+)
+def test_other_service_that_a_stop_would_hit_is_reported(node, other, queue, remedy):
+    """That also holds through a unit that both services need."""
+    node.has({"app.service": {"Requires": "queue.service"}, "other.service": other, "queue.service": queue})
+    DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "other.service"): "other"}, bool)
+    alarms = node.app().dangers()
+    assert [remedy in alarm and "hits other.service" in alarm for alarm in alarms] == [True] * bool(remedy)
+
+
+def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
+    """It runs on both nodes, although nobody has enabled it. The enabled units next to it are no alarm."""
+    node.has({"app.service": {"Wants": "collector.service redis.service rotate.service queue.service"}})
+    (alarm,) = node.app().dangers()
+    assert "collector.service runs on each node, as the node's monitor.service" in alarm
+    assert "unit = collector.service" in alarm
+    assert node.app(node_units="collector").dangers() == ()
+
+
 def test_stop_fails_when_systemd_does_not_answer(node):
     """The stop fails, so no other node starts the service."""
     node.has({"app.service": {}})
@@ -174,6 +245,8 @@ def test_stop_fails_when_systemd_does_not_answer(node):
         ("/usr/bin/docker run --memory-swap -1 --name web etcd --name redis", "docker:web"),
         ("/usr/bin/docker compose -p shop -f /opt/shop.yaml up -d", "shop"),
         ("/usr/bin/docker-compose --project-name=shop up", "shop"),
+        ("/bin/true ; docker run -d --name a work ; docker run -d --name b work", "docker:a docker:b"),
+        ("/usr/bin/docker run -e 'A=1\\n\\nUser=app' --name web work", "docker:web"),
         ("/usr/bin/docker run etcd --name redis", ""),
         ("/usr/bin/docker run --name ${NAME} work", ""),
         ("/usr/bin/docker -H tcp://elsewhere run --name redis work", ""),
@@ -192,25 +265,87 @@ def test_container_is_attributed_to_unit_only_if_its_command_line_literally_star
     assert " ".join(thing.name for thing in node.app().belongings.own_containers) == declared
 
 
+def test_without_dbus_a_command_line_declares_nothing_and_causes_an_alarm(node):
+    """`systemctl show` does not tell where an argument ends, so the name may be that of a bystander."""
+    node.has({"app.service": runs("/usr/bin/docker run --name web -e 'A=b --name redis' work")})
+    node.systemd.has_bus = False
+    assert node.app().belongings.unseen(tuple)
+    assert "containers = " in node.app().belongings.dangers(tuple)[0]
+    node.app().stop()
+    assert node.containers() == {"redis": ("running", "always")}
+
+
 @pytest.mark.parametrize(
-    ("files", "name"),
+    ("command", "reported", "name"),
     [
-        ({"compose.yaml": "services: {}"}, "myshop from {}"),
-        ({"docker-compose.yml": "name: 'store'\r\nservices: {}"}, "store"),
-        ({"compose.yaml": "name: store", ".env": "COMPOSE_PROJECT_NAME=live"}, "live"),
-        ({"compose.yaml": "name: ${STAGE}"}, "? from {}"),
-        ({"compose.yaml": "name: store", "compose.override.yaml": "name: live"}, "live"),
-        pytest.param({}, "? from {}", id="its file system is not mounted"),
+        ("docker compose", {"name": "myshop"}, "myshop from {}/My.Shop"),
+        ("docker compose", {"name": "store"}, "store"),
+        ("docker compose", {"name": "live", "files": "live/a.yml:b.yml"}, "live from {}/My.Shop/live/a.yml"),
+        ("docker compose --file ../stack.yml -f b.yml", {"name": "top"}, "top from {}/stack.yml"),
+        ("docker-compose", {"name": None, "version": "1.29.2"}, "myshop from {}/My.Shop"),
+        ("docker-compose", {"name": None, "version": "1.29.2", "project": "Live"}, "live"),
+        ("docker compose -f absent.yml", {"name": None}, "? from {}/My.Shop/absent.yml"),
+        ("docker compose", {"name": "store", "host": "unix:///run/other.sock"}, ""),
+        ("docker compose", {"name": None}, ""),
     ],
 )
-def test_unnamed_compose_project_takes_folder_name(node, files, name):
-    """Its name is found as compose finds it. A name that is written holds in any folder."""
+def test_compose_tells_which_project_a_command_line_means(node, command, reported, name):
+    """A name that somebody has chosen holds in any folder."""
     folder = node.top / "My.Shop"
     folder.mkdir()
-    for file, text in files.items():
-        (folder / file).write_text(text)
-    node.has({"app.service": runs("/usr/bin/docker compose up -d", f"WorkingDirectory={folder}")})
-    assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, name.format(folder)),)
+    (folder / "compose.yaml").touch()
+    (node.top / "stack.yml").touch()
+    node.has({"app.service": runs(f"/usr/bin/{command} up -d", f"WorkingDirectory={folder}")})
+    node.compose_reports(**reported)
+    assert "".join(each.name for each in node.app().belongings.own_containers) == name.format(node.top)
+
+
+@pytest.mark.parametrize(
+    "missing", ["all files", "the compose file", "an environment file", "a link's target", "COMPOSE_FILE's"]
+)
+def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(node, missing):
+    """The service's disk is not mounted. That is no alarm, and the node's own project is left alone."""
+    folder = node.top / "shop"
+    folder.mkdir()
+    (node.top / "compose.yaml").touch()
+    lines = f"WorkingDirectory={folder}"
+    if missing in ("the compose file", "COMPOSE_FILE's"):
+        (folder / "NOT_MOUNTED").touch()
+    elif missing == "an environment file":
+        lines = f"WorkingDirectory={node.top}\nEnvironmentFile=-{folder}/settings"
+    elif missing == "a link's target":
+        lines = f"WorkingDirectory={node.top}"
+        (node.top / ".env").symlink_to(folder / "settings")
+    labels = {PROJECT: "stacks", f"{PROJECT}.working_dir": str(node.top)}
+    proxy = FakeContainer("proxy", 1, policy="always", labels=labels)
+    node.has({"app.service": runs("/usr/bin/docker compose up -d", lines)}, proxy)
+    node.compose_reports("stacks", files="live.yml" if missing == "COMPOSE_FILE's" else "")
+    assert node.app().belongings.unseen(tuple)
+    assert node.app().dangers() == ()
+    node.app().stop()
+    assert node.containers()["proxy"] == ("running", "always")
+
+
+def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
+    """Compose runs as the unit does. Without its answer there is an alarm that names the line to write."""
+    file = node.top / "compose.yaml"
+    file.touch()
+    lines = f"WorkingDirectory={node.top}\nUser=app\nEnvironment=A=b\nEnvironmentFile=-/absent"
+    node.has({"app.service": {**runs("/usr/bin/docker compose up -d", lines), "InvocationID": "1"}})
+    node.compose_reports(None)
+    node.app().start()
+    (alarm,) = node.app().dangers()
+    assert "unknown (yaml: line 2: no key)" in alarm
+    assert "containers = compose:PROJECT" in alarm
+    assert node.app(containers="compose:shop").dangers() == ()
+    node.compose_reports("shop")
+    assert node.app().dangers() == ()
+    asked = "User=app --property=EnvironmentFile=-/absent --setenv=A=b -- /usr/bin/docker compose config"
+    assert any(asked in line for line in node.systemd.ran)
+    node.compose_reports("stacks")
+    assert node.app().belongings.own_containers == container_list("compose:shop")
+    file.unlink()
+    assert node.app().belongings.own_containers == container_list("compose:shop")
 
 
 def test_stop_covers_only_containers_of_own_compose_file(node):
@@ -226,6 +361,7 @@ def test_stop_covers_only_containers_of_own_compose_file(node):
         FakeContainer("wiki", 2, policy="always", labels=labels("stacks", "wiki.yaml")),
         FakeContainer("trial", 3, policy="always", labels=labels("trial", "shop.yaml")),
     )
+    node.compose_reports("stacks")
     before = node.containers()
     node.app().stop()
     assert node.containers() == {**before, "shop": ("exited", "no")}
@@ -317,6 +453,25 @@ def test_a_container_that_crashes_makes_its_oneshot_unit_down(node, minutes, cod
     assert node.app().status() is Status.DOWN
 
 
+def test_start_of_a_running_unit_restarts_only_its_container_that_had_a_policy(node):
+    """A stop of the unit would end the database for which that container waits."""
+    web = FakeContainer("web", 1, policy="always", labels={PROJECT: "shop"})
+    database = FakeContainer("db", 2, labels={PROJECT: "shop"})
+    node.has({"app.service": runs("/usr/bin/docker compose -p shop up -d")}, web, database)
+    node.app().start()
+    (node.top / "run/app.started").touch()
+    for container in (web, node.engine.named("redis")):
+        container.state = "exited"
+        container.exit_code = 1
+        container.finished_at = (datetime.now(timezone.utc) + timedelta(minutes=1)).isoformat()
+    resource = node.app()
+    assert (resource.status(), resource.can_resume()) == (Status.DOWN, True)
+    resource.ready_limit_s = 60
+    resource.start()
+    assert [each.state for each in node.engine.containers] == ["exited", "running", "running"]
+    assert not any("systemctl stop" in line for line in node.systemd.ran)
+
+
 # -- work that cannot be followed ----------------------------------------------------------------
 
 SU = runs("/usr/bin/su - app -c /srv/dbstart")
@@ -327,6 +482,7 @@ SU = runs("/usr/bin/su - app -c /srv/dbstart")
     [
         pytest.param("success", "0", True, True, id="it succeeded"),
         pytest.param("exit-code", "143", False, True, id="the program answers SIGTERM so"),
+        pytest.param("exit-code", "143", True, True, id="also on an isolated node"),
         pytest.param("exit-code", "0", False, False, id="ExecStop failed"),
         pytest.param("timeout", "0", False, False, id="systemd gave up"),
         pytest.param("exit-code", "137", True, False, id="the guardian may have killed it"),
@@ -352,3 +508,79 @@ def test_processes_outside_service_cgroup_count_as_gone_only_after_successful_st
             resource.stop()
     resource.is_unstopped = plain.is_unstopped = True
     assert (resource.held(), plain.held()) == (("perhaps the work of su, as no stop has succeeded",), ())
+
+
+STOP_FAILS = {
+    "ActiveState": "failed",
+    "Result": "exit-code",
+    "ExecMainStatus": "143",
+    "ExecStop": shown_command("/srv/dbshut", status=1),
+}
+
+
+@pytest.mark.parametrize("unit", ["app.service", "db.service"])
+@pytest.mark.parametrize("ended_by", ["an operator", "a new start"])
+def test_failed_stop_of_untracked_work_fails_each_automatic_retry(node, unit, ended_by):
+    """The retry runs no ExecStop, even if systemd has forgotten the failure. A plain unit has stopped."""
+    units = {"app.service": {"Requires": "db.service"}, "db.service": {}}
+    units[unit].update(SU, after_stop=STOP_FAILS)
+    node.has({**units, "plain.service": {"after_stop": STOP_FAILS}})
+    node.app(untracked="su").start()
+    node.app("plain").start()
+    of_installed_agent = Belongings(
+        Application(("app.service",), has_section=False), node.runtime, node.systemd.run
+    )
+    for reply in ({"by_operator": True}, {"by_operator": False}, {"ok": False, "running": False}):
+        node.daemon_reply = reply
+        with pytest.raises(PersonNeededError, match=f"the stop of {unit} has failed"):
+            node.app(untracked="su").stop()
+        assert of_installed_agent.held()
+        node.app("plain").stop()
+        node.systemd.units[unit].update(ActiveState="inactive", after_stop={"ActiveState": "inactive"})
+    if ended_by == "an operator":
+        node.daemon_reply = {"by_operator": True}
+    else:
+        node.app(untracked="su").start()
+    node.app(untracked="su").stop()
+    assert not of_installed_agent.held()
+
+
+def test_stop_that_failed_without_us_is_a_failed_stop(node):
+    """An administrator has typed systemctl stop, or our stop was killed. A crash is no failed stop."""
+    node.has({f"{name}.service": SU for name in ("typed", "killed", "crashed")})
+    for name in ("typed", "killed", "crashed"):
+        node.app(name, untracked="su").start()
+    node.app("killed", untracked="su").belongings.begin_stop(True)
+    node.systemd.units["typed.service"].update(STOP_FAILS)
+    node.systemd.units["killed.service"].update(ActiveState="failed", Result="timeout")
+    node.systemd.units["crashed.service"].update(ActiveState="failed", Result="signal")
+    for name in ("typed", "killed"):
+        with pytest.raises(ActionError, match="may still run"):
+            node.app(name, untracked="su").stop()
+    node.app("crashed", untracked="su").stop()
+
+
+STARTED = {"ActiveState": "active", "InactiveExitTimestampMonotonic": 10, "ActiveEnterTimestampMonotonic": 20}
+
+
+@pytest.mark.parametrize(
+    ("line", "untracked", "session", "is_left"),
+    [
+        ("ExecStartPre=su app -c /srv/prepare", "su", ("su", 5), False),
+        ("ExecStartPost=sudo -u app /srv/prepare", "sudo", ("sshd", 15), False),
+        ("ExecStartPre=su - app -c /srv/dbstart", "su", ("su-l", 15), True),
+        pytest.param("ExecStartPre=su app -c /srv/prepare", "su", ("su", 25), True, id="a later login"),
+        ("ExecStartPre=docker run --rm work", "", ("su", 15), False),
+        ("ExecStartPre=docker run --rm -d work", "", ("su", 5), True),
+        ("ExecStartPre=docker run --rm work\nExecStart=docker run --rm work", "", ("su", 5), True),
+    ],
+)
+def test_preparation_that_has_ended_is_no_untracked_work(node, line, untracked, session, is_left):
+    """It counts until the start is over. An administrator's session is not the unit's."""
+    node.has({"app.service": runs("/bin/work", line)})
+    node.systemd.sessions["c1"] = session
+    assert node.app(untracked=untracked).belongings.unseen(tuple)
+    node.systemd.units["app.service"].update(STARTED)
+    started = node.app(untracked=untracked).belongings
+    assert bool(started.unseen(tuple)) is is_left
+    assert bool(started.dangers(tuple)) is (is_left and not untracked)
