@@ -68,6 +68,7 @@ class Project:
         self.top = top
         hidden = ("TEST_", "GIT_", "PYTEST_")
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
+        self.environment.pop("PYTHONSAFEPATH", None)  # the runner imports modules from its own folder
 
     def git(self, *words):
         identity = ["-c", "user.name=test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false"]
