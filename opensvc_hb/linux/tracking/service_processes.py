@@ -142,7 +142,7 @@ class ServiceProcesses:
         if process_tag is not None:
             return process_tag.svcname, process_tag.by_stop, process_tag.rid
         if lock_owner is not None:
-            return lock_owner, process.name.startswith(f"{ownership.STOP_ACTION}:"), None
+            return lock_owner, _is_stop_worker(process.pid), None
         is_foreign_root = any(line.startswith(_ROOT_ENV_PREFIX) for line in environ)
         slack_tag = None if is_foreign_root else self._tag_reader.from_timer_slack(process.pid)
         return None if slack_tag is None else (slack_tag.svcname, slack_tag.by_stop, slack_tag.rid)
@@ -161,7 +161,8 @@ class ServiceProcesses:
         if not owner and _USER_SLICE not in cgroup_text:
             match = _SCOPE_PATTERN.search(cgroup_text) if self.has_scopes and with_scopes else None
             if match is not None:
-                return next((name for name in svcnames if scope_part(name) == match.group(1)), "?"), False, ""
+                svcname = next((name for name in svcnames if scope_part(name) == match.group(1)), "?")
+                return svcname, _is_stop_worker(pid), ""
             owner = service_of_cgroup(cgroup_text, owners)
         return (owner, False, None) if owner else None
 
@@ -186,6 +187,12 @@ class ServiceProcesses:
             if folder in self._locks:
                 return file[1 : -len(".begun")] if file.startswith(".") and file.endswith(".begun") else file
         return ""
+
+
+def _is_stop_worker(pid: int) -> bool:
+    """Tell by its present name whether a process runs a stop; it may have been idle when it was listed."""
+    process = read_pid(pid)
+    return process is not None and process.name.startswith(f"{ownership.STOP_ACTION}:")
 
 
 def service_of_cgroup(cgroup_path: str, owners: Mapping[str, str]) -> str:

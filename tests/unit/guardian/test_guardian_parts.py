@@ -1030,3 +1030,16 @@ def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
     log.write("four", urgent=False)
     log.close()
     assert begun == [10.25, 10.3, 10.3]
+
+
+def test_worker_that_begins_a_stop_during_the_search_is_not_killed(tmp_path):
+    """The list of processes still has its idle name. An operator's retry must survive the guardian."""
+    script = "import fcntl, sys; lock = open(sys.argv[1], 'w'); fcntl.flock(lock, fcntl.LOCK_EX)\n"
+    script += "open('/proc/self/comm', 'w').write('stop:svc1'); print(flush=True); sys.stdin.read()"
+    argv = [sys.executable, "-c", script, tmp_path / "svc1"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+        worker.stdout.readline()
+        listed = {worker.pid: Process(worker.pid, worker.pid, 100, True, 1, "idle")}
+        processes = ServiceProcesses("/nowhere", str(tmp_path), False, lambda: listed, lambda *_: None)
+        assert processes.kill(frozenset({"svc1"}), with_stops=False) == {}
+        assert list(processes.kill(frozenset({"svc1"}))) == ["svc1"]
