@@ -42,9 +42,11 @@ _PRIVATE_KEYWORD = re.compile(
     r"|^(check|start|stop|info|notify|comment)$"
     r"|^(blocking_)?(pre|post)_|^ocf_"
 )
+_PLAIN_WORD = re.compile(r"[a-z]+")
 # Words of command lines that the logs need, and that are no passwords.
 _HARMLESS_WORDS = re.compile(
     r"--[a-z][a-z-]*|start|stop|status|restart|reload|check|true|false|exit|test|echo|then|else|done|null"
+    r"|https?|localhost|\d+\.\d+\.\d+\.\d+"
 )
 
 
@@ -109,7 +111,7 @@ def _words(line: str) -> set[str]:
 
 
 def _is_harmless(word: str, public_names: Collection[str]) -> bool:
-    """Tell whether a word is a long option, a verb, a public name, or a path that exists."""
+    """Tell whether a word is a long option, a verb, an address, a public name, or a path that exists."""
     is_path = word.startswith("/") and os.path.lexists(word)
     return is_path or word in public_names or _HARMLESS_WORDS.fullmatch(word) is not None
 
@@ -149,8 +151,11 @@ def mask_secrets(text: str, secrets: Iterable[str]) -> str:
 def _pattern_of(secret: str) -> str:
     """Return a regex for a secret, which a command may have wrapped at any place."""
     pattern = r"(?:\n *)?".join(map(re.escape, secret))
-    # A port number must not spoil the times in the journal.
-    return rf"(?<![\d.]){pattern}(?!\.?\d)" if secret.isdigit() else pattern
+    if secret.isdigit():  # a port number must not spoil the times in the journal
+        return rf"(?<![\d.]){pattern}(?!\.?\d)"
+    if _PLAIN_WORD.fullmatch(secret):  # a longer word, or a key of JSON, would give the secret away
+        return rf'(?:(?<![a-z])|(?<=[-\\][a-z])){pattern}(?![a-z]|":)'
+    return pattern
 
 
 def _mask_beginning(text: str, secret: str) -> str:
@@ -159,5 +164,5 @@ def _mask_beginning(text: str, secret: str) -> str:
         return text
     for length in range(len(secret) - 1, CUT_CHARS_MIN - 1, -1):
         if secret[:length] in text:
-            text = re.sub(rf"""(?m){re.escape(secret[:length])}(?=["';:)]|\.\.\.|$)""", MASK, text)
+            text = re.sub(rf"""(?m){re.escape(secret[:length])}(?!":)(?=["';:)]|\.\.\.|$)""", MASK, text)
     return text

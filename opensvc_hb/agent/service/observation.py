@@ -58,7 +58,10 @@ class Declared:
         remedies = [self._application_remedy(stranger, name)] if self.applications else []
         if not stranger.is_descendant:
             line = " ".join(("accept_differences =", *self.accepted, name))
-            remedies.append(f"if it is the node's own, write  {line}  into [{self.section}]")
+            condition = "if it is the node's own"
+            if stranger.place.engine:
+                condition += ", and may lose the service's volume at each stop"
+            remedies.append(f"{condition}, write  {line}  into [{self.section}]")
         return remedies
 
     def _application_remedy(self, stranger: Stranger, name: str) -> str:

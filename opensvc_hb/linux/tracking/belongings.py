@@ -377,6 +377,8 @@ class Belongings:
 
     def prepare(self, svcname: str, properties: Mapping[str, str], is_guarded: bool) -> None:
         """Permit a start of the unit with these `properties`; with `is_guarded`, write missing drop-ins."""
+        if properties.get("ActiveState") in ("inactive", "failed"):
+            self._refuse_second_copy()
         if is_guarded:
             drop_ins = DropIns(self._runtime_dir, self._run)
             if properties.get("NeedDaemonReload") == "yes":  # the unit's dependencies may have changed
@@ -385,6 +387,13 @@ class Belongings:
             drop_ins.ensure(self._unit_holdings, svcname, properties)
         for unit in (*self.units, *self.pulled_in):
             unit_groups.permit(self._runtime_dir, unit, svcname)
+
+    def _refuse_second_copy(self) -> None:
+        """Raise ActionError if a process from the last run of the stopped unit is still alive."""
+        survivors = escaped_from(self.units)
+        if survivors:
+            remedy = "end it, and give the unit User= or an ExecStop= that ends it"
+            raise ActionError(f"{survivors[0]} still runs, so a start would make a second copy: {remedy}")
 
     def note_start(self) -> None:
         """Note that the unit has started: an earlier stop no longer counts, and compose has its files."""

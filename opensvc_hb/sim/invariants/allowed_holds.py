@@ -142,7 +142,7 @@ def is_left_to_repair(world: World, host: Host, service: str) -> bool:
     return any(line.node == host.name and line.text.startswith(alarms) for line in world.log)
 
 
-def was_told_to_confirm(world: World, host: Host, service: str) -> bool:
+def needs_confirm_dead(world: World, host: Host, service: str) -> bool:
     """Tell whether the answer to the last `start` rightly advises `confirm-dead`."""
     assert host.core is not None, "it shows a row"
     start_order = (host.name, host.run_id, f"start {service}")

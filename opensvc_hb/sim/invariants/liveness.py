@@ -29,7 +29,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     Hold,
     current_rule,
     is_left_to_repair,
-    was_told_to_confirm,
+    needs_confirm_dead,
 )
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
@@ -276,7 +276,7 @@ class LivenessPhase:
                 lines.append(f"stop {name} on {node}")  # it was only declared started: stop it to start it
             elif is_left_to_repair(self._world, host, name):
                 lines.append(f"retry {name} on {node}")
-            elif rule is not None and rule.id == "U7" and was_told_to_confirm(self._world, host, name):
+            elif rule is not None and rule.id == "U7" and needs_confirm_dead(self._world, host, name):
                 lines.append(f"confirm-dead {self._absent_node} on {node}")
             elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):
                 lines.append(f"start {name} on {node} force")  # a relation forbids a plain start

@@ -14,6 +14,7 @@ TIMEOUT_S = 3.0
 
 
 def test_restored_node_leaves_a_service_in_maintenance_alone_and_takes_the_other_one(lab):
+    """n1 has no daemon, so only its slot can tell n2 that web still runs there."""
     ready(lab, TIMEOUT_S, ProbeService("web"), ProbeService("mail"))
     n1, n2 = lab.nodes
     store = n2.root / "var/lib/opensvc/hb.store"

@@ -102,6 +102,7 @@ def test_stored_state_is_read_back_by_next_daemon(path):
 
 
 def test_suspicion_of_a_duplicate_node_is_read_back_by_next_daemon(path):
+    """That daemon must not send beats next to a copy of its node."""
     with closing(Store.open(path, 2)) as store:
         store.write(Stored(3, suspects_duplicate=True))
     assert reread(path).suspects_duplicate

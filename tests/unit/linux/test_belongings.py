@@ -17,8 +17,10 @@ from opensvc_hb.linux.containers import declared as declared_containers
 from opensvc_hb.linux.containers.declared import PROJECT, Containers
 from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
+from opensvc_hb.linux.tracking.escaped import EscapedProcess
 
 NODE = {
     "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},
@@ -584,3 +586,20 @@ def test_preparation_that_has_ended_is_no_untracked_work(node, line, untracked, 
     started = node.app(untracked=untracked).belongings
     assert bool(started.unseen(tuple)) is is_left
     assert bool(started.dangers(tuple)) is (is_left and not untracked)
+
+
+def test_stopped_unit_does_not_start_next_to_a_survivor_of_its_last_run(node, monkeypatch):
+    """After a failed switch, the start would make a second copy on the same node. Another unit starts."""
+    node.has({"legacy.service": {}, "app.service": {}})
+    node.systemd.active -= {"legacy.service", "app.service"}
+    survivors = [EscapedProcess(read_pid(1), "legacy.service")]
+    monkeypatch.setattr(
+        belongings, "escaped_from", lambda units: [it for it in survivors if it.unit in units]
+    )
+    with pytest.raises(ActionError, match=r"process 1 .* second copy"):
+        node.app("legacy").prepare()
+    assert not unit_groups.is_permitted(node.runtime, "legacy.service")
+    node.app().prepare()
+    survivors.clear()
+    node.app("legacy").prepare()
+    assert unit_groups.is_permitted(node.runtime, "legacy.service")

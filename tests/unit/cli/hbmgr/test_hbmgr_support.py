@@ -180,10 +180,19 @@ def test_argument_or_variable_is_masked_everywhere_whatever_its_name(node, secti
 
 @pytest.mark.usefixtures("no_commands")
 def test_secret_that_one_log_names_is_masked_in_the_others(node):
+    """Only the journal calls this word a token."""
     (node / "var/log/opensvc/shop.log").write_text("refused planted-journal\n")
     assert pack(node)[1]["n1/var/log/opensvc/shop.log"] == "refused ***\n"
 
 
 def test_short_argument_is_left_out_of_the_file_and_the_program_stays():
+    """The argument is too short to be masked by its value."""
     text = "[app#1]\nstart = /bin/sh --pin 123\ntimeout = 123\n"
     assert masking.without_private_values(text) == "[app#1]\nstart = /bin/sh --pin ***\ntimeout = 123\n"
+
+
+def test_argument_that_is_a_plain_word_spoils_no_other_word_and_no_key():
+    """The journal stays readable, and the context does not give the word away."""
+    text = '{"version":1,"lease":"release lease -please 10.0.0.2"}'
+    masked = masking.mask_secrets(text, ["lease", "version 1", "10.0.0.2"])
+    assert masked == '{"version":1,"lease":"release *** -p*** 10.0.0.2"}'
