@@ -74,7 +74,7 @@ class Declared:
         place = f"[{rid}]" if application.has_section else (application.units or application.command)[0]
         if stranger.place.engine:
             line = " ".join(("containers =", *map(container_spec, application.containers), name))
-            return f"if it is to stop with the service, write  {prefix}{line}  into {place}"
+            return f"if the service's application starts it, write  {prefix}{line}  into {place}"
         line = " ".join(("untracked =", *application.untracked, name))
         stop = "the unit's ExecStop=" if application.units else "the application's stop"
         remedy = f"if {stop} ends it, write  {prefix}{line}  into {place}"

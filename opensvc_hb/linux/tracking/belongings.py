@@ -43,6 +43,7 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, H
 
 TIE_ADVICE = "node_units = "  # a part of each alarm about a tie
 UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
+_END_BY_HAND = "which no further stop ends: end it by hand"  # systemd runs ExecStop= only once
 _CONTAINER_SPEC = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
 _RESTART_LINE = re.compile(r"^\s*Restart\s*=[ \t]*(always|on-)", re.MULTILINE)
 _KEYWORD_COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)
@@ -502,7 +503,7 @@ class Belongings:
         containers = (*self.own_containers, *self.containers_of(units))
         return (
             *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
-            *map(str, escaped_from((*self.units, *units))),
+            *(f"{process}, {_END_BY_HAND}" for process in escaped_from((*self.units, *units))),
             *(str(holding) for holding in containers if Containers([holding], self._run).processes()),
             *([f"perhaps untracked work, as {failure}"] if failure else []),
         )

@@ -591,7 +591,8 @@ def test_preparation_that_has_ended_is_no_untracked_work(node, line, untracked, 
 def test_stopped_unit_does_not_start_next_to_a_survivor_of_its_last_run(node, monkeypatch):
     """After a failed switch, the start would make a second copy on the same node. Another unit starts."""
     node.has({"legacy.service": {}, "app.service": {}})
-    node.systemd.active -= {"legacy.service", "app.service"}
+    node.app("legacy").stop()
+    node.app().stop()
     survivors = [EscapedProcess(read_pid(1), "legacy.service")]
     monkeypatch.setattr(
         belongings, "escaped_from", lambda units: [it for it in survivors if it.unit in units]

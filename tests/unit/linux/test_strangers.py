@@ -104,7 +104,8 @@ def test_descendant_of_unit_is_found_outside_its_control_group(tmp_path, spawn, 
     systemd = FakeSystemd(tmp_path, {unit: {"text": "ExecStart=/srv/work"}})
     belongings = Belongings(Application((unit,)), str(Root(tmp_path).run), systemd.run)
     assert belongings.unseen(tuple) == (Holding(HoldingKind.UNSEEN, "su"),)
-    assert belongings.held() == (f"process {descendant.pid} (sh, started by {unit} outside the unit)",)
+    survivor = f"process {descendant.pid} (sh, started by {unit} outside the unit)"
+    assert belongings.held() == (f"{survivor}, which no further stop ends: end it by hand",)
     assert observe(tmp_path, Holding(HoldingKind.UNIT, unit), declared(untracked=("sudo",))) == []
 
 
