@@ -501,9 +501,12 @@ class Belongings:
         failure = self.stop_record.failure if self.units and not self._application.has_section else ""
         units = self._exclusive_units()
         containers = (*self.own_containers, *self.containers_of(units))
+        escaped = [str(process) for process in escaped_from((*self.units, *units))]
+        if escaped:
+            escaped[-1] += f", {_END_BY_HAND}"
         return (
             *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
-            *(f"{process}, {_END_BY_HAND}" for process in escaped_from((*self.units, *units))),
+            *escaped,
             *(str(holding) for holding in containers if Containers([holding], self._run).processes()),
             *([f"perhaps untracked work, as {failure}"] if failure else []),
         )
