@@ -80,6 +80,7 @@ class GuardianLoop:
         containers = ChildQuery(selector, clock, find_containers)
         device_query = ChildQuery(selector, clock, partial(find_device_uses, deps.runtime), interval_s=0.0)
         devices = DeviceProofs(device_query, clock)
+        self._awaiting_answers: set[str] = set()  # services whose last scan lacked only a device's answer
         self._scanner = LeftoverScanner(
             deps.processes, deps.holdings, containers, devices, deps.is_started, clock
         )
@@ -278,6 +279,11 @@ class GuardianLoop:
 
     def _reset_node(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
         stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
+        # After a poison pill the reset is due at once, and the kernel has only just been asked.
+        while self._lacks_only_answers(set(action.services) - stopped_names):
+            if not self._scanner.devices.query.wait(order.at(schedule.DEVICE_ANSWER_SHARE)):
+                break
+            stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
         live_names = (service for service in action.services if service not in stopped_names)
         active_holdings = {service: self._active_leftovers.get(service, ()) for service in live_names}
         if not active_holdings:
@@ -285,6 +291,10 @@ class GuardianLoop:
         reason_text = reset_reason(order, active_holdings, now)
         reset_outcome = self._resetter.reset(f"{reason_text}: reset")
         self._report(action.services, f"{reason_text}: {reset_outcome}", alarm=True)
+
+    def _lacks_only_answers(self, services: set[str]) -> bool:
+        """Tell whether all these services would count as ended if the kernel showed their devices free."""
+        return bool(services) and services <= self._awaiting_answers
 
     # -- scanning for leftovers -----------------------------------------------------------------------
 
@@ -303,11 +313,14 @@ class GuardianLoop:
         observations: dict[str, schedule.Observation] = {}
         # A service that is being killed is not scanned, so its last leftovers remain the reason for a reset.
         self._active_leftovers = {n: v for n, v in self._active_leftovers.items() if n in self._kill_queue}
+        self._awaiting_answers.clear()
         for service, svcname in scan_svcs.items():
             scan, was_stopped = scans[svcname], service in self._clean_stops
             busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
             is_active = bool(scan.active or scan.unanswered)
             is_visible = not scan.unknown
+            if scan.unanswered and not (scan.active or busy) and (was_stopped or is_visible):
+                self._awaiting_answers.add(service)
             observations[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
             unverified_items: tuple[str, ...] = ()
             if now >= order.at(schedule.ABORT_SHARE):

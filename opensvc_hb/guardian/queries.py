@@ -1,4 +1,4 @@
-"""Which declared containers exist, and who uses a device? A child asks, and is never waited for.
+"""Which declared containers exist, and who uses a device? A child asks.
 
 An engine or a disk may hang, and the guardian must not. Runs in: the guardian process.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pickle
+import select
 import selectors
 from dataclasses import dataclass
 from typing import Callable, Generic, Mapping, NamedTuple, Sequence, TypeVar
@@ -73,6 +74,18 @@ class ChildQuery(Generic[Subject, Reply]):
         self.queried_at = 0.0  # when the query that gave the latest answer began
         self._query_began_at = 0.0
         self._child_pid = 0
+        self._read_fd = -1  # the pipe from the child, while there is one
+
+    def wait(self, deadline: float) -> bool:
+        """Wait for the running query; return False if there is none, or it has not ended by `deadline`."""
+        if not self._child_pid:
+            return False
+        while self._child_pid:
+            left_s = deadline - self.clock()
+            if left_s <= 0 or not select.select([self._read_fd], [], [], left_s)[0]:
+                return False
+            self.selector.get_key(self._read_fd).data()
+        return True
 
     def begin(self, subjects: Sequence[Subject]) -> None:
         """Begin a query, unless one is running or has just begun."""
@@ -88,6 +101,7 @@ class ChildQuery(Generic[Subject, Reply]):
                 os.close(write_fd)
                 if not self._child_pid:
                     os.close(read_fd)
+            self._read_fd = read_fd
             self.selector.register(read_fd, selectors.EVENT_READ, lambda: self._receive(read_fd, buffer))
 
     def _write_answer(self, subjects: Sequence[Subject], write_fd: int) -> None:

@@ -25,6 +25,7 @@ KILL_SHARE = 0.75  # the guardian kills what is left, and runs the stop action o
 NOTICE_SHARE = 0.85
 ABORT_SHARE = 0.87  # the guardian kills stop actions that still run, so they cannot disturb the peer
 RESET_SHARE = 0.9  # the guardian resets the node unless all services are proven stopped
+DEVICE_ANSWER_SHARE = 0.94  # until then the reset waits, if only the answer about a device is missing
 # In case the guardian hangs: the node is reset unless the guardian has reported by then that all is stopped.
 HUNG_RESET_SHARE = 0.95
 
