@@ -186,7 +186,8 @@ class GuardianLoop:
             self._notice.update(order, self._active_leftovers, len(stopped_names) == len(order.services), now)
             for action in actions:
                 if isinstance(action, schedule.ResetNode):
-                    self._reset_node(action, order, now)
+                    stopped_names = self._scan_before_reset(action, order, now)
+                    self._reset_node(action, order, stopped_names, now)
             self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))
             still_running = [pair for pair in order.services if pair[0] not in stopped_names]
             self._report_gone([pair for pair in order.services if pair[0] in self._unstopped & stopped_names])
@@ -277,13 +278,19 @@ class GuardianLoop:
         message = f"the guardian's stop action of {job.service} {cause} after {job.took_s:.1f} s{output_text}"
         self._report((job.service,), message, alarm=True)
 
-    def _reset_node(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
+    def _scan_before_reset(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> frozenset[str]:
+        """Return the services that one more scan proves stopped."""
         stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
         # After a poison pill the reset is due at once, and the kernel has only just been asked.
         while self._lacks_only_answers(set(action.services) - stopped_names):
             if not self._scanner.devices.query.wait(order.at(schedule.DEVICE_ANSWER_SHARE)):
                 break
             stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
+        return stopped_names
+
+    def _reset_node(
+        self, action: schedule.ResetNode, order: GuardOrder, stopped_names: frozenset[str], now: float
+    ) -> None:
         live_names = (service for service in action.services if service not in stopped_names)
         active_holdings = {service: self._active_leftovers.get(service, ()) for service in live_names}
         if not active_holdings:
