@@ -12,6 +12,7 @@ Called by `checker`.
 
 from __future__ import annotations
 
+import math
 from typing import Callable
 
 from opensvc_hb.core.model import effects as fx
@@ -47,8 +48,9 @@ class SuspendChecker:
         # Nodes that were reverted to an older incarnation than their peers have heard.
         self._reverted_nodes: set[str] = set()
         self._up_since: dict[tuple[str, str], float] = {}
-        # By node, whether a pill for it was still unwritten at its last takeover.
-        self._has_missed_pill: dict[str, bool] = {}
+        # The nodes for which a pill was still unwritten at their last takeover, each with the time when it
+        # obeyed that pill; infinite until then.
+        self._missed_pill_obeyed_at: dict[str, float] = {}
         world.on_resumed = self._on_resumed
 
     def allows_double_run(self, service: str, nodes: list[str]) -> bool:
@@ -83,9 +85,11 @@ class SuspendChecker:
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             peer = entry.text.split()[3]
             self._lease_lost_at[peer] = now
-            self._has_missed_pill[node] = self._has_unwritten_pill(peer, node)
+            self._missed_pill_obeyed_at.pop(node, None)
+            if self._has_unwritten_pill(peer, node):
+                self._missed_pill_obeyed_at[node] = math.inf
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # checked for two nodes only
-            if self._has_missed_pill.get(node):
+            if self._obeys_missed_pill(node, service):
                 return
             # A revert counts as a lost lease: the services' memory is older than their data.
             loss_at = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
@@ -97,6 +101,14 @@ class SuspendChecker:
             is_latest_loss = all(loss_at >= at for other, at in self._lease_lost_at.items() if other != node)
             message = f"{node} ends {service}, and was the last one to take over"
             self._require(is_latest_loss, message, "old word obeyed")
+
+    def _obeys_missed_pill(self, node: str, service: str) -> bool:
+        """Tell whether a missed pill excuses a stop. It excuses none of a service that started afterwards."""
+        if node not in self._missed_pill_obeyed_at:
+            return False
+        obeyed_at = min(self._missed_pill_obeyed_at[node], self._world.now)
+        self._missed_pill_obeyed_at[node] = obeyed_at
+        return self._up_since.get((node, service), 0.0) <= obeyed_at
 
     def _has_unwritten_pill(self, sender: str, node: str) -> bool:
         """Tell whether `sender` has acquired the lease of `node`, and its slot does not show that yet."""
