@@ -38,6 +38,7 @@ nav:
       - More nodes: more-nodes.md
   - Operate:
       - Troubleshooting: troubleshooting.md
+      - The verdict: verdict.md
       - Planned work: planned-work.md
       - Monitored resources: monitoring.md
       - Checks and failback: placement.md

@@ -4,6 +4,8 @@ import time
 from datetime import datetime, timezone
 from pathlib import Path
 
+from verdict_builders import evidence_of
+
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
@@ -60,7 +62,7 @@ class WebCluster:
         counters = {
             link.id: LinkCounters(link.id, LinkRole.SENDER, last_at=now) for link in core.config.links
         }
-        return status_document(core, counters, DaemonProblems(), now)
+        return status_document(core, counters, DaemonProblems(), now, evidence_of(self.world, node))
 
     def evaluations(self, node):
         """Return the answer to `statuses`: each service has an address, a file system and an application."""

@@ -9,6 +9,8 @@
   vars:
     reason: patch day by Ansible
     reboot_after_upgrade: true
+    require_well: true
+    verdict: "{{ (before.stdout | from_json).verdict | default({'level': 'unknown', 'text': 'the release is older'}) }}"
     is_apt: "{{ ansible_facts.pkg_mgr == 'apt' }}"
     standby: "{{ (before.stdout | from_json).standby.get((before.stdout | from_json).node) }}"
     is_interrupted: "{{ standby is mapping and standby.why == reason }}"
@@ -49,6 +51,13 @@
           ansible.builtin.command: hbmgr status --exit-code
           changed_when: false
           when: not is_interrupted
+
+        # The first upgrade makes the nodes differ, so only the first node can demand that nothing is unknown.
+        - name: Refuse to begin unless a power cut would be survived
+          ansible.builtin.assert:
+            that: verdict.level == 'well' or (verdict.level == 'chosen' and standby is mapping)
+            fail_msg: "{{ verdict.text }}: see hbmgr status, or add -e require_well=false"
+          when: require_well | bool and not is_interrupted and inventory_hostname == ansible_play_hosts_all[0]
 
         # If an operator has put the node in standby, that order stays.
         - name: Move the services away

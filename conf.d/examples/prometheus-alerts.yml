@@ -1,4 +1,4 @@
-# Alerts for Prometheus, on what the daemon of each node writes for node_exporter: docs/notifications.md.
+# Alerts for Prometheus, on the file for node_exporter or on /metrics of hbmgr web: docs/notifications.md.
 # Name this file below rule_files in prometheus.yml.
 groups:
   - name: opensvc-hb
@@ -12,6 +12,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the daemon has written no metrics for {{ $value | humanizeDuration }}"
           description: "On that node: systemctl status opensvc-hb; journalctl -u opensvc-hb"
+
+      # The page of hbmgr web answers without the daemon, with this one metric.
+      - alert: OpensvcHbDaemonDown
+        expr: opensvc_hb_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the daemon does not answer"
+          description: "On that node: systemctl status opensvc-hb; journalctl -u opensvc-hb"
+
+      # If all nodes are off, no metric is left that could say so.
+      - alert: OpensvcHbMetricsGone
+        expr: present_over_time(opensvc_hb_up[1d]) unless opensvc_hb_up
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has no metrics any more"
+          description: "See whether that node is up. For a node that was removed, this alert ends after a day."
+
+      # The label `level` tells a fault (error, warning) from a doubt (unknown) and a person's order (chosen).
+      - alert: OpensvcHbNotWell
+        expr: opensvc_hb_verdict{level!="well"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: not all is well, the verdict is: {{ $labels.level }}"
+          description: "Each finding says what to do. On any node: hbmgr status"
 
       # A node that is down has no metrics at all; the other one counts.
       - alert: OpensvcHbServiceDown

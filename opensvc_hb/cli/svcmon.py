@@ -118,8 +118,15 @@ class _StatusDisplay:
                 sys.stdout.write(json.dumps(shown_statuses, indent=4, sort_keys=True) + "\n")
             else:
                 self._print_table(shown_statuses, status_style, verbose)
+                if sys.stdout.isatty():  # programs read the table, so only a person gets this line
+                    self._print_verdict()
         sys.stdout.flush()
         return int(ExitCode.FAILED if self.failed else ExitCode.DONE)
+
+    def _print_verdict(self) -> None:
+        verdict = ask_daemon(self.root, {"request": "status"}).get("status", {}).get("verdict")
+        if verdict is not None and verdict["level"] != "well":
+            sys.stdout.write(f"\nhb: {verdict['text']}: see hbmgr status\n")
 
     def _report_error(self, text: str) -> None:
         self.failed = True

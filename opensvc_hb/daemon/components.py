@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import os
 import threading
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Optional, cast
@@ -22,8 +23,8 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.alarms import slow_actions
-from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.comparison import NodeComparer
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.file_check import ConfigFileChecker
 from opensvc_hb.daemon.configuration.files import ClusterFiles
@@ -40,10 +41,14 @@ from opensvc_hb.daemon.journal_exchange import JournalExchange
 from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
+from opensvc_hb.daemon.process import crash_mark
 from opensvc_hb.daemon.process.inherited_state import Inherited, guardian_config, save_boot_id
 from opensvc_hb.daemon.process.thread_priority import start_links
 from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.report_exchange import ReportExchange
 from opensvc_hb.daemon.store.thread import StoreThread
+from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
+from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
@@ -104,7 +109,16 @@ class Components:
             watch_interval_s=settings.monitor_interval_s,
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
         )
-        self._comparisons = NodeComparer(self.board, str(root.run / "hb.comparison"), runner.compare)
+        adapt_commands = partial(reword, root, choose_agent(root).active)
+        self._reports = ReportExchange(self.board, self._judge, adapt_commands)
+        self._comparisons = NodeComparer(
+            self.board,
+            str(root.run / "hb.comparison"),
+            runner.compare,
+            self._recheck_faults,
+            self._reports.wake,
+        )
+        self._has_crashed = crash_mark.set_mark(root)
         self._openha_detector = OpenHaDetector(root, clock=boottime)
         self._openha_detector.check()  # logs a running OpenHA
         check_folders, shorten = partial(unwritable_dir_error, root), partial(truncate_output_files, root)
@@ -113,7 +127,12 @@ class Components:
         # components that act
         board, fence_log = self.board, FenceLog(root.var)
         self._fences = FenceManager(
-            (), inbox.put, heard_at=board.heard_at, incarnation_of=board.incarnation_of, history=fence_log
+            (),
+            inbox.put,
+            period_s=STATUS_INTERVALS_MAX * settings.status_interval_s,
+            heard_at=board.heard_at,
+            incarnation_of=board.incarnation_of,
+            history=fence_log,
         )
         self._reservations = ReservationWatch(inbox.put, action_env)
         self.guardian = inherited.make_guardian(loaded)  # the event loop's client of the guardian
@@ -173,7 +192,10 @@ class Components:
             origins=lambda: self._journal_exchange.origins.by_service,
             probe_next=self._status_cache.probe_next,
             compare=self._comparisons.refresh,
-            adapt_commands=partial(reword, root, choose_agent(root).active),
+            evidence=self._evidence,
+            last_verdict=lambda: self._reports.verdict,
+            acknowledge_crash=self._acknowledge_crash,
+            adapt_commands=adapt_commands,
         )
         self._request_handler = RequestHandler(inbox, self._sources, access_rights)
         self._control_server = ControlServer(root.socket, self._request_handler.handle, access_rights)
@@ -190,6 +212,7 @@ class Components:
             component.start()
         self._drop_in_watch.start()
         self._comparisons.start()
+        self._reports.start()
         self._journal_exchange.start()
         self._control_server.start(accept_now=False)
 
@@ -208,9 +231,11 @@ class Components:
         self._reservations.follow(state)
         self._fences.follow(state)
         self._comparisons.follow(state)
+        self._reports.follow(state)
 
     def close(self) -> None:
         """Shut all components down; pending decisions are stored and reported first."""
+        crash_mark.remove_mark(self._root)
         self._health.close()
         self._file_check.closing.set()
         self._inherited_state.supervisor.close()
@@ -258,7 +283,8 @@ class Components:
             **etcd_carriers(files.settings.etcd, self._etcd_identities, config),
         }
         self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
-        put, documents = self._inbox.put, (self._comparisons.documents, self._journal_exchange.documents)
+        put = self._inbox.put
+        documents = (self._comparisons.documents, self._reports.documents, self._journal_exchange.documents)
         return Links(config, keys, incarnations, put, boottime, carriers, None, veto, self._former, documents)
 
     # -- callbacks between the components --------------------------------------------------------
@@ -299,8 +325,30 @@ class Components:
             return None
         return cast(NodeStatus, self._sources.adapt_commands(full_status(self._sources, self.board.state)))
 
+    def _judge(self, state: NodeState) -> ClusterVerdict:
+        inputs = AlarmInput(state, boottime(), self._collect_problems(), self._sources.counters())
+        return judge_cluster(inputs, self._evidence(state))
+
+    def _evidence(self, state: NodeState) -> Evidence:
+        return replace(
+            self._comparisons.evidence(state),
+            reports=self._reports.reports(state, boottime()),
+            accepted=self.board.loaded.files.settings.accept_unprotected,
+        )
+
+    def _recheck_faults(self) -> None:
+        """Ask again about all that has an alarm here, because an operator may just have repaired it."""
+        verdict = self._reports.verdict
+        for name in {alarm.service for alarm in verdict.own_alarms} - {""} if verdict else ():
+            self._status_cache.probe_next(self.board.svcname_of(name), invalidate=False)
+        if not all(status.is_healthy for status in self._fences.statuses.values()):
+            self._fences.poll_now()
+
+    def _acknowledge_crash(self) -> None:
+        self._has_crashed = False
+        self._reports.wake()
+
     def _collect_problems(self) -> DaemonProblems:
-        findings = self._comparisons.findings(self.board.state) if self.board.state else {}
         journal_stats = self._journal.statistics()
         backlog_text = f"{journal_stats.unwritten} entries wait for space, {journal_stats.lost} were lost"
         return DaemonProblems(
@@ -328,8 +376,7 @@ class Components:
             fences=self._fences.statuses,
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),
-            warnings=[f"{finding[0]}: {finding[2]}" for finding in findings.get("warnings", ())],
-            node_differences=findings.get("errors", ()),
+            has_crashed=self._has_crashed,
             peer_versions=self._journal_exchange.peer_versions,
             conf_services=frozenset(path.stem for path in self._root.etc.glob("*.conf")),
         )

@@ -25,6 +25,22 @@ NotifyStatus = TypedDict(
 )
 
 
+class FindingStatus(AlarmStatus):
+    node: str  # the node that has found it, where the command is to be typed; "" for a conclusion
+
+
+class VerdictStatus(TypedDict):
+    level: str  # one of `findings.LEVELS`
+    text: str
+
+
+class ReadinessStatus(TypedDict):
+    answer: str  # ready, not ready or unknown
+    cause: str
+    fix: str
+    chosen: bool
+
+
 class LeaseStatus(TypedDict):
     left_s: Optional[float]  # seconds until the lease expires and local services are stopped; None if unknown
     lasts_s: float
@@ -97,6 +113,8 @@ class ServiceStatus(TypedDict, total=False):
     placement: Optional[RuleStatus]  # the rule that explains the service's placement; its id may be ""
     relations: list[RelationStatus]
     cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
+    protection: str  # the value of a `Protection`
+    readiness: dict[str, ReadinessStatus]  # the answer of each spare node; empty unless the service runs
 
 
 class NodeStatus(TypedDict, total=False):  # the whole document; empty if no daemon answered
@@ -114,7 +132,9 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     peers: dict[str, PeerStatus]
     links: list[LinkStatus]
     services: dict[str, ServiceStatus]
-    alarms: list[AlarmStatus]
+    verdict: VerdictStatus
+    findings: list[FindingStatus]  # the findings of all nodes
+    alarms: list[AlarmStatus]  # the alarms of this node
     notes: list[str]
     guards: list[str]  # the subset of `notes` that describes the fencing methods
     takeovers: int

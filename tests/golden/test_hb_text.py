@@ -6,6 +6,7 @@ from datetime import timedelta, timezone
 from pathlib import Path
 
 import pytest
+from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.arguments import DAILY, OTHER_GROUPS, make_parser
 from opensvc_hb.cli.hbmgr.asking import wrap_text
@@ -23,9 +24,10 @@ from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, Start
 from opensvc_hb.daemon.advice.failure_forecast import forecast
-from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems, Severity
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.journal.writer import JournalRecord
+from opensvc_hb.daemon.verdict.records import Finding
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
@@ -61,7 +63,7 @@ ZONE = timezone(timedelta(hours=2))
 
 def page(world, node, notices=NOTHING):
     core = world.hosts[node].core
-    return status_document(core, counters(world, node), notices, world.now)
+    return status_document(core, counters(world, node), notices, world.now, evidence_of(world, node))
 
 
 @pytest.fixture
@@ -103,11 +105,14 @@ def test_short_status_page_still_shows_warnings_and_missing_split_brain_protecti
     """A note that describes a guard is left out; the lack of a guard is not."""
     world.command(NODES[0], "registry", Verb.SWITCH)
     world.run(5)
-    text = status_text(page(world, NODES[0], DaemonProblems(warnings=("web: /srv stays here",))))
+    core = world.hosts[NODES[0]].core
+    evidence = evidence_of(world, NODES[0])
+    doubt = Finding("undeclared-use", Severity.UNKNOWN, "/srv stays here", node=NODES[0])
+    evidence.checked[NODES[0], "busybox.opensvc.com"] = [doubt]
+    text = status_text(status_document(core, counters(world, NODES[0]), NOTHING, world.now, evidence))
     assert "--all" in text
     assert "away from its first node" in text
-    assert "note  web: /srv stays here" in text
-    core = world.hosts[NODES[0]].core
+    assert text.count("note  busybox: /srv stays here") == 1
     bare = replace(core, config=replace(core.config, links=core.config.links[::2]))
     assert "note  no guard" in status_text(
         status_document(bare, counters(world, NODES[0]), NOTHING, world.now)
@@ -351,7 +356,15 @@ def test_check_command_prints_overall_result_before_the_services(name, errors, o
     notes = ("fence_ipmilan was never tried with --off: hbmgr fence test deb2.opensvc.com --off",)
     names = {service.name: service.svcname for service in pair.services.values()}
     summary = f"{NODES[0]} with 4 links and 2 services"
-    found = CheckFindings(errors, notes, summary, obstacles, forecast(pair), names)
+    found = CheckFindings(
+        errors,
+        notes,
+        summary,
+        obstacles,
+        forecast(pair),
+        names,
+        verdict={"level": "well", "text": "all is well"},
+    )
     lines = [*verdict_lines(found), *errors, *obstacles, *detail_lines(found, "hbmgr check", is_all)]
     check(name, wrap_text("\n".join(lines)) + "\n")
 
@@ -370,8 +383,8 @@ def test_status_of_large_cluster_shows_active_and_next_node_of_each_service():
     def service(has_it, nodes, **why):
         states = {node: {"state": "STARTED" if node == has_it else "STOPPED"} for node in nodes}
         rule = {"id": "S4", "sentence": "the peer is alive and has it"}
-        cannot = {node: why.get(node, "") for node in nodes}
-        return {"instances": states, "nodes": nodes, "rule": rule, "cannot_start": cannot}
+        readiness = {node: {"cause": why.get(node, "")} for node in nodes if node != has_it}
+        return {"instances": states, "nodes": nodes, "rule": rule, "readiness": readiness}
 
     frozen = "it is frozen on node3"
     services = {"shop": service("node2", names, node3=frozen), "web": service("node1", names[:2])}

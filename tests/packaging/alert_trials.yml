@@ -89,3 +89,24 @@ tests:
             exp_annotations:
               summary: "db runs on none of n1 n2"
               description: "On one of them: hbmgr status db"
+
+  - name: behind the page, n1 has no daemon, n2 is gone, and n3 says that a service is held
+    interval: 15s
+    input_series:
+      - series: 'opensvc_hb_up{instance="n1"}'
+        values: "1x4 0x76"
+      - series: 'opensvc_hb_up{instance="n2"}'
+        values: "1x4 stale"
+      - series: 'opensvc_hb_verdict{instance="n3", level="chosen"}'
+        values: "1x80"
+      - series: 'opensvc_hb_verdict{instance="n3", level="error"}'
+        values: "0x80"
+      - series: 'opensvc_hb_verdict{instance="n4", level="well"}'
+        values: "1x80"
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="OpensvcHbDaemonDown", instance="n1"}', value: 1}
+          - {labels: '{alertname="OpensvcHbMetricsGone", instance="n2"}', value: 1}
+          - {labels: '{alertname="OpensvcHbNotWell", instance="n3"}', value: 1}

@@ -62,7 +62,7 @@ class HbOpenHa(Resource):
         if not reply.get("ok"):
             self.passive = bool(reply.get("running", True))
             return self.report(Status.WARN, UNDETERMINED_TEXT if self.passive else NOT_RUNNING_TEXT)
-        for note in reply.get("notes", ()):
+        for note in (*reply.get("notes", ()), *reply.get("warnings", ())):
             self.say(str(note))
         state = str(reply.get("state") or "UNKNOWN").lower()
         if reply.get("marked") == "FROZEN_START":

@@ -188,7 +188,7 @@ def _add_show_cmds(add_command: AddCommandParser) -> None:
     status = add_command("status", "show alarms, peers, links and services")
     _value(status, "services", "SVC[,SVC...]", "only these, with their alarms", nargs="?")
     _add_flag(status, "--all", "also the lease, each link, and each rule")
-    _add_flag(status, "--exit-code", "0 no alarm, 1 alarms")
+    _add_flag(status, "--exit-code", "1 if any node has found a fault, else 0")
     _add_flag(status, "--watch", "draw it again and again, until Ctrl-C", "-w")
     _value(status, "--interval", "SECONDS", "with --watch: between two looks (1)", type=_as_secs, default=1.0)
     add_command("links", "show each line of the monitor file, with counters")

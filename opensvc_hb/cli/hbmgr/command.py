@@ -35,6 +35,7 @@ from opensvc_hb.cli.hbmgr.keygen import make_key
 from opensvc_hb.cli.hbmgr.status.command import show_links, show_metrics, show_status
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root, node_name, root
+from opensvc_hb.parsing.printable import sanitize
 
 # These commands fail at once on an unconfigured node, instead of complaining about each missing file.
 _CLUSTER_COMMANDS = ("add", "check", "guard", "remove")
@@ -203,14 +204,16 @@ def _show_check(options: argparse.Namespace, report: Any, command: str) -> ExitC
     exit_code = ExitCode.CONFIGURATION if report.errors else ExitCode.FAILED if errors else ExitCode.DONE
     if options.format == "json":
         document = {"ok": not errors, "errors": errors, "notes": report.notes, "warnings": report.warnings}
+        if report.verdict is not None:
+            document["verdict"] = report.verdict
         print_json({**document, **({} if report.forecast is None else {"grade": report.forecast.as_json()})})
         return exit_code
     for line in verdict_lines(report):
-        print_text(line, sys.stdout)
+        print_text(sanitize(line), sys.stdout)
     for line in errors:
-        print_text(line, sys.stderr)
+        print_text(sanitize(line), sys.stderr)
     for line in detail_lines(report, command, options.all):
-        print_text(line, sys.stdout)
+        print_text(sanitize(line), sys.stdout)
     return exit_code
 
 

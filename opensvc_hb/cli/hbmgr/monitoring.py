@@ -13,8 +13,9 @@ from opensvc_hb.daemon.journal.format import format_wall_time
 from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
 from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.findings import LEVELS, WELL, finding_lines, findings_of, verdict_of
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import printable
 from opensvc_hb.runner.protocol.messages import Request
 from opensvc_hb.runner.worker.notifications import run_notify_command
@@ -25,26 +26,27 @@ DAEMON_REPLY_LIMIT_S = 8.0  # NRPE gives up after 10 s, so we must answer sooner
 
 def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
     """Answer as a plugin of Nagios and Icinga; the worst reason comes first."""
+    level = "unknown"
     try:
-        plugin_state, reasons = _health_of(query(root, {"request": "status"}, DAEMON_REPLY_LIMIT_S)["status"])
+        status = query(root, {"request": "status"}, DAEMON_REPLY_LIMIT_S)["status"]
+        level = verdict_of(status)["level"]
+        plugin_state, reasons = _health_of(status)
     except HbError as error:
         plugin_state, reasons = "UNKNOWN" if isinstance(error, DaemonForbidden) else "CRITICAL", [str(error)]
     # Nagios reads everything after a "|" as performance data.
     plugin_text = "\n".join(printable(reason, 400) for reason in reasons).replace("|", "/")
-    print_result(options, {"state": plugin_state, "reasons": reasons}, f"{plugin_state}: {plugin_text}\n")
+    document = {"state": plugin_state, "reasons": reasons, "level": level}
+    print_result(options, document, f"{plugin_state}: {plugin_text}\n")
     return ExitCode(NAGIOS_STATES.index(plugin_state))
 
 
 def _health_of(status: NodeStatus) -> tuple[str, list[str]]:
-    findings: dict[str, list[str]] = {"error": [], "warning": []}
-    for name, service in status["services"].items():
-        target_state, is_frozen = service.get("wish"), set(states_of(service).values()) == {"FROZEN_STOP"}
-        if (target_state["word"] == "on" if target_state else not is_frozen) and not runs_on(service):
-            findings["error"].append(f"{name} runs nowhere")
-    for alarm in status["alarms"]:
-        findings[alarm.get("severity", "error")].append(f"{alarm['service']}: {alarm['text']}".lstrip(": "))
-    plugin_state = "CRITICAL" if findings["error"] else "WARNING" if findings["warning"] else "OK"
-    return plugin_state, [*findings["error"], *findings["warning"]] or ["each wanted service runs, no alarm"]
+    verdict = verdict_of(status)
+    findings = sorted(findings_of(status), key=lambda finding: LEVELS.index(finding["severity"]))
+    reasons = finding_lines(status, findings)
+    # A monitoring system shows only the first line in its overview, so that line also has the worst reason.
+    first_line = ": ".join([verdict["text"], *reasons[:1]])
+    return {WELL: "OK", "error": "CRITICAL"}.get(verdict["level"], "WARNING"), [first_line, *reasons[1:]]
 
 
 def send_test(options: argparse.Namespace, root: Root) -> ExitCode:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 import textwrap
 from datetime import tzinfo
@@ -13,6 +12,14 @@ from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.findings import (
+    WELL,
+    finding_lines,
+    findings_of,
+    group_findings,
+    is_alarm,
+    verdict_of,
+)
 from opensvc_hb.parsing.printable import escape_document
 
 if TYPE_CHECKING:  # importing this at run time would slow down `hbmgr status`
@@ -22,9 +29,6 @@ Verbosity = Literal["all", "unusual", "none"]
 MAX_COLS = 80
 # The label of a booting node's first message. The daemon counts it as rejected, but it is harmless.
 NAME_QUERY = "call of a machine just switched on"
-_SVC_MARK = "\0"
-# Matches a command that accepts several services, as SVC,SVC.
-_LIST_CMD = re.compile(rf"(?:hbmgr (?!events)\S+|svcmgr -s) {_SVC_MARK}")
 
 _OWNING_STATES = frozenset({"STARTED", "FROZEN_START", "STARTING", "START_READY"})
 
@@ -51,67 +55,56 @@ def status_text(
 ) -> str:
     """Return the status page; it is short if there is no alarm, and all nodes and links are up."""
     document = escape_document(document)
-    text, notes = verdict(document, zone)
+    lines = verdict_lines(document, colours)
     if upgrade_note:
-        text = text if document["alarms"] else "no alarm, but the upgrade is not finished"
-        notes.insert(0, upgrade_note)
-    lines = [_colourize(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
-    lines += [line for note in notes for line in wrap_lines("note  ", 6, note)]
+        if verdict_of(document)["level"] == WELL:
+            lines = [_colourize("no alarm, but the upgrade is not finished", _YELLOW, colours)]
+        lines += wrap_lines("note  ", 6, upgrade_note)
+    alarms = alarm_lines(document, colours)
+    lines += [*alarms, *note_lines(document)]
     links, peers = document["links"], document["peers"]
     links_up = all(link["status"] == "UP" for link in links) and all(p["hears_us"] for p in peers.values())
-    if shows_all or document["alarms"] or not links_up:
-        lines += [*alarm_lines(document, colours), "", *node_lines(document)]
+    if shows_all or alarms or not links_up:
+        lines += ["", *node_lines(document)]
         lines += ["", "links", *links_lines(document, colours), "", *services_lines(document, colours, zone)]
     else:
         nodes = ", ".join([f"{document['node']} (here)", *peers])
         lines += ["", *services_lines(document, colours, zone, details="unusual"), ""]
         lines += wrap_lines("", 4, f"nodes up: {nodes}; links up: {len(links)}; more: --all")
-    for note in document["notes"]:
+    for note in remarks(document):
         if shows_all or note not in document.get("guards", ()):
             lines += ["", *wrap_lines("note  ", 6, note)]
     return "\n".join(lines) + "\n"
 
 
-def verdict(document: st.NodeStatus, time_zone: Optional[tzinfo] = None) -> tuple[str, list[str]]:
-    """Return the status in a few words; also notes on standby and, without an alarm, on takeovers."""
-    if alarm_count := len(grouped_alarms(document)):
-        return "1 alarm" if alarm_count == 1 else f"{alarm_count} alarms", standby_notes(document, time_zone)
-    notes, standby_texts = takeover_notes(document), standby_notes(document, time_zone)
-    headline = "no alarm, but a node is in standby" if standby_texts else "all is well"
-    return "no alarm, but not every service is protected" if notes else headline, [*standby_texts, *notes]
+def verdict_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
+    verdict = verdict_of(document)
+    colour = {WELL: _GREEN, "error": _RED}.get(verdict["level"], _YELLOW)
+    return [_colourize(line, colour, colours) for line in wrap_lines("", 0, verdict["text"])]
 
 
-def standby_notes(document: st.NodeStatus, time_zone: Optional[tzinfo] = None) -> list[str]:
-    return [
-        f"{node} is in standby{order_origin_text(order, time_zone)}; to end that: hbmgr online {node}"
-        for node, order in document.get("standby", {}).items()
+def finding_notes(document: st.NodeStatus) -> list[str]:
+    """Return the findings that are no alarms, except a doubt that the note about its service quotes."""
+    notes = [finding for finding in findings_of(document) if not is_alarm(finding)]
+    conclusions = {note["service"]: note["text"] for note in notes if not note["node"]}
+    shown = [
+        note for note in notes if not (note["node"] and note["text"] in conclusions.get(note["service"], ""))
     ]
+    return finding_lines(document, shown)
 
 
-def takeover_notes(document: st.NodeStatus) -> list[str]:
-    """Return why services would not be taken over now, also if that is intended. A note is no alarm."""
-    if document["phase"] != "running":
-        return [f"this daemon is {document['phase']}, and takes nothing over now"]
-    notes: list[st.AlarmStatus] = [
-        {"id": "", "service": name, "subject": "", "severity": "", "text": reason, "command": ""}
-        for name, service in document["services"].items()
-        if (reason := _why_unprotected(document["node"], name, service))
-    ]
-    return [text for text, _commands in grouped_alarms({"alarms": notes})]
+def note_lines(document: st.NodeStatus) -> list[str]:
+    return [line for note in finding_notes(document) for line in wrap_lines("note  ", 6, note)]
 
 
-def _why_unprotected(own_node: str, name: str, service: st.ServiceStatus) -> str:
-    states, up_nodes, target_order = st.states_of(service), st.runs_on(service), service.get("wish") or {}
-    if not up_nodes:
-        text = "it runs on no node" + (" whose state is known" if "UNKNOWN" in states.values() else "")
-        return "" if target_order.get("word") == "off" else text
-    if states[up_nodes[0]] == "FROZEN_START":
-        return f"it is frozen on {up_nodes[0]} (maintenance mode), so no node would take it over"
-    why = {node: f"it is {state} on {node}" for node, state in states.items() if state != "STOPPED"}
-    if states[own_node] == "FROZEN_STOP":
-        why[own_node] = f"it is frozen on {own_node}; there: hbmgr unfreeze {name}"
-    reasons = [service.get("cannot_start", {}).get(n) or why.get(n, "") for n in states if n not in up_nodes]
-    return f"no node could take it over: {'; '.join(reasons)}" if reasons and all(reasons) else ""
+def remarks(document: st.NodeStatus) -> list[str]:
+    """Return the status's `notes` that are no findings. They describe settings."""
+    finding_texts = set()
+    for finding in findings_of(document):
+        finding_texts.add(
+            f"{finding['service']}: {finding['text'].removesuffix(finding['command']).rstrip()}"
+        )
+    return [note for note in document["notes"] if note not in finding_texts]
 
 
 def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
@@ -125,28 +118,8 @@ def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
 
 def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
     """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
-    # Equal alarms of different services are grouped, with a placeholder for the service's name.
-    alarm_groups: dict[tuple[bool, str, str], list[str]] = {}
-    for alarm in document["alarms"]:
-        service, command = alarm["service"], alarm.get("command", "")  # older daemons send no command
-        text = alarm["text"].removesuffix(command).rstrip()
-        if alarm.get("id") == "configuration-error" and alarm["subject"] in document["services"]:
-            service, text = alarm["subject"], text.removeprefix(f"{alarm['subject']}: ")
-        if service:
-            pattern = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
-            text, command = pattern.sub(_SVC_MARK, text), pattern.sub(_SVC_MARK, command)
-        services = alarm_groups.setdefault((bool(service), text, command), [])
-        if service and service not in services:
-            services.append(service)
-    lines = []
-    for (_is_of_service, text, command), services in alarm_groups.items():
-        name_prefix = f"{', '.join(services)}: " if services else ""
-        names = services if _SVC_MARK in command and not _LIST_CMD.match(command) else [",".join(services)]
-        commands = [command.replace(_SVC_MARK, name) for name in names if command]
-        lines.append(
-            (name_prefix + text.replace(_SVC_MARK, services[0] if len(services) == 1 else "SVC"), commands)
-        )
-    return lines
+    groups = group_findings(filter(is_alarm, findings_of(document)), document["services"])
+    return [(group.text_for(document["node"]), group.commands) for group in groups]
 
 
 def node_lines(document: st.NodeStatus) -> list[str]:
@@ -288,11 +261,11 @@ def _nodes(service: st.ServiceStatus) -> list[str]:
 
 
 def _successors_text(service: st.ServiceStatus) -> str:
-    """Return which nodes could take a service now, in order, and why others could not."""
-    why = service["cannot_start"]
-    standbys = _nodes(service)[1:]
-    ready = ", ".join(node for node in standbys if not why.get(node)) or "nobody"
-    return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in standbys if why.get(node))])
+    """Return which nodes are ready for a service, in order, and why the others are not."""
+    answers = service["readiness"]
+    causes = {node: answers[node]["cause"] for node in _nodes(service) if node in answers}
+    ready = ", ".join(node for node, cause in causes.items() if not cause) or "nobody"
+    return "; ".join([f"next: {ready}", *(f"not {node}: {cause}" for node, cause in causes.items() if cause)])
 
 
 def detail_texts(
@@ -304,7 +277,7 @@ def detail_texts(
     details = [f"{rule['id']} {rule['sentence']}".strip() for rule in rules if rule]
     if shows_all and (origin := own_instance.get("origin")):
         details.insert(0, _origin_text(origin, zone))
-    if shows_all and len(service["nodes"]) > 2:  # with two nodes the takeover node is obvious
+    if shows_all and len(service.get("readiness", ())) > 1:  # a single spare node is obvious
         details.append(_successors_text(service))
     if (target := service.get("wish")) and (shows_all or target["word"] != "on"):
         details.append(f"target: {target['word']}{order_origin_text(target, zone)}")

@@ -7,14 +7,11 @@ from typing import Iterator
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import FAILED, RUNNING, State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.peers.fencing import is_pinned_to_peer
 from opensvc_hb.core.queries.owners import rivals
-from opensvc_hb.core.queries.takeover_candidates import may_report, why_no_candidate
-from opensvc_hb.core.services.target_sync import frozen_by_target
-
-_ACTIVE_STATES = (RUNNING - FAILED) | {State.START_READY}
+from opensvc_hb.core.queries.takeover_candidates import may_report
 
 
 def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
@@ -36,19 +33,10 @@ def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
 
 
 def service_warnings(state: NodeState, instance: Instance) -> Iterator[str]:
-    """Yield a line for a lost lease, for each silent node, and for a service that is down or unprotected."""
+    """Yield a line for a lost lease, and for each silent node."""
     service_name = instance.service
     if renewal.is_lease_known(state) and not renewal.is_lease_valid(state, state.step_at):
         yield "this node has lost its lease, and may run nothing: see hbmgr status"
-    if instance.state is State.STARTED:
-        no_takeover_reason = why_no_candidate(state, service_name)
-        yield from [f"unprotected: {no_takeover_reason}"] if no_takeover_reason else []
-        return
     peers = [state.peers[node] for node in state.config.services[service_name].nodes if node in state.peers]
     silent_nodes = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
     yield from (f"{node} is silent" for node in silent_nodes if not state.in_standby(node))
-    entries = [peer.table.get(service_name) for peer in peers if peer.liveness is Liveness.ALIVE]
-    target_is_on = instance.target is None or instance.target.state is TargetState.ON
-    should_run = target_is_on and not frozen_by_target(instance)
-    if should_run and instance.verified and not {e.state for e in (instance, *entries) if e} & _ACTIVE_STATES:
-        yield f"{service_name} runs on no node that is heard: see hbmgr status"

@@ -41,6 +41,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     node.failing_link_alarms,
     daemon_itself.stall_alarms,
     daemon_itself.reset_alarms,
+    daemon_itself.crash_alarms,
     services.missing_file_alarms,
     service_files.peer_file_alarms,
     daemon_itself.file_problems,

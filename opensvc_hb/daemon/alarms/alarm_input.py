@@ -19,10 +19,12 @@ from opensvc_hb.node.status_types import NotifyStatus
 
 
 class Severity(Enum):
-    """How urgent an alarm is."""
+    """How urgent a finding is, the worst first. An alarm is an error or a warning."""
 
     ERROR = "error"  # a service is down or in danger, or a takeover would fail
-    WARNING = "warning"  # services run and can be taken over, but something needs repair
+    WARNING = "warning"  # services run, but something needs repair
+    UNKNOWN = "unknown"  # the evidence that all is well is missing
+    CHOSEN = "chosen"  # a person's order or declaration prevents a takeover
 
 
 ERROR, WARNING = Severity.ERROR, Severity.WARNING
@@ -67,9 +69,7 @@ class DaemonProblems:
     store_damage: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
     services: Sequence[str] = ()  # one line per service whose file cannot be read
     journal: str = ""  # why the journal cannot be written, "" when it can
-    warnings: Sequence[str] = ()  # warnings about data that a failover would leave behind; not alarms
-    # each is (svcname, standby node, why a start on that node would fail)
-    node_differences: Sequence[Sequence[str]] = ()
+    has_crashed: bool = False  # whether the previous daemon of this boot ended without being asked to
     realtime: str = ""
     # the fingerprints of the cluster keys, by key ID; the key that encrypts outgoing heartbeats is first
     keys: Mapping[int, bytes] = field(default_factory=dict)

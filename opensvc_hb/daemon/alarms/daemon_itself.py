@@ -40,6 +40,14 @@ def reset_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         yield Alarm("node-was-reset", f"{inputs.problems.reset}; what happened before:", "hbmgr events")
 
 
+def crash_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report a daemon that has crashed. systemd starts the next one at once, so nobody else would notice."""
+    if inputs.problems.has_crashed and inputs.now - inputs.state.started_at < RESET_ALARM_S:
+        text = "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why"
+        text += "; to end this alarm:"
+        yield Alarm("daemon-crashed", text, "hbmgr reload", severity=WARNING)
+
+
 def file_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report files that cannot be read or written; these problems delay nothing."""
     problems = inputs.problems

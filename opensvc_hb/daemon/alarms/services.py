@@ -7,7 +7,7 @@ from typing import Any, Iterator, Mapping
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState, Phase
-from opensvc_hb.core.model.relations import CYCLE_ERROR
+from opensvc_hb.core.model.relations import CYCLE_ERROR, NEEDS
 from opensvc_hb.core.model.states import Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import AgentStatus, alarms_of, check_result_text, probes_of, summary
@@ -172,9 +172,6 @@ def prerequisite_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         prerequisite = instance.health.missing_prerequisite
         if prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
             yield Alarm("cannot-start", f"it could not start here: {prerequisite}", service=name)
-    name_by_svcname = {service.svcname: name for name, service in inputs.state.config.services.items()}
-    for svcname, node, alarm_text in inputs.problems.node_differences:
-        yield Alarm("nodes-differ", alarm_text, service=name_by_svcname.get(svcname, svcname), subject=node)
 
 
 def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
@@ -197,7 +194,10 @@ def ignored_relation_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     ignored = [(cycle[0], cycle[1], CYCLE_ERROR.format(" -> ".join(cycle))) for cycle in graph.circles]
     for name, relations in graph.of.items():
         unknown = {related for _, related, _ in relations if is_unknown(state, related)}
-        ignored += [(name, it, f"no node has a heartbeat service {it}: correct the name") for it in unknown]
+        for other in unknown:
+            is_awaited = graph.names(name, other, *NEEDS)
+            risk = ", and a takeover would wait for it" if is_awaited else ""
+            ignored.append((name, other, f"no node has a heartbeat service {other}{risk}: correct the name"))
         ignored += [(name, p.node, f"{p.node} runs OpenHA") for p in listed_peers(state, name) if p.is_openha]
     for name, subject, reason in sorted(ignored):
         yield Alarm("relation-ignored", f"a relation is ignored: {reason}", service=name, subject=subject)

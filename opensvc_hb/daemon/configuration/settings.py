@@ -55,6 +55,7 @@ class Settings:
     openha_tree: Optional[Path] = None
     notify: Optional[Path] = None  # the site's notification command, None for none
     notify_user: str = ""  # the user that runs the `notify` command, "" for root
+    accept_unprotected: frozenset[str] = frozenset()  # the services that need no ready spare node
     metrics_directory: Optional[Path] = None  # the directory of the metrics file, None for none
     agent: str = AUTO  # which OpenSVC agent starts and stops the services
     fences: tuple[Device, ...] = ()  # the devices that power other nodes off
@@ -114,6 +115,10 @@ def _parse_bool(text: str) -> bool:
     if lower_text in ("0", "no", "false", "off"):
         return False
     raise ValueError(f"'{text}' is not yes or no")
+
+
+def _parse_names(text: str) -> frozenset[str]:
+    return frozenset(parse_value(text, Kind.WORDS).text.replace(",", " ").split())
 
 
 def _parse_action_count(text: str) -> Optional[int]:
@@ -286,6 +291,12 @@ OPTIONS: tuple[Option, ...] = (
         "",
         "Directory of node_exporter's textfile collector, where the daemon keeps opensvc_hb.prom fresh.",
     ),
+    Option(
+        "accept_unprotected",
+        _parse_names,
+        "",
+        "Services that need no ready spare node: the verdict stays green without one.",
+    ),
 )
 
 
@@ -348,7 +359,8 @@ def _read_file(
             else:
                 try:
                     _check_notify_value(option.name, entry.value)
-                    parsed_value = option.convert(one_word(entry.value))
+                    is_list = option.convert is _parse_names
+                    parsed_value = option.convert(entry.value if is_list else one_word(entry.value))
                     _check_reset(option.name, parsed_value, has_own_root)
                 except _UnknownAccountError as error:
                     option_values[option.name] = one_word(entry.value)

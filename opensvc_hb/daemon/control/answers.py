@@ -30,6 +30,8 @@ from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.documents import instance_document, shown_state, status_document
 from opensvc_hb.daemon.inbox import Inbox, JournalFlushDue, OperatorRequest
 from opensvc_hb.daemon.journal.format import format_wall_time
+from opensvc_hb.daemon.verdict.cluster import ClusterVerdict
+from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters
@@ -69,12 +71,17 @@ class Sources:
     origins: Callable[[], Mapping[str, Optional[Origin]]] = dict  # returns where each local service came from
     probe_next: Callable[[str], None] = lambda _svcname: None  # requests a status check of a service
     compare: Callable[[ReplyTo], None] = lambda reply: reply({"ok": True})  # compares the nodes anew
+    evidence: Callable[[NodeState], Evidence] = lambda _state: Evidence()
+    last_verdict: Callable[[], Optional[ClusterVerdict]] = lambda: None  # the verdict that was made last
+    acknowledge_crash: Callable[[], None] = lambda: None  # ends the alarm about the previous daemon
     # rewrites the commands suggested in an answer so that they suit this node's OpenSVC agent
     adapt_commands: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda answer: answer
 
 
 def full_status(sources: Sources, state: NodeState) -> NodeStatus:
-    status_doc = status_document(state, sources.counters(), sources.problems(), sources.clock())
+    status_doc = status_document(
+        state, sources.counters(), sources.problems(), sources.clock(), sources.evidence(state)
+    )
     for name, service in status_doc["services"].items():
         if status_doc["node"] in runs_on(service):
             service["instances"][status_doc["node"]]["origin"] = sources.origins().get(name)
@@ -152,7 +159,17 @@ class RequestHandler:
             name_map = _hb_name_by_alias(state.config.services)
             names = [name_map[str(name)] for name in wanted_names if str(name) in name_map]
         instances = {name: state.instances[name] for name in names if name in state.instances}
-        return {"ok": True, "instances": {n: instance_document(state, i) for n, i in instances.items()}}
+        return {
+            "ok": True,
+            "instances": {
+                name: self._instance_document(state, instance) for name, instance in instances.items()
+            },
+        }
+
+    def _instance_document(self, state: NodeState, instance: Instance) -> dict[str, Any]:
+        # Each start asks for its instance, so a new verdict for each request would slow a takeover down.
+        verdict = self._sources.last_verdict()
+        return instance_document(state, instance, verdict.services.get(instance.service) if verdict else None)
 
     def _query_instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         instance = _instance_named(state, request)
@@ -168,7 +185,7 @@ class RequestHandler:
             "nodes": nodes,
             "may_run_on": allowed_nodes,
             "by_operator": by_operator,
-            **instance_document(state, instance),
+            **self._instance_document(state, instance),
         }
 
     def _query_last_run(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
@@ -325,6 +342,7 @@ class RequestHandler:
     def _handle_reload(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True
         self._journal_command("reload --force" if force else "reload", client)
+        self._sources.acknowledge_crash()
         removed_names = request.get("removed")
         names = tuple(map(str, removed_names)) if isinstance(removed_names, list) else ()
         self._sources.reload(lambda loaded_config: reply(_reload_result(loaded_config)), force, names)

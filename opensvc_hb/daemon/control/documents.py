@@ -32,11 +32,12 @@ from opensvc_hb.core.services.resource_monitor import matched_rules
 from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes
 from opensvc_hb.daemon.advice.instance_warnings import service_warnings
 from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection, permanent_warnings, safety_notes
-from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import compare_peer_files, newer_copies
+from opensvc_hb.daemon.verdict.cluster import judge_cluster
+from opensvc_hb.daemon.verdict.records import Evidence, Finding, Protection, ServiceVerdict
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
@@ -48,12 +49,27 @@ STATUS_SCHEMA = "opensvc.hb.status/1"
 _LinkTraffic = tuple[str, Optional[float], list[str]]
 # The service states that a peer reported are shown only while the peer has one of these liveness values.
 _SHOWN_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)
+_PROTECTION_LABELS = {
+    Protection.TWICE: "see hbmgr status",
+    Protection.DOWN: "see hbmgr status",
+    Protection.UNPROTECTED: "unprotected",
+    Protection.CHOSEN: "unprotected",
+    Protection.UNKNOWN: "not known to be protected",
+}
 
 
 def status_document(
-    state: NodeState, link_counters: Mapping[str, LinkCounters], problems: DaemonProblems, now: float
+    state: NodeState,
+    link_counters: Mapping[str, LinkCounters],
+    problems: DaemonProblems,
+    now: float,
+    evidence: Optional[Evidence] = None,
 ) -> st.NodeStatus:
     alarm_input = AlarmInput(state, now, problems, link_counters)
+    verdict = judge_cluster(alarm_input, evidence or Evidence())
+    doubts = [
+        finding for finding in verdict.findings if finding.node and finding.service and not finding.is_alarm
+    ]
     peers = {node: _peer_document(state, peer, problems, now) for node, peer in state.peers.items()}
     version_notes = _version_notes(state.config.node, peers)
     wait_notes = announced_wait_notes(state)
@@ -80,13 +96,15 @@ def status_document(
             if not is_for_third_node(state, link)
         ],
         "services": {
-            name: service_document(state, instance, alarm_input.rules.get(name), now)
+            name: service_document(state, instance, alarm_input.rules.get(name), verdict.services[name], now)
             for name, instance in sorted(state.instances.items())
         },
-        "alarms": [alarm_document(alarm) for alarm in alarms(alarm_input)],
+        "verdict": {"level": verdict.level, "text": verdict.text},
+        "findings": [finding.as_json() for finding in verdict.findings],
+        "alarms": [alarm_document(alarm) for alarm in verdict.own_alarms],
         "notes": [
             *version_notes,
-            *problems.warnings,
+            *(f"{doubt.service}: {doubt.cause}" for doubt in doubts),  # released programs read them here
             *permanent_warnings(state.config),
             *(note.text for note in wait_notes),
         ],
@@ -101,9 +119,9 @@ def status_document(
     }
 
 
-def alarm_document(alarm: Alarm) -> st.AlarmStatus:
+def alarm_document(alarm: Finding) -> st.AlarmStatus:
     """Return an alarm as programs read it; its text ends with its command."""
-    return cast(st.AlarmStatus, {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value})
+    return cast(st.AlarmStatus, {key: value for key, value in alarm.as_json().items() if key != "node"})
 
 
 def _age_s(event_at: Optional[float], now: float) -> Optional[float]:
@@ -233,7 +251,7 @@ def _rx_status(state: NodeState, link: Link, now: float) -> _LinkTraffic:
 
 
 def service_document(
-    state: NodeState, instance: Instance, rule: Optional[Rule], now: float
+    state: NodeState, instance: Instance, rule: Optional[Rule], verdict: ServiceVerdict, now: float
 ) -> st.ServiceStatus:
     """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
     service = state.config.services[instance.service]
@@ -260,6 +278,13 @@ def service_document(
         "placement": _placement_status(state, instance, now),
         "relations": list(_relation_statuses(state, instance.service)),
         "cannot_start": start_obstacles(state, instance),
+        "protection": verdict.protection.value,
+        "readiness": {
+            node: st.ReadinessStatus(
+                answer=answer.readiness.value, cause=answer.cause, fix=answer.fix, chosen=answer.is_chosen
+            )
+            for node, answer in verdict.answers.items()
+        },
     }
 
 
@@ -350,7 +375,9 @@ def _peer_instance_status(peer: Optional[Peer], name: str) -> st.InstanceStatus:
     }
 
 
-def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
+def instance_document(
+    state: NodeState, instance: Instance, verdict: Optional[ServiceVerdict] = None
+) -> dict[str, Any]:
     """Return what `print status` needs to know of one service here."""
     name, checks = instance.service, instance.health.checks
     return {
@@ -358,11 +385,18 @@ def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
         "notes": [*_standby_notes(state, name), *_instance_notes(state), *map(check_result_text, checks)],
-        "warnings": list(service_warnings(state, instance)),
+        "warnings": [*service_warnings(state, instance), *_protection_warnings(verdict)],
         "copies": compare_peer_files(state, instance),
         "newer_copies": newer_copies(state, instance),
         "cards": _peers_by_mac(state, instance.service),
     }
+
+
+def _protection_warnings(verdict: Optional[ServiceVerdict]) -> list[str]:
+    if verdict is None:
+        return ["not known to be protected: the daemon has no verdict yet"]
+    label = _PROTECTION_LABELS.get(verdict.protection)
+    return [f"{label}: {verdict.cause} {verdict.fix}".rstrip()] if label else []
 
 
 def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb import __version__
+from opensvc_hb.node.findings import LEVELS, WELL, findings_of, verdict_of
 from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStatus, runs_on
 
 FILE_NAME = "opensvc_hb.prom"
@@ -23,7 +24,11 @@ _METRIC_HELP = {
     "info": "The node and the version of its program.",
     "written_timestamp_seconds": "When this was written; old where the daemon is gone.",
     "started_timestamp_seconds": "When the daemon began.",
-    "alarms": "Alarms that hbmgr status shows here.",
+    "alarms": "Alarms that this node has found.",
+    "verdict": "1 for the level of the cluster's verdict, 0 for the other levels.",
+    "findings": "Findings of all nodes, by severity.",
+    "service_protection": "Whether the service would survive the death of its node, as a label.",
+    "service_ready": "Whether a spare node is known to be ready for the service.",
     "takeovers_total": "Services taken over here from a node that is gone, since the daemon began.",
     "node_standby": "Whether a node, this one or another, is in standby.",
     "peer_alive": "Whether the other node is heard, and hears this one.",
@@ -57,6 +62,7 @@ def metrics_text(status: NodeStatus, now_s: float) -> str:
             "written_timestamp_seconds": [({}, round(now_s, 3))],
             "started_timestamp_seconds": [({}, round(now_s - status["running_for_s"], 3))],
             "alarms": [({}, len(status["alarms"]))],
+            **_verdict_samples(status),
             "takeovers_total": [({}, status.get("takeovers", 0))],
             "node_standby": [({"node": n}, n in standby_nodes) for n in (status["node"], *peers)],
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
@@ -74,6 +80,23 @@ def metrics_text(status: NodeStatus, now_s: float) -> str:
 def daemon_down_metrics() -> str:
     """Return the metrics for a daemon that does not answer."""
     return _render_metrics({"up": [({}, 0)]})
+
+
+def _verdict_samples(status: NodeStatus) -> dict[str, MetricSamples]:
+    present_level = verdict_of(status)["level"]
+    severities = [finding["severity"] for finding in findings_of(status)]
+    protections = []
+    answers = []
+    for name, service in status["services"].items():
+        protections.append(({"service": name, "protection": service.get("protection", "unknown")}, 1))
+        for node, readiness in service.get("readiness", {}).items():
+            answers.append(({"service": name, "node": node}, readiness["answer"] == "ready"))
+    return {
+        "verdict": [({"level": level}, level == present_level) for level in LEVELS],
+        "findings": [({"severity": level}, severities.count(level)) for level in LEVELS if level != WELL],
+        "service_protection": protections,
+        "service_ready": answers,
+    }
 
 
 def _link_samples(links: Iterable[LinkStatus]) -> dict[str, MetricSamples]:

@@ -22,6 +22,7 @@ from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.findings import findings_of, is_alarm
 from opensvc_hb.node.status_types import NodeStatus
 
 log = logging.getLogger("observer")
@@ -132,6 +133,9 @@ class Observer:
         if status is None or status["phase"] != "running":
             return
         alarms = [alarm for alarm in status["alarms"] if alarm["id"] != "notify-fails"]
+        # Without an alarm on any node, nobody else would say that a service has lost its protection.
+        if not any(map(is_alarm, findings_of(status))):
+            alarms += [finding for finding in findings_of(status) if finding["id"] == "not-protected"]
         for event in self._alarm_changes.update(alarms, boottime(), format_wall_time()):
             self.gather(event)
             self.notifications.put(event)

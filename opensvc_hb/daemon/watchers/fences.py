@@ -127,6 +127,11 @@ class FenceManager:
                 self._is_poll_due = True
                 self._condition.notify()
 
+    def poll_now(self) -> None:
+        with self._condition:
+            self._is_poll_due = True
+            self._condition.notify()
+
     def close(self) -> None:
         with self._condition:
             self._is_closed = True

@@ -20,7 +20,10 @@ COMPRESSED_MAX_BYTES = 256 << 10
 REPEAT_BEATS = 120  # a new document is sent twice, and then once in this number of heartbeats
 # A piece's header: a zero byte (no service table begins so), topic, document version, total length, offset.
 PIECE_HEADER = struct.Struct("!xBQII")
-COMPARISON_TOPIC, JOURNAL_TOPIC = 0, 1  # the topics; a receiver ignores a topic that it does not know
+# The topics. A receiver ignores a topic that it does not know.
+COMPARISON_TOPIC = 0
+JOURNAL_TOPIC = 1
+REPORT_TOPIC = 2
 
 
 class Documents:

@@ -32,6 +32,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     needs_confirm_dead,
 )
 from opensvc_hb.sim.invariants.checker import Checker
+from opensvc_hb.sim.invariants.verdict import check_power_cut
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 RETRY_WITHIN_S = 60.0  # a failed start must be retried automatically within this time
@@ -88,6 +89,7 @@ class LivenessPhase:
         self._run_operator_commands()
         self._check_targets()
         self._checker.replies.check_all_answered()
+        check_power_cut(self._checker, self._spec.node_names, self._do, self._settle_limit_s())
 
     # -- waiting for the cluster to recover --------------------------------------------------
 

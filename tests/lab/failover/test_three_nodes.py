@@ -58,7 +58,7 @@ def test_switch_command_moves_service_to_next_node_or_to_named_node(trio):
     n2.hbmgr("unfreeze", "all").check()
     n3.svcmgr("-s", "all", "switch", "--to", "n2").check()
     assert runs_on(trio, "all") == ["n2"]
-    assert "next: n3, n1" in n2.hbmgr("status", "--all").check().out
+    trio.wait(lambda: "next: n3, n1" in n2.hbmgr("status", "--all").check().out, "both spare nodes are ready")
     trio.isolate("n2")
     trio.wait(lambda: runs_on(trio, "all") == ["n1"], "the first of the list has it")
     trio.wait(lambda: runs_on(trio, "s23") == ["n3"], "and n3 the service of that pair")

@@ -44,6 +44,7 @@ def test_service_status_shows_only_config_errors_of_its_own_file():
 def test_commands_accept_alarms_in_format_of_older_daemon():
     """After an upgrade, the commands are newer than the running daemon."""
     status = document()
+    del status["findings"], status["verdict"]
     status["alarms"] = [{key: it[key] for key in ("service", "text", "command")} for it in status["alarms"]]
     for page in (status_text(status), status_page(status, {}, {}, 0.0)):
         assert "svc1.env:3: wrong" in page

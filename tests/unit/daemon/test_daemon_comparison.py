@@ -23,13 +23,19 @@ class Node:
 
     def __init__(self, name, other, folder, nodes=("n1", "n2")):
         self.name, self.uid, self.rounds, self.cpu_s, self.path = name, "801", 0, 0.0, Path(folder, name)
+        self.problems = []
         self.peer = Record(
             node=other, incarnation=7, liveness=Liveness.ALIVE, state_of=lambda _name: STATES[other]
         )
         config = replace(make_config(), node=name, services={"db": Service("db", "db", nodes)})
         instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
-        board = Record(state=self.state, loaded=Record(files=Record(keyring=KEYRING), holdings={}))
+        board = Record(
+            state=self.state,
+            loaded=Record(
+                files=Record(keyring=KEYRING, settings=Record(status_interval_s=55.0)), holdings={}
+            ),
+        )
         self.comparisons = NodeComparer(board, str(self.path), self.work)
 
     def work(self, reply):
@@ -39,7 +45,15 @@ class Node:
         found = {
             it: {} if theirs == rows else {"errors": "uid"} for it, (_, theirs) in tasks["described"].items()
         }
-        reply({"running": dict.fromkeys(tasks["running"], rows), "described": found, "cpu_s": self.cpu_s})
+        checked = {name: self.problems if name else [] for name in tasks.get("checked", ())}
+        reply(
+            {
+                "checked": checked,
+                "running": dict.fromkeys(tasks["running"], rows),
+                "described": found,
+                "cpu_s": self.cpu_s,
+            }
+        )
 
     def turn(self, other):
         self.comparisons._compare_once(self.state)
@@ -83,10 +97,10 @@ def test_request_on_either_node_triggers_new_comparison_of_their_application_set
 
 
 def test_interval_between_node_setup_comparisons_grows_with_duration_of_last_one(pair, monkeypatch):
-    """So the share of a processor is bounded, however many services there are."""
+    """It ends at five times `status_interval`, which is the time that the manual promises."""
     n1, n2 = pair
     n1.cpu_s, now, rounds = 1.0, comparison.boottime(), n1.rounds
-    for after_s, more in ((60, 1), (1000, 1), (1400, 2)):
+    for after_s, more in ((60, 1), (330, 1), (340, 2)):
         monkeypatch.setattr(comparison, "boottime", lambda at=now + after_s: at)
         exchange(n1, n2)
         assert n1.rounds == rounds + more
@@ -115,4 +129,33 @@ def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path)
     """It has no other node, and no data that should move."""
     node = Node("n1", "n2", tmp_path, nodes=("n1",))
     node.turn(node)
-    assert (node.rounds, node.findings) == (0, {})
+    assert json.loads(node.path.read_text())[0] == {"running": [], "described": {}, "checked": ["", "db"]}
+    assert node.findings == {}
+
+
+def test_check_of_one_node_becomes_evidence_on_both(pair):
+    """A failed round leaves no evidence, not even the former one."""
+    n1, n2 = pair
+    n2.problems = [{"severity": "error", "subject": "fs#1.dev", "cause": "no disk", "fix": ""}]
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+    evidence = n1.comparisons.evidence(n1.state)
+    assert evidence == n2.comparisons.evidence(n2.state)
+    assert [finding.id for finding in evidence.checked["n2", "db"]] == ["cannot-start"]
+    n2.comparisons._run_round = lambda reply: reply(None)
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+    evidence = n1.comparisons.evidence(n1.state)
+    assert ("n2", "db") not in {*evidence.checked, *evidence.compared}
+
+
+def test_result_outlasts_a_move_but_not_a_long_stop(pair, monkeypatch):
+    """The node that has just run the service needs no comparison before the other one has described it."""
+    n1, n2 = pair
+    n1.state.instances["db"].state = State.STOPPED
+    exchange(n1, n2)
+    assert n2.comparisons.evidence(n2.state).compared == {("n1", "db"): [], ("n2", "db"): []}
+    later = comparison.boottime() + 60
+    monkeypatch.setattr(comparison, "boottime", lambda: later)
+    exchange(n1, n2)
+    assert n2.comparisons.evidence(n2.state).compared == {}

@@ -18,7 +18,6 @@ from opensvc_hb.cli.hbmgr.drill import last_moves
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd
 from opensvc_hb.cli.hbmgr.installation import incomplete_units, outdated_installation
 from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
-from opensvc_hb.cli.hbmgr.text import standby_notes, takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.core.model.relations import RelationKind
@@ -39,11 +38,12 @@ from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.node.findings import finding_lines, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.ownership import WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, services_path
-from opensvc_hb.node.status_types import NodeStatus, runs_on
+from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
 from opensvc_hb.parsing.printable import limit_per_file
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
@@ -63,7 +63,7 @@ class CheckFindings:
     services: Mapping[str, str] = field(default_factory=dict)  # service names by their cluster name
     hints: tuple[str, ...] = ()  # the subset of `notes` that names a line to change
     warnings: tuple[str, ...] = ()  # the subset of `notes` on unshared data and differing nodes
-    caveats: tuple[str, ...] = ()  # the subset of `notes` on why a takeover may not happen now
+    verdict: Optional[VerdictStatus] = None  # the cluster's verdict; None if only files were checked
 
 
 def check_files(root: Root, node: str, check_machine: bool) -> CheckFindings:
@@ -84,7 +84,9 @@ class _ConfigChecker:
         self._resource_hints: list[str] = []  # notes from resources that suggest a change
         # The `PATH:` prefixes of cluster files whose errors are already listed, to avoid duplicates.
         self._reported_prefixes: tuple[str, ...] = ()
-        self._caveats: list[str] = []
+        self._caveats: list[str] = []  # the daemon's findings that leave the exit status alone
+        self._warnings: list[str] = []
+        self._verdict: Optional[VerdictStatus] = None
         self._failure_forecast: Optional[Forecast] = None
         self._agent_choice = choose_agent(root)
 
@@ -101,16 +103,13 @@ class _ConfigChecker:
             self._check_configuration(cluster_files, declarations.services)
         if self._check_machine:
             self._check_node(declarations.disabled)
-        hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
-        node_comparison = compare_nodes(self._root) if self._check_machine else {}
-        self._obstacles += [f"{name}: {text}" for name, _node, text in node_comparison.get("errors", ())]
-        warnings = tuple(f"{name}: {text}" for name, _node, text in node_comparison.get("warnings", ()))
-        if self._check_machine:
-            warnings += tuple(stop_obstacle_warnings(self._root, self._node, declarations.services))
+            self._add_daemon_findings()
+            self._warnings += stop_obstacle_warnings(self._root, self._node, declarations.services)
             outdated = list(outdated_installation(self._root))
             self._obstacles += outdated
-            warnings += () if outdated else tuple(incomplete_units(self._root))
-        self._notes += [*warnings, *self._caveats]
+            self._warnings += () if outdated else incomplete_units(self._root)
+        hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
+        self._notes += [*self._warnings, *self._caveats]
         links, svc_count = len(cluster_files.links) if cluster_files else 0, len(declarations.services)
         return CheckFindings(
             errors=tuple(self._errors),
@@ -120,8 +119,8 @@ class _ConfigChecker:
             forecast=self._failure_forecast,
             services={declaration.name: declaration.svcname for declaration in declarations.services},
             hints=hints,
-            warnings=warnings,
-            caveats=tuple(self._caveats),
+            warnings=tuple(self._warnings),
+            verdict=self._verdict,
         )
 
     def _read_files(self) -> Optional[ClusterFiles]:
@@ -206,7 +205,7 @@ class _ConfigChecker:
                 self._resource_hints += [report_lines[-1]] if test.is_hint else []
 
     def _check_node(self, disabled_services: Iterable[str]) -> None:
-        """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
+        """Report missing prerequisites, and programs that interfere."""
         if self._agent_choice.driver is Driver.EMBEDDED:
             from opensvc_hb.agent.adapters.preflight import node_findings
             from opensvc_hb.agent.service.loader import Loader
@@ -214,10 +213,6 @@ class _ConfigChecker:
             for finding in node_findings(Loader(self._root, self._node)):
                 (self._obstacles if finding.prevents else self._notes).append(finding.text)
                 self._resource_hints += [finding.text] if finding.is_hint else []
-        status = ask_daemon(self._root, {"request": "status"}).get("status", {})
-        self._obstacles += degraded_nodes(self._root, status)
-        self._obstacles += takeover_obstacles(status)
-        self._caveats = caveats(status)
         reason = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
@@ -225,6 +220,32 @@ class _ConfigChecker:
         self._obstacles += boot_problems(self._root)
         for name in (path.stem for path in self._root.var.glob("hb/adding/*.plan")):
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
+
+    def _add_daemon_findings(self) -> None:
+        """Have all nodes checked now, and report the findings that this command has not made itself."""
+        comparison = compare_nodes(self._root)
+        if comparison.get("running"):
+            self._warnings.append(f"the nodes were not compared: {comparison['error']}")
+        status = ask_daemon(self._root, {"request": "status"}).get("status", {})
+        self._obstacles += degraded_nodes(self._root, status)
+        if not status:
+            self._verdict = {
+                "level": "unknown",
+                "text": "no daemon answers, so no service is known to be protected",
+            }
+            self._caveats.append(
+                "no daemon answers here, so nothing shows that a takeover would work: hbmgr status"
+            )
+            return
+        self._verdict = verdict_of(status)
+        said = "\n".join([*self._errors, *self._obstacles])
+        findings = [
+            each for each in findings_of(status) if each["node"] != self._node or _cause(each) not in said
+        ]
+        others = [finding for finding in findings if not fails_check(finding)]
+        self._obstacles += finding_lines(status, filter(fails_check, findings))
+        self._warnings += finding_lines(status, [finding for finding in others if finding["node"]])
+        self._caveats += finding_lines(status, [finding for finding in others if not finding["node"]])
 
     def _ignored_lines(self) -> list[str]:
         """Return the lines of services' files that are not obeyed, unless they are errors already."""
@@ -360,26 +381,11 @@ def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
     return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in bad_peers]
 
 
-def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
-    """Report the services that the daemon knows would not be taken over, unless that is intended."""
-    for alarm in status.get("alarms", ()):
-        if alarm.get("id") in ("peer-lacks-service", "node-not-listed", "relation-ignored"):
-            yield f"{alarm['service']}: {alarm['text']}"
-    for name, service in status.get("services", {}).items():
-        for node, instance in service["instances"].items():
-            reason, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
-            is_online = peer and peer["liveness"] == "alive" and node not in status.get("standby", ())
-            is_excluded = (reason or "").startswith(f"not on {node}: hard_")  # barred by hard (anti-)affinity
-            can_take_over = is_online and not is_excluded and status["node"] in runs_on(service)
-            if instance["state"] == "STOP_FAILED":
-                yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
-            elif can_take_over and reason and instance["last_heard_state"] not in (None, "FROZEN_STOP"):
-                yield f"{name}: nobody could take it now: {reason}"
+def fails_check(finding: FindingStatus) -> bool:
+    """Tell whether a finding is a fault because of which a takeover would fail."""
+    is_service_error = finding["severity"] == "error" and bool(finding["service"])
+    return is_service_error or finding["id"] == "not-protected"
 
 
-def caveats(status: NodeStatus) -> list[str]:
-    """Return why not all is well although a check finds no error; these notes keep the exit status."""
-    if not status:
-        return ["no daemon answers here, so nothing shows that a takeover would work: hbmgr status"]
-    alarms = [f"the daemon reports {verdict(status)[0]}: hbmgr status"] if status["alarms"] else []
-    return [*alarms, *standby_notes(status), *takeover_notes(status)]
+def _cause(finding: FindingStatus) -> str:
+    return finding["text"].removesuffix(finding["command"]).rstrip(": ")

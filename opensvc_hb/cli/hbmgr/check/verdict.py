@@ -9,6 +9,7 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name
+from opensvc_hb.node.findings import WELL
 
 if TYPE_CHECKING:
     from opensvc_hb.cli.hbmgr.check.command import CheckFindings
@@ -19,13 +20,22 @@ TO_FIX_TEXT = "to be fixed, see below"
 def verdict_lines(report: CheckFindings) -> list[str]:
     """Return the summary that precedes the problems: the verdict, then a line for each service."""
     errors = [*report.errors, *report.obstacles]
-    err_text = "1 thing" if len(errors) == 1 else f"{len(errors)} things"
-    warnings = "1 warning" if len(report.warnings) == 1 else f"{len(report.warnings)} warnings"
-    well = "no error, but see the notes" if report.caveats else "all is well"
-    verdict = f"{f'{err_text} to fix' if errors else warnings if report.warnings else well}: {report.summary}"
+    verdict = f"{_first_words(report, len(errors))}: {report.summary}"
     verdict_by_name = _service_verdicts(report, errors)
     name_len = max(map(len, verdict_by_name), default=0)
     return [verdict, *(f"  {name:<{name_len}}  {verdict_by_name[name]}" for name in sorted(verdict_by_name))]
+
+
+def _first_words(report: CheckFindings, error_count: int) -> str:
+    """Return the count of what this command reports, and the daemon's verdict."""
+    parts = []
+    if error_count:
+        parts.append("1 thing to fix" if error_count == 1 else f"{error_count} things to fix")
+    elif report.warnings:
+        parts.append("1 warning" if len(report.warnings) == 1 else f"{len(report.warnings)} warnings")
+    if report.verdict is not None and not (parts and report.verdict["level"] == WELL):
+        parts.append(report.verdict["text"].removeprefix("no alarm, but " if parts else ""))
+    return "; ".join(parts) or "the files are valid"
 
 
 def detail_lines(report: CheckFindings, command: str, show_all: bool) -> list[str]:

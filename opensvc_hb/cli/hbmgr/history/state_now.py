@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Collection, Optional
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, services_lines
+from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, states_of
 from opensvc_hb.parsing.printable import escape_document
 
@@ -32,9 +33,9 @@ def current_state_lines(
     if status is None or not states or (move_story is not None and up_nodes == [move_story.outage.target]):
         return []
     name = next(name for name in names if name in status["services"])
-    alarms = [alarm for alarm in status["alarms"] if alarm["service"] == name]
+    findings = [finding for finding in findings_of(status) if finding["service"] == name]
     svc_status: NodeStatus = escape_document(
-        {**status, "services": {name: status["services"][name]}, "alarms": alarms}
+        {**status, "services": {name: status["services"][name]}, "findings": findings}
     )
     my_node = svc_status["node"]
     text = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != my_node))

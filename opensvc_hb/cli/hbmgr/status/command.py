@@ -18,6 +18,7 @@ from opensvc_hb.cli.hbmgr.asking import (
 )
 from opensvc_hb.cli.hbmgr.text import use_colours
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.findings import FAULTS, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
 
@@ -45,7 +46,8 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
         print(status_text(status, use_colours(), shows_all=options.all, upgrade_note=upgrade_note), end="")
     else:
         print(_service_page(status, root), end="")
-    return ExitCode.FAILED if options.exit_code and status["alarms"] else ExitCode.DONE
+    has_fault = any(finding["severity"] in FAULTS for finding in findings_of(status))
+    return ExitCode.FAILED if options.exit_code and has_fault else ExitCode.DONE
 
 
 def _query_status(root: Root, requested_names: Optional[Sequence[str]]) -> NodeStatus:
@@ -97,6 +99,7 @@ def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> Node
         **status,
         "services": {name: service for name, service in services.items() if name in chosen_services},
         "alarms": alarms,
+        "findings": [finding for finding in findings_of(status) if is_relevant(finding)],
         "other_alarms": len(status["alarms"]) - len(alarms),
     }
 

@@ -12,7 +12,14 @@ import time
 from datetime import datetime
 from typing import Callable
 
-from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, node_lines, services_lines
+from opensvc_hb.cli.hbmgr.text import (
+    alarm_lines,
+    links_lines,
+    node_lines,
+    note_lines,
+    services_lines,
+    verdict_lines,
+)
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import escape_document, sanitize
@@ -24,7 +31,7 @@ _CURSOR_HOME, _ERASE_LINE, _ERASE_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
 def live_lines(document: NodeStatus, height: int, colours: bool = False) -> list[str]:
     """Return a view that fits this number of rows."""
     document = escape_document(document)
-    alarms = alarm_lines(document, colours) or ["no alarm"]
+    alarms = [*verdict_lines(document, colours), *alarm_lines(document, colours), *note_lines(document)]
     if document.get("other_alarms"):
         alarms.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     detail_lines = [*node_lines(document), "", *services_lines(document, colours)]

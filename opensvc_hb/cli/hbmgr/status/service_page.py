@@ -12,6 +12,7 @@ from opensvc_hb.cli.hbmgr.text import (
     duration_text,
     links_lines,
     node_lines,
+    note_lines,
     services_lines,
     wrap_lines,
 )
@@ -30,6 +31,7 @@ def service_page(
 ) -> str:
     document = escape_document(document)
     lines = alarm_lines(document, colours) or ["no alarm of this service"]
+    lines += note_lines(document)
     if document.get("other_alarms"):
         lines.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     lines += ["", *services_lines(document, colours, zone)]

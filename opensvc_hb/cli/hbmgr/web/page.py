@@ -13,9 +13,10 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.text import grouped_alarms, verdict
+from opensvc_hb.cli.hbmgr.text import finding_notes, grouped_alarms, remarks
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
+from opensvc_hb.node.findings import WELL, verdict_of
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
@@ -44,14 +45,16 @@ def status_page(
         evaluation, history = status_by_svc.get(services[name]["service"]), histories.get(name, History(name))
         rows.append(service_row(document, name, nodes, evaluation, history, now_s))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ_MAX)
-    css_class, headline = _headline(document, conditions)
+    verdict = verdict_of(document)
     running_count = sum(bool(runs_on(service)) for service in services.values())
-    alarms_html = f'<a href="#alarms">{verdict(document)[0]}</a>' if document["alarms"] else "no alarm"
+    verdict_html = (
+        "no alarm" if verdict["level"] == WELL else f'<a href="#alarms">{escape(verdict["text"])}</a>'
+    )
     return _LAYOUT.substitute(
         _template_fields(document["node"], nodes, now_s),
-        level=css_class,
-        headline=escape(headline),
-        summary=f"{running_count} of {len(services)} services run, {alarms_html}",
+        level={WELL: "good", "error": "bad"}.get(verdict["level"], "warn"),
+        headline=escape(_headline(document, conditions)),
+        summary=f"{running_count} of {len(services)} services run, {verdict_html}",
         nodes="".join(_node_heading(document, node) for node in nodes),
         services="".join(rows),
         alarms="".join(_alarms_html(document)),
@@ -79,20 +82,20 @@ def _short_name(document: NodeStatus, node: str) -> str:
     return node.partition(".")[0] if len(set(short_names)) == len(short_names) else node
 
 
-def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> tuple[str, str]:
-    """Return the CSS class and the words of the verdict, which names the worst fact."""
+def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
+    """Return the verdict in a few words, which name the worst fact."""
+    verdict = verdict_of(document)
+    if verdict["level"] == WELL:
+        return verdict["text"].capitalize()
     troubled = [name for name, condition in conditions.items() if is_problem(condition)]
     if names := troubled or [name for name, condition in conditions.items() if condition == CHANGING]:
         subject = f"{len(names)} services are" if len(names) > 1 else f"{names[0]} is"
         kinds = {conditions[name] for name in names}
-        return "bad" if troubled else "warn", f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
+        return f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
     for node, peer in document["peers"].items():
         if peer["liveness"] != "alive" and node not in document.get("standby", ()):
-            return "warn", f"{_short_name(document, node)} is {peer_text(peer['liveness'])}"
-    if document["alarms"]:
-        return "warn", "The cluster needs attention"
-    text, notes = verdict(document)
-    return "warn" if notes else "good", text.removeprefix("no alarm, but ").capitalize()
+            return f"{_short_name(document, node)} is {peer_text(peer['liveness'])}"
+    return verdict["text"].removeprefix("no alarm, but ").capitalize()
 
 
 def _node_heading(document: NodeStatus, node: str) -> str:
@@ -109,7 +112,7 @@ def _alarms_html(document: NodeStatus) -> Iterator[str]:
     for text, commands in grouped_alarms(document):
         commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
         yield f'<li class="bad">{escape(text)}{commands_html}</li>'
-    for note in (*verdict(document)[1], *document["notes"]):
+    for note in (*finding_notes(document), *remarks(document)):
         if note not in document.get("guards", ()):
             yield f'<li class="warn">{escape(note)}</li>'
 

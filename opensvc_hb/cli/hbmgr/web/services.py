@@ -8,6 +8,7 @@ from typing import Any, Mapping, Optional, Sequence
 from opensvc_hb.cli.hbmgr.history.lines import local_moment
 from opensvc_hb.cli.hbmgr.text import detail_texts, duration_text
 from opensvc_hb.core.reporting.history import History, Moment
+from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 # The label and the CSS class for each state. Any other state is shown by its name, as a warning.
@@ -20,6 +21,11 @@ _STATE_CELLS = {
     "STOP_FAILED": ("stop failed", "bad"),
     "UNKNOWN": ("unknown", "unknown"),
 }
+_READINESS_CELLS = {
+    "ready": ("ready", ""),
+    "not ready": ("not ready", "warn"),
+    "unknown": ("not known to be ready", "unknown"),
+}
 _CHANGING_STATES = frozenset({"START_READY", "STARTING", "STOPPING"})
 CONDITION_OFF, CHANGING = "off", "starting or stopping"
 
@@ -31,7 +37,7 @@ def condition_of(document: NodeStatus, name: str) -> str:
     if len(running_nodes) > 1:
         return "running twice"
     if running_nodes:
-        alarm_ids = {alarm.get("id") for alarm in document["alarms"] if alarm["service"] == name}
+        alarm_ids = {finding["id"] for finding in findings_of(document) if finding["service"] == name}
         return "failing" if "resource-failed" in alarm_ids else ""
     if "STOP_FAILED" in states.values():
         return "stuck in a failed stop"
@@ -78,14 +84,28 @@ def service_row(
         label, css_class = _STATE_CELLS.get(state, (state.lower().replace("_", " "), "warn" if state else ""))
         since_text = since_on.get(node, "") if node in runs_on(service) else ""
         css_class = "bad" if is_problem(condition) and node in runs_on(service) else css_class
+        readiness = service.get("readiness", {}).get(node)
+        if readiness is not None and state == "STOPPED":
+            label, css_class = _READINESS_CELLS[readiness["answer"]]
         cells_html += f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small></span>'
-    details_html = "".join(f"<p>{escape(text)}</p>" for text in detail_texts(document["node"], service))
+    details = [*_readiness_texts(service), *detail_texts(document["node"], service)]
+    details_html = "".join(f"<p>{escape(text)}</p>" for text in details)
     return (
         f'<details id="service-{escape(name)}" class="{"bad" if is_problem(condition) else ""}"><summary>'
         f'<span class="name">{escape(name)} <small>{escape(", ".join(addresses))} '
         f'<span class="remark">{escape(remark)}</span></small></span>{cells_html}</summary>'
         f'<div class="more">{details_html}{_resource_table(document["node"], last_status)}</div></details>'
     )
+
+
+def _readiness_texts(service: ServiceStatus) -> list[str]:
+    """Return for each spare node whether it would take a service over, and why not."""
+    texts = []
+    for node, readiness in service.get("readiness", {}).items():
+        cause = f": {readiness['cause']}" if readiness["cause"] else ""
+        fix = f"; there: {readiness['fix']}" if readiness["fix"] else ""
+        texts.append(f"{node}: {readiness['answer']}{cause}{fix}")
+    return texts
 
 
 def _service_remark(service: ServiceStatus) -> str:

@@ -8,16 +8,17 @@ from argparse import Namespace
 import pytest
 from agent_site import BASE, Site
 from alarm_builders import pair
-from core_builders import NOW
+from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.cli.hbmgr.asking import wrap_text
-from opensvc_hb.cli.hbmgr.check.command import CheckFindings, caveats, takeover_obstacles
+from opensvc_hb.cli.hbmgr.check.command import CheckFindings, check_files, fails_check
 from opensvc_hb.cli.hbmgr.command import _show_check
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.node.paths import Root
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -108,67 +109,49 @@ def test_check_reports_node_name_that_differs_from_hostname_only_by_domain(site,
     assert found(site) == []
 
 
-def status(own, theirs, liveness="alive", why=""):
-    """What a daemon knows of a service and its peer."""
-    instances = {"n1": {"state": own}, "n2": {"state": theirs, "last_heard_state": theirs}}
-    service = {"service": "web", "instances": instances, "cannot_start": {"n1": "", "n2": why}}
-    peers = {"n2": {"liveness": liveness}}
-    return {"node": "n1", "phase": "running", "services": {"web": service}, "peers": peers, "alarms": []}
+def failing_ids(state):
+    findings = status_document(state, {}, DaemonProblems(), NOW)["findings"]
+    return [finding["id"] for finding in findings if fails_check(finding)]
 
 
 def test_check_reports_service_that_peer_does_not_know():
     """Only a node that is heard, and speaks of all of its services, can be said to lack one."""
-
-    def obstacles(**peer):
-        state = pair(State.STARTED, digest=b"another!", **peer)
-        return list(takeover_obstacles(status_document(state, {}, DaemonProblems(), NOW)))
-
-    [line] = obstacles()
-    assert line.startswith("svc1: deb2 does not have svc1.env, or has it disabled, and cannot take it over")
-    assert obstacles(liveness=Liveness.UNKNOWN) == []
-    assert list(takeover_obstacles({})) == []
-
-
-def test_check_reports_service_whose_file_on_each_node_lists_only_that_node():
-    """That alarm is an error of the check; an alarm that prevents no takeover only changes the verdict."""
-    document = status("STARTED", "STOPPED")
-    document["alarms"] = [
-        {"id": "node-not-listed", "service": "web", "text": "n2 also has this service"},
-        {"id": "link-down", "service": "", "text": "n2 is not heard on eth1"},
+    assert failing_ids(pair(State.STARTED, digest=b"another!")) == ["peer-lacks-service", "not-protected"]
+    assert failing_ids(pair(State.STARTED, digest=b"another!", liveness=Liveness.UNKNOWN)) == [
+        "not-protected"
     ]
-    assert list(takeover_obstacles(document)) == ["web: n2 also has this service"]
-    assert caveats(document) == ["the daemon reports 2 alarms: hbmgr status"]
 
 
 @pytest.mark.parametrize(
-    ("own", "theirs", "liveness", "why", "error", "is_noted"),
+    ("own", "theirs", "fails"),
     [
-        ("STARTED", "STOPPED", "alive", "n2 cannot start it", "nobody could take it now: n2 cannot", True),
-        ("STARTED", "FROZEN_STOP", "alive", "it is frozen on n2", "", True),
-        ("FROZEN_STOP", "STARTED", "alive", "n2 has it STARTED", "", True),
-        ("STARTED", "STOPPED", "alive", "", "", False),
-        ("STOPPED", "STARTED", "alive", "n2 has it STARTED", "", False),
-        ("STARTED", "UNKNOWN", "unknown", "n2 is not heard", "", True),
-        ("STOP_FAILED", "STOPPED", "alive", "", "its stop failed on n1", True),
-        ("STOPPED", "STOP_FAILED", "alive", "n2 has it STOP_FAILED", "its stop failed on n2", True),
+        (State.STARTED, State.START_FAILED, True),
+        (State.STARTED, State.FROZEN_STOP, False),
+        (State.FROZEN_STOP, State.STARTED, False),
+        (State.STARTED, State.STOPPED, False),
+        (State.STOP_FAILED, State.STOPPED, True),
+        (State.STOPPED, State.STOP_FAILED, True),
     ],
 )
-def test_check_reports_service_that_no_other_node_could_take_over(
-    own, theirs, liveness, why, error, is_noted
-):
-    """What somebody has frozen there is meant so: a note, and no error. A silent node has an alarm."""
-    document = status(own, theirs, liveness, why)
-    expected = [f"web: {error}"] if error else []
-    assert [line[: len(f"web: {error}")] for line in takeover_obstacles(document)] == expected
-    assert bool(caveats(document)) is is_noted
+def test_check_reports_service_that_no_other_node_could_take_over(own, theirs, fails):
+    """What somebody has frozen there is meant so: a note, and no error."""
+    config = make_config()
+    state = make_node(config, [make_instance(own)], make_peer(config, [make_entry(theirs)]))
+    assert bool(failing_ids(state)) is fails
 
 
-def test_check_adds_note_but_exits_0_when_daemon_is_not_running(capsys):
+def test_check_without_a_daemon_has_an_unknown_verdict(tmp_path):
     """The files may be right, and yet this node takes nothing over."""
-    notes = tuple(caveats({}))
-    findings = CheckFindings((), notes, "n1", hints=notes, caveats=notes)
-    assert _show_check(Namespace(format="text", all=False), findings, "hbmgr check") == 0
-    assert capsys.readouterr().out.startswith("no error, but see the notes: n1\nnote: no daemon answers here")
+    report = check_files(Root(tmp_path), "n1", check_machine=True)
+    assert report.verdict["level"] == "unknown"
+    assert report.hints[0].startswith("no daemon answers here")
+
+
+def test_check_shows_escape_codes_as_text(capsys):
+    """A check's output must not drive the terminal."""
+    report = CheckFindings((), ("\x1b[31mnote",), "n1", obstacles=("\x1b[31merror",))
+    _show_check(Namespace(format="text", all=True), report, "hbmgr check")
+    assert "".join(capsys.readouterr()).count("\\x1b[31m") == 2
 
 
 @pytest.mark.parametrize(
@@ -176,7 +159,9 @@ def test_check_adds_note_but_exits_0_when_daemon_is_not_running(capsys):
 )
 def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, code, capsys):
     """0 for advice alone; what is wrong with a file keeps its own code. What must be mended is on stderr."""
-    findings = CheckFindings(errors, ("advice",), "n1", obstacles)
+    findings = CheckFindings(
+        errors, ("advice",), "n1", obstacles, verdict={"level": "well", "text": "all is well"}
+    )
     text, document = (Namespace(format=format_, all=False) for format_ in ("text", "json"))
     assert _show_check(text, findings, "hbmgr check") == code
     said = capsys.readouterr()

@@ -23,27 +23,27 @@ def hb(tmp_path, monkeypatch):
     return tmp_path / "etc/opensvc/hb"
 
 
-def status(states, target=None, severity=""):
-    instances = {f"n{number}": {"state": state} for number, state in enumerate(states.split())}
-    service = {"wish": target and {"word": target}, "instances": instances}
-    alarms = [{"service": "", "severity": severity, "text": "a | b\nc"}] if severity else []
-    return {"services": {"web": service}, "alarms": alarms}
+def status(level, *severities):
+    fields = {"id": "", "service": "", "subject": "", "command": "", "node": "n1"}
+    findings = [{**fields, "severity": severity, "text": f"{severity} | b\nc"} for severity in severities]
+    return {"node": "n1", "services": {}, "findings": findings, "verdict": {"level": level, "text": "words"}}
 
 
 @pytest.mark.parametrize(
     ("document", "code", "line"),
     [
-        (status("STOPPED STARTED"), 0, "OK: each wanted service runs, no alarm"),
-        (status("FROZEN_STOP FROZEN_STOP"), 0, "OK: each wanted service runs, no alarm"),
-        (status("STOPPED STOPPED", "off"), 0, "OK: each wanted service runs, no alarm"),
-        (status("STARTED STOPPED", severity="warning"), 1, "WARNING: a / b c"),
-        (status("STARTED UNKNOWN", severity="error"), 2, "CRITICAL: a / b c"),
-        (status("STOPPED UNKNOWN"), 2, "CRITICAL: web runs nowhere"),
-        (status("FROZEN_STOP FROZEN_STOP", "on", "warning"), 2, "CRITICAL: web runs nowhere\na / b c"),
+        (status("well"), 0, "OK: words"),
+        (status("chosen", "chosen"), 1, "WARNING: words: chosen / b c"),
+        (status("unknown", "unknown"), 1, "WARNING: words: unknown / b c"),
+        (status("warning", "warning"), 1, "WARNING: words: warning / b c"),
+        (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
+        ({"services": {}, "alarms": []}, 1, "WARNING: no alarm, but the upgrade is not finished"),
     ],
 )
-def test_health_command_result_reflects_service_states_and_alarms(document, code, line, monkeypatch, capsys):
-    """A wanted service that runs nowhere is CRITICAL even without an alarm."""
+def test_health_command_shows_the_verdict_and_the_worst_finding_first(
+    document, code, line, monkeypatch, capsys
+):
+    """An older daemon has no verdict, so it is never OK."""
     monkeypatch.setattr(monitoring, "query", lambda *_: {"status": document})
     assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
 

@@ -4,8 +4,9 @@ import zlib
 
 import pytest
 from conversation import Play
+from verdict_builders import evidence_of
 
-from opensvc_hb.cli.hbmgr.check.command import caveats, takeover_obstacles
+from opensvc_hb.cli.hbmgr.check.command import fails_check
 from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.commands import standby_commands
@@ -49,7 +50,7 @@ class Cluster(Play):
 
     def status(self, node):
         core = self.world.hosts[node].core
-        return status_document(core, {}, DaemonProblems(), core.step_at)
+        return status_document(core, {}, DaemonProblems(), core.step_at, evidence_of(self.world, node))
 
     def alarms(self, node):
         return [(alarm["subject"], alarm["command"]) for alarm in self.status(node)["alarms"]]
@@ -185,11 +186,11 @@ def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
     cluster.order("deb1", reason="new kernel")
     status, core = cluster.status(node), cluster.world.hosts[node].core
     hb_line = instance_document(core, core.instances["svc1"])["notes"][0]
-    for screen in (status_text(status), status_page(status, {}, {}, 0.0), *caveats(status)[:1], hb_line):
+    for screen in (status_text(status), status_page(status, {}, {}, 0.0), hb_line):
         assert all(
             word in " ".join(screen.split()) for word in ("standby", "anna", "2026-01-0", "new kernel")
         )
-    assert list(takeover_obstacles(status)) == status["alarms"] == []
+    assert list(filter(fails_check, status["findings"])) == status["alarms"] == []
     metrics = metrics_text(status, 0.0)
     assert 'node_standby{node="deb1"} 1' in metrics
     assert 'node_standby{node="deb2"} 0' in metrics

@@ -9,9 +9,12 @@ from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on, service_warnings
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.control.documents import instance_document
+from opensvc_hb.daemon.verdict.cluster import judge_cluster
+from opensvc_hb.daemon.verdict.records import Evidence
 
 OFF = TargetOrder(TargetState.OFF, 1, "deb1")
-NOWHERE = "svc1 runs on no node that is heard: see hbmgr status"
 
 
 def pair(own, theirs, wish=None, links=("net",), **of_peer):
@@ -28,19 +31,28 @@ def test_lost_lease_gives_warning_line(until, is_lost):
     assert lines == ["this node has lost its lease, and may run nothing: see hbmgr status"] * is_lost
 
 
+NOWHERE = "see hbmgr status: it runs nowhere"
+
+
 @pytest.mark.parametrize(
     ("theirs", "wish", "liveness", "lines"),
     [
-        (State.STARTED, None, Liveness.ALIVE, []),
-        (State.STARTING, None, Liveness.ALIVE, []),
+        (State.STARTING, None, Liveness.ALIVE, ["not known to be protected: it is STARTING on deb2"]),
         (State.START_FAILED, None, Liveness.ALIVE, [NOWHERE]),
         (State.FROZEN_STOP, OFF, Liveness.ALIVE, []),
-        (State.STARTED, None, Liveness.UNKNOWN, ["deb2 is silent", NOWHERE]),
+        (
+            State.STARTED,
+            None,
+            Liveness.UNKNOWN,
+            ["deb2 is silent", "see hbmgr status: it runs on no node whose state is known"],
+        ),
     ],
 )
 def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wish, liveness, lines):
     """The last report of a silent node does not count."""
-    assert list(service_warnings(*pair(State.FROZEN_STOP, theirs, wish, liveness=liveness))) == lines
+    state, instance = pair(State.FROZEN_STOP, theirs, wish, liveness=liveness)
+    verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
+    assert instance_document(state, instance, verdict)["warnings"] == lines
 
 
 @pytest.mark.parametrize(

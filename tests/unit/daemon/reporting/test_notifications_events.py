@@ -30,6 +30,7 @@ from opensvc_hb.daemon.notifications.events import (
     summary_of,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
+from opensvc_hb.daemon.verdict.records import finding_of
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
 SILENT = (
@@ -106,7 +107,7 @@ def test_notification_text_is_one_line_whatever_a_script_printed():
 
 
 def alarm(text, service="", kind="peer-silent", subject="n1"):
-    return alarm_document(Alarm(kind, text, service=service, subject=subject))
+    return alarm_document(finding_of(Alarm(kind, text, service=service, subject=subject), "n1"))
 
 
 def test_persisting_alarm_is_notified_only_once():

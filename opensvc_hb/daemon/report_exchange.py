@@ -1,0 +1,119 @@
+"""How do all nodes reach the same verdict? Each sends its report, and keeps the current ones of its peers.
+
+A report is a document that the heartbeats carry (`links/wire/documents`). The core learns nothing of this, so
+no finding permits or prevents a start. Runs in: its own thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from typing import Any, Callable, Mapping, NamedTuple, Optional
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.verdict.cluster import ClusterVerdict
+from opensvc_hb.daemon.verdict.records import NodeReport, decode_report, encode_report
+from opensvc_hb.links.wire.documents import REPORT_TOPIC, Documents
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.wakeup import Wakeup
+
+POLL_S = 5.0  # many alarms begin or end by time alone, so no event announces them
+RENEWAL_S = 15.0  # an unchanged report is sent again after this time, which proves that it is current
+AGE_MAX_S = 60.0
+# After each round the thread pauses, so that it leaves the processor to the starts of a takeover.
+PAUSE_MIN_S = 0.1
+PAUSE_PER_CPU_S = 20
+
+
+class _Received(NamedTuple):
+    """A peer's newest report."""
+
+    incarnation: int
+    renewal: object  # a value that the peer changes every `RENEWAL_S`
+    renewed_at: float
+    report: NodeReport
+
+
+class ReportExchange:
+    """The thread that sends this node's report. `reword` adapts the commands in it to this node's agent."""
+
+    def __init__(
+        self,
+        published: PublishedState,
+        judge: Callable[[NodeState], ClusterVerdict],
+        reword: Callable[[Mapping[str, Any]], Mapping[str, Any]],
+    ) -> None:
+        self._published = published
+        self._judge = judge
+        self._reword = reword
+        self._wakeup = Wakeup()
+        self._last_inputs: object = None  # only the event loop writes this field
+        # The thread replaces these two values as a whole, so any thread may read them.
+        self._received: Mapping[str, _Received] = {}
+        self.verdict: Optional[ClusterVerdict] = None
+        self.wake = self._wakeup.notify
+        self.documents = Documents(self.wake, REPORT_TOPIC)
+        self.start = threading.Thread(target=self._exchange_loop, name="reports", daemon=True).start
+
+    def follow(self, state: NodeState) -> None:
+        """Wake the thread if a service, a peer or a link has changed. Runs in: the event loop."""
+        inputs: list[object] = [id(state.instances), state.phase, state.standby, state.last_write is None]
+        for peer in state.peers.values():
+            inputs += (peer.liveness, peer.table_digest, [link.up for link in peer.links.values()])
+        if inputs != self._last_inputs:
+            self._last_inputs = inputs
+            self.wake()
+
+    def reports(self, state: NodeState, now: float) -> dict[str, NodeReport]:
+        """Return the reports that are recent, and come from the present daemon of a live peer."""
+        reports = {}
+        for node, received in self._received.items():
+            peer = state.peers.get(node)
+            if peer is None or peer.is_openha or peer.liveness not in (Liveness.ALIVE, Liveness.ONE_WAY):
+                continue
+            if received.incarnation == peer.incarnation and now < received.renewed_at + AGE_MAX_S:
+                reports[node] = received.report
+        return reports
+
+    def exchange(self, state: NodeState, now: float) -> None:
+        """Decode the reports that have arrived, and publish this node's."""
+        self._received = self._decode_reports(now)
+        self.verdict = self._judge(state)
+        document = {
+            **self._reword(encode_report(self.verdict.own_report)),
+            "renewal": now // RENEWAL_S,
+            # This value changes when a peer returns, so that the peer gets the report at once.
+            "to": [(peer.incarnation, peer.liveness.value) for peer in state.peers.values()],
+        }
+        if not self.documents.publish(document):  # the report is too large
+            self.documents.publish({})
+
+    def _decode_reports(self, now: float) -> dict[str, _Received]:
+        received = {}
+        for node, (incarnation, document) in self.documents.received().items():
+            report = decode_report(node, document)
+            if report is None:
+                continue
+            renewal = document.get("renewal")
+            renewed_at = now
+            former = self._received.get(node)
+            if former is not None and (former.incarnation, former.renewal) == (incarnation, renewal):
+                renewed_at = former.renewed_at
+            received[node] = _Received(incarnation, renewal, renewed_at, report)
+        return received
+
+    def _exchange_loop(self) -> None:
+        while True:
+            self._wakeup.wait(POLL_S)
+            time.sleep(PAUSE_MIN_S)
+            began_cpu_s = time.thread_time()
+            try:
+                if self._published.state is not None:
+                    self.exchange(self._published.state, boottime())
+            except Exception:  # an unexpected error must not leave an old report in force
+                self.verdict = None
+                self.documents.publish({})
+                logging.getLogger("daemon").exception("this node's findings were not sent")
+            time.sleep(min(RENEWAL_S, PAUSE_PER_CPU_S * (time.thread_time() - began_cpu_s)))

@@ -1,0 +1,193 @@
+"""The one list of findings, and the verdict that follows from it.
+
+Each node joins the same reports in the same order, so all nodes that hear each other agree. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, replace
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
+from opensvc_hb.core.model.states import UP
+from opensvc_hb.core.queries.relations import nodes_in
+from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not_ready, unknown
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Severity
+from opensvc_hb.daemon.verdict.protection import ServiceJudge, why_no_report
+from opensvc_hb.daemon.verdict.records import (
+    Evidence,
+    Finding,
+    NodeReport,
+    Protection,
+    ServiceReport,
+    ServiceVerdict,
+    finding_of,
+)
+from opensvc_hb.node.findings import WELL, group_findings
+
+# The ID and the severity of the finding about a service that is not protected.
+_PROTECTION_FINDINGS = {
+    Protection.TWICE: ("service-twice", Severity.ERROR),
+    Protection.DOWN: ("service-down", Severity.ERROR),
+    Protection.UNPROTECTED: ("not-protected", Severity.WARNING),
+    Protection.UNKNOWN: ("protection-unknown", Severity.UNKNOWN),
+    Protection.CHOSEN: ("unprotected-by-choice", Severity.CHOSEN),
+}
+_COUNT_TEXTS = {
+    Protection.TWICE: "running twice",
+    Protection.DOWN: "not seen running",
+    Protection.UNPROTECTED: "not protected",
+    Protection.UNKNOWN: "not known to be protected",
+    Protection.CHOSEN: "not protected by choice",
+}
+_QUIET_COUNT_TEXTS = {Protection.OFF: "off", Protection.ACCEPTED: "accepted as unprotected"}
+# The alarms that repeat what a peer's heartbeat says, each with the peer's own alarms that say it better.
+_ORIGINALS = {
+    "peer-action-failed": {"start-failed", "start-retried", "stop-failed"},
+    "peer-start-failed-earlier": {"start-failed-earlier"},
+    "peer-check-failed": {"check-failed"},
+    "peer-cannot-start": {"cannot-start"},
+    "peer-replica-outdated": {"replica-unusable"},
+    "peer-status-unknown": {"status-unknown"},
+}
+
+
+@dataclass(frozen=True)
+class ClusterVerdict:
+    """What each output shows."""
+
+    level: str  # the worst severity of the findings, or `WELL`
+    text: str  # the first line
+    findings: Sequence[Finding]
+    services: Mapping[str, ServiceVerdict]
+    own_report: NodeReport
+    own_alarms: Sequence[Finding]  # the alarms of which this node sends notifications
+
+
+def judge_cluster(inputs: AlarmInput, evidence: Evidence) -> ClusterVerdict:
+    state = inputs.state
+    own_report = make_report(inputs, evidence)
+    reports = dict(sorted({**evidence.reports, state.config.node: own_report}.items()))
+    services: dict[str, ServiceReport] = {}
+    for report in (*reports.values(), own_report):
+        services.update(report.services)
+    judge = ServiceJudge(state, reports, evidence)
+    verdicts = {name: judge.verdict(name, service) for name, service in sorted(services.items())}
+
+    found = [finding for report in reports.values() for finding in report.findings]
+    found = _with_checks(found, list(_check_findings(state, services, evidence)))
+    own_alarms = [each for each in found if each.node == state.config.node or each.id == "nodes-differ"]
+    findings = [*_without_repetitions(found), *_service_findings(verdicts), *_node_findings(state, reports)]
+    severities = {finding.severity for finding in findings}
+    return ClusterVerdict(
+        level=next((severity.value for severity in Severity if severity in severities), WELL),
+        text=_first_line(findings, verdicts),
+        findings=findings,
+        services=verdicts,
+        own_report=own_report,
+        own_alarms=[finding for finding in own_alarms if finding.is_alarm],
+    )
+
+
+def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
+    """Return what this node sends to the others."""
+    state = inputs.state
+    node = state.config.node
+    can_power_off = {peer: status.can_power_off for peer, status in inputs.problems.fences.items()}
+    answers = forecast_takeovers(state, inputs.now, can_power_off)
+    services = {}
+    for name, instance in state.instances.items():
+        service = state.config.services[name]
+        answer = answers.get(name) or not_ready(f"its file on {node} names no other node")
+        if evidence.is_overdue and answer.readiness is Readiness.READY:
+            answer = unknown(f"the last check of {node} is too old", "hbmgr check")
+        target = instance.target.state if instance.target is not None else None
+        is_accepted = not evidence.accepted.isdisjoint((name, service.svcname))
+        services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted)
+    findings = [finding_of(alarm, node) for alarm in alarms(inputs)]
+    if state.phase is not Phase.RUNNING:
+        cause = f"the daemon is {state.phase.value}, and takes nothing over now"
+        findings.append(Finding("node-not-reporting", Severity.UNKNOWN, cause, subject=node, node=node))
+    return NodeReport(findings, services)
+
+
+def _check_findings(
+    state: NodeState, services: Mapping[str, ServiceReport], evidence: Evidence
+) -> Iterator[Finding]:
+    """Yield what the checks and comparisons of all nodes have found, with the services' hb names."""
+    names = {service.svcname: name for name, service in services.items()}
+    for (_node, svcname), findings in sorted(evidence.checked.items()):
+        if not svcname or svcname in names:
+            yield from (replace(finding, service=names.get(svcname, "")) for finding in findings)
+    for (node, svcname), findings in sorted(evidence.compared.items()):
+        active_nodes = nodes_in(state, names.get(svcname, ""), UP) if findings else []
+        if active_nodes and node not in active_nodes:
+            yield from (replace(finding, service=names[svcname]) for finding in findings)
+
+
+def _with_checks(alarm_findings: Sequence[Finding], checked: Sequence[Finding]) -> list[Finding]:
+    """Join both lists. A check names the line and the fix, so it replaces the status's shorter alarm."""
+    explained = {(each.node, each.service, each.id) for each in checked}
+    kept = [each for each in alarm_findings if (each.node, each.service, each.id) not in explained]
+    return [*kept, *checked]
+
+
+def _without_repetitions(findings: Sequence[Finding]) -> Iterator[Finding]:
+    present = {(finding.node, finding.service, finding.id) for finding in findings}
+    for finding in findings:
+        originals = {(finding.subject, finding.service, kind) for kind in _ORIGINALS.get(finding.id, ())}
+        if present.isdisjoint(originals):
+            yield finding
+
+
+def _service_findings(verdicts: Mapping[str, ServiceVerdict]) -> Iterator[Finding]:
+    for name, verdict in verdicts.items():
+        if verdict.protection in _PROTECTION_FINDINGS:
+            finding_id, severity = _PROTECTION_FINDINGS[verdict.protection]
+            yield Finding(finding_id, severity, verdict.cause, verdict.fix, name)
+
+
+def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Iterator[Finding]:
+    """Yield the nodes that are in standby, and those whose findings are unknown and that have no alarm."""
+    for order in state.standby:
+        if order.is_standby and order.node in state.config.nodes:
+            cause = f"{order.text} (since {order.wall}); to end that:"
+            yield Finding(
+                "node-in-standby", Severity.CHOSEN, cause, f"hbmgr online {order.node}", "", order.node
+            )
+    for node, peer in sorted(state.peers.items()):
+        if node in reports or state.in_standby(node):
+            continue
+        if peer.liveness is Liveness.ALIVE:
+            yield Finding("node-not-reporting", Severity.UNKNOWN, why_no_report(state, node), subject=node)
+        elif peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING, Liveness.LEFT):
+            cause = f"the daemon of {node} has ended, restarts, or was not heard yet"
+            yield Finding("node-not-reporting", Severity.UNKNOWN, cause, subject=node)
+
+
+def _first_line(findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdict]) -> str:
+    counts = Counter(verdict.protection for verdict in verdicts.values())
+    if not findings:
+        return "; ".join(["all is well", *_count_texts(counts, _QUIET_COUNT_TEXTS)])
+    parts = _count_texts(counts, _COUNT_TEXTS)
+    alarm_count = len(
+        group_findings([finding.as_json() for finding in findings if finding.is_alarm], verdicts)
+    )
+    if alarm_count:
+        return "; ".join(["1 alarm" if alarm_count == 1 else f"{alarm_count} alarms", *parts])
+    if parts:
+        return f"no alarm, but {'; '.join(parts)}"
+    if any(finding.severity is Severity.UNKNOWN for finding in findings):
+        return "no alarm, but not all is known to be well"
+    return "no alarm, but a node is in standby"
+
+
+def _count_texts(counts: Mapping[Protection, int], texts: Mapping[Protection, str]) -> list[str]:
+    parts = []
+    for protection, text in texts.items():
+        count = counts[protection]
+        if count:
+            parts.append(f"1 service is {text}" if count == 1 else f"{count} services are {text}")
+    return parts

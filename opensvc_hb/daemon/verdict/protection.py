@@ -1,0 +1,192 @@
+"""Would a service survive the death of its node? It would if another node is ready.
+
+A node is ready only with three pieces of evidence: its rules would start the service, it has checked what the
+start needs, and it does not differ from the running node. Without one of them the answer is unknown. Pure.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import TRANSITIONAL, UP, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.relations import states_by_node
+from opensvc_hb.core.queries.remedy import command_for_peer
+from opensvc_hb.core.queries.takeover_candidates import may_report
+from opensvc_hb.core.takeover_forecast import READY, Answer, Readiness, chosen, not_ready, unknown
+from opensvc_hb.daemon.alarms.alarm_input import Severity
+from opensvc_hb.daemon.verdict.records import (
+    Evidence,
+    Finding,
+    NodeReport,
+    Protection,
+    ServiceReport,
+    ServiceVerdict,
+)
+
+_ACCEPTABLE = (Protection.UNPROTECTED, Protection.UNKNOWN, Protection.CHOSEN)
+
+
+@dataclass(frozen=True)
+class ServiceJudge:
+    """Judges services by the heartbeats, and by the reports of all nodes, this one included."""
+
+    state: NodeState
+    reports: Mapping[str, NodeReport]
+    evidence: Evidence
+
+    def verdict(self, name: str, service: ServiceReport) -> ServiceVerdict:
+        states = dict(sorted(states_by_node(self.state, name).items()))
+        active_nodes = [node for node, state in states.items() if state in UP]
+        if not active_nodes:
+            return self._not_running(name, service, states)
+        if len(active_nodes) > 1:
+            return ServiceVerdict(Protection.TWICE, f"it runs twice, on {' and '.join(active_nodes)}")
+        verdict = self._running(name, service, active_nodes[0], states[active_nodes[0]])
+        versions = [report.services[name] for report in self.reports.values() if name in report.services]
+        if verdict.protection in _ACCEPTABLE and any(version.is_accepted for version in versions):
+            return replace(verdict, protection=Protection.ACCEPTED)
+        return verdict
+
+    def _not_running(self, name: str, service: ServiceReport, states: Mapping[str, State]) -> ServiceVerdict:
+        if service.target is TargetState.OFF:
+            return ServiceVerdict(Protection.OFF)
+        for node, state in states.items():
+            if state in TRANSITIONAL:
+                return ServiceVerdict(Protection.UNKNOWN, f"it is {state.name} on {node}")
+        if service.target is TargetState.HELD:
+            return ServiceVerdict(
+                Protection.CHOSEN, "it is held while stopped; to start it:", f"hbmgr on {name}"
+            )
+        if any(states.get(node, State.UNKNOWN) is State.UNKNOWN for node in service.nodes):
+            is_early = any(self._is_about_to_report(name, node) for node in service.nodes)
+            protection = Protection.UNKNOWN if is_early else Protection.DOWN
+            return ServiceVerdict(protection, "it runs on no node whose state is known")
+        if service.target is None and set(states.values()) == {State.FROZEN_STOP}:
+            cause = "it runs on no node, because it is frozen on all; to start it:"
+            return ServiceVerdict(Protection.CHOSEN, cause, f"hbmgr on {name}")
+        return ServiceVerdict(Protection.DOWN, "it runs nowhere")
+
+    def _is_about_to_report(self, name: str, node: str) -> bool:
+        """Tell whether a node's state of a service is missing only because a daemon has just started."""
+        peer = self.state.peers.get(node)
+        if peer is None:
+            return name in self.state.instances and not self.state.instances[name].verified
+        if peer.liveness is Liveness.ALIVE:
+            return name not in peer.table and may_report(self.state.config, peer, self.state.step_at)
+        return peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING)
+
+    def _running(self, name: str, service: ServiceReport, active_node: str, state: State) -> ServiceVerdict:
+        answers = {node: self._answer(name, service, node) for node in service.nodes if node != active_node}
+        if not answers:
+            advice = f"to accept that, add {name} to accept_unprotected in hb.conf"
+            return ServiceVerdict(Protection.CHOSEN, f"its file names only {active_node}; {advice}")
+        if service.target is TargetState.HELD:
+            cause = "it is held (maintenance mode), so no node would take it over; to end that:"
+            held = dict.fromkeys(answers, chosen("it is held", f"hbmgr on {name}"))
+            return ServiceVerdict(Protection.CHOSEN, cause, f"hbmgr on {name}", held)
+        if state is State.FROZEN_START and not self.state.config.policies.takeover_frozen:
+            cause = f"it is frozen on {active_node} (maintenance mode), so no node would take it over"
+            frozen = dict.fromkeys(answers, chosen(cause))
+            fix = f"hbmgr unfreeze {name}"
+            return ServiceVerdict(Protection.CHOSEN, f"{cause}; on {active_node}:", fix, frozen)
+        return _verdict_of_answers(answers)
+
+    def _answer(self, name: str, service: ServiceReport, node: str) -> Answer:
+        """Return the first reason against a node, or else the first doubt."""
+        doubt = READY
+        for answer in self._partial_answers(name, service, node):
+            if answer.readiness is Readiness.NOT_READY:
+                return answer
+            if doubt is READY and answer.readiness is Readiness.UNKNOWN:
+                doubt = answer
+        return doubt
+
+    def _partial_answers(self, name: str, service: ServiceReport, node: str) -> Iterator[Answer]:
+        if self.state.in_standby(node):
+            yield chosen(f"{node} is in standby", f"hbmgr online {node}")
+        report = self.reports.get(node)
+        reported = report.services.get(name) if report is not None else None
+        if reported is not None:
+            yield reported.answer
+        # A heartbeat may be newer than the report, and an older release sends nothing else.
+        yield self._by_heartbeat(name, node)
+        if report is None or reported is None:
+            yield unknown(why_no_report(self.state, node))
+            return
+        yield from self._by_checks(service.svcname, node)
+        for needed in reported.answer.needs:
+            for answer in self._by_checks(report.services[needed].svcname, node):
+                yield replace(answer, cause=f"it needs {needed}, and {answer.cause}")
+
+    def _by_heartbeat(self, name: str, node: str) -> Answer:
+        lacks_service = not_ready(f"{node} does not have it, or has it disabled")
+        if node == self.state.config.node:
+            return READY if name in self.state.instances else lacks_service
+        peer = self.state.peers.get(node)
+        if peer is None:
+            return not_ready(f"{node} is no node of the cluster")
+        if self._is_about_to_report(name, node):
+            return unknown(f"the daemon of {node} restarts, or was not heard yet")
+        if peer.liveness is Liveness.ONE_WAY:
+            return not_ready(f"{node} does not hear {self.state.config.node}")
+        if peer.liveness is not Liveness.ALIVE:
+            return not_ready(f"{node} is not heard")
+        entry = peer.table.get(name)
+        if entry is None:
+            return lacks_service
+        if entry.state is State.FROZEN_STOP:
+            return chosen(f"it is frozen on {node}", command_for_peer(peer, name))
+        if entry.state is State.UNKNOWN or entry.state in TRANSITIONAL:
+            return unknown(f"it is {entry.state.name} on {node}")
+        if entry.state is not State.STOPPED:
+            return not_ready(f"it is {entry.state.name} on {node}", command_for_peer(peer, name))
+        if entry.problem and node not in self.reports:
+            return not_ready(f"{node} cannot start it: {entry.problem}")
+        return unknown(f"{node} reports: {entry.problem}") if entry.problem else READY
+
+    def _by_checks(self, svcname: str, node: str) -> Iterator[Answer]:
+        checked = self.evidence.checked.get((node, svcname))
+        compared = self.evidence.compared.get((node, svcname))
+        if checked is None:
+            yield unknown(f"{node} has not checked yet what the start needs", "hbmgr check")
+        if compared is None:
+            yield unknown(f"{node} was not compared with the running node yet", "hbmgr check")
+        yield from _answers_of(node, [*(checked or ()), *(compared or ())])
+
+
+def why_no_report(state: NodeState, node: str) -> str:
+    if state.peers[node].is_openha:
+        return f"{node} runs OpenHA, which reports no findings"
+    return f"{node} has not reported its findings: its daemon has just started, or its release is older"
+
+
+def _answers_of(node: str, findings: Sequence[Finding]) -> Iterator[Answer]:
+    for finding in findings:
+        cause = finding.cause.removesuffix(":")
+        cause = cause if f"{node} " in cause else f"on {node}: {cause}"
+        if finding.severity is Severity.ERROR:
+            yield not_ready(cause, finding.fix)
+        elif finding.severity is Severity.UNKNOWN:
+            yield unknown(cause, finding.fix)
+
+
+def _verdict_of_answers(answers: Mapping[str, Answer]) -> ServiceVerdict:
+    readinesses = {answer.readiness for answer in answers.values()}
+    if Readiness.READY in readinesses:
+        return ServiceVerdict(Protection.PROTECTED, answers=answers)
+    cause = "no node could take it over"
+    if Readiness.UNKNOWN in readinesses:
+        protection = Protection.UNKNOWN
+        cause = "no node is known to be ready"
+    elif all(answer.is_chosen for answer in answers.values()):
+        protection = Protection.CHOSEN
+    else:
+        protection = Protection.UNPROTECTED
+    cause += ": " + "; ".join(answer.cause for answer in answers.values())
+    for node, answer in answers.items():
+        if answer.fix:
+            return ServiceVerdict(protection, f"{cause}; on {node}:", answer.fix, answers)
+    return ServiceVerdict(protection, cause, answers=answers)

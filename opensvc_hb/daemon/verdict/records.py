@@ -1,0 +1,143 @@
+"""The records of the verdict, and the form in which a node's report travels. Pure."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import Any, Mapping, Optional, Sequence
+
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.takeover_forecast import Answer, Readiness
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, Severity
+from opensvc_hb.node.status_types import FindingStatus
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One thing that is wrong, unknown or chosen."""
+
+    id: str  # the kind: an alarm's ID, or one that docs/verdict.md lists
+    severity: Severity
+    cause: str
+    fix: str = ""  # the command to type on `node`
+    service: str = ""
+    subject: str = ""  # the node, link, resource or file concerned
+    node: str = ""  # the node that has found it; "" for a conclusion that each node draws
+
+    @property
+    def is_alarm(self) -> bool:
+        return bool(self.node) and self.severity in (Severity.ERROR, Severity.WARNING)
+
+    def as_json(self) -> FindingStatus:
+        return {
+            "id": self.id,
+            "service": self.service,
+            "subject": self.subject,
+            "severity": self.severity.value,
+            "text": f"{self.cause} {self.fix}" if self.fix else self.cause,
+            "command": self.fix,
+            "node": self.node,
+        }
+
+
+def finding_of(alarm: Alarm, node: str) -> Finding:
+    return Finding(alarm.id, alarm.severity, alarm.text, alarm.command, alarm.service, alarm.subject, node)
+
+
+@dataclass(frozen=True)
+class ServiceReport:
+    """What a node says of one of its services. A peer that lacks the service judges it by this."""
+
+    svcname: str
+    nodes: tuple[str, ...]
+    target: Optional[TargetState]
+    answer: Answer  # whether the rules would start the service on that node
+    is_accepted: bool = False  # whether `accept_unprotected` names the service
+
+
+@dataclass(frozen=True)
+class NodeReport:
+    """What a node sends to the others: its alarms, and its answer for each service."""
+
+    findings: Sequence[Finding]
+    services: Mapping[str, ServiceReport]
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """What the verdict needs beyond this node's state and alarms."""
+
+    reports: Mapping[str, NodeReport] = field(default_factory=dict)  # the current reports of the peers
+    # By node and svcname, what that node's check of the service has found. The svcname "" is the node itself.
+    checked: Mapping[tuple[str, str], Sequence[Finding]] = field(default_factory=dict)
+    # By node and svcname, how that node differs from the one that runs the service.
+    compared: Mapping[tuple[str, str], Sequence[Finding]] = field(default_factory=dict)
+    is_overdue: bool = False  # whether this node's checks are too old
+    accepted: frozenset[str] = frozenset()  # `accept_unprotected` of hb.conf
+
+
+class Protection(enum.Enum):
+    """Whether a service would survive the death of its node."""
+
+    TWICE = "twice"
+    DOWN = "down"
+    UNPROTECTED = "unprotected"
+    UNKNOWN = "unknown"
+    CHOSEN = "chosen"
+    ACCEPTED = "accepted"
+    OFF = "off"
+    PROTECTED = "protected"
+
+
+@dataclass(frozen=True)
+class ServiceVerdict:
+    """A service's protection, with its reason and the answer of each spare node."""
+
+    protection: Protection
+    cause: str = ""
+    fix: str = ""
+    answers: Mapping[str, Answer] = field(default_factory=dict)
+
+
+def encode_report(report: NodeReport) -> dict[str, Any]:
+    services = {}
+    for name, service in report.services.items():
+        services[name] = {
+            **vars(service),
+            "target": service.target.value if service.target else None,
+            "answer": {**vars(service.answer), "readiness": service.answer.readiness.value},
+        }
+    findings = [{**vars(finding), "severity": finding.severity.value} for finding in report.findings]
+    return {"findings": findings, "services": services}
+
+
+def decode_report(node: str, document: Any) -> Optional[NodeReport]:
+    """Return a peer's report; None if this release cannot read it. Unknown keys are ignored."""
+    try:
+        findings = [_decode_finding(node, fields) for fields in document["findings"]]
+        services = {name: _decode_service(fields) for name, fields in document["services"].items()}
+    except (LookupError, TypeError, ValueError, AttributeError):
+        return None
+    return NodeReport(findings, services)
+
+
+def _decode_finding(node: str, fields: Any) -> Finding:
+    texts = {key: str(fields[key]) for key in ("id", "cause", "fix", "service", "subject")}
+    return Finding(severity=Severity(fields["severity"]), node=node, **texts)
+
+
+def _decode_service(fields: Any) -> ServiceReport:
+    answer = fields["answer"]
+    return ServiceReport(
+        svcname=str(fields["svcname"]),
+        nodes=tuple(map(str, fields["nodes"])),
+        target=TargetState(fields["target"]) if fields["target"] else None,
+        answer=Answer(
+            readiness=Readiness(answer["readiness"]),
+            cause=str(answer["cause"]),
+            fix=str(answer["fix"]),
+            is_chosen=bool(answer["is_chosen"]),
+            needs=tuple(map(str, answer["needs"])),
+        ),
+        is_accepted=bool(fields["is_accepted"]),
+    )

@@ -1,0 +1,234 @@
+"""On simulated clusters, the verdict says what a power cut then shows, on each node and in each output."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from links_builders import make_beat
+from verdict_builders import evidence_of
+
+from opensvc_hb.cli.hbmgr.check.command import fails_check
+from opensvc_hb.cli.hbmgr.monitoring import _health_of
+from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.web.page import status_page
+from opensvc_hb.core.model.relations import Relation, RelationKind
+from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, Severity
+from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.notifications.metrics import metrics_text
+from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
+from opensvc_hb.daemon.verdict.cluster import judge_cluster
+from opensvc_hb.daemon.verdict.records import Evidence, Finding, decode_report
+from opensvc_hb.sim.invariants import verdict as invariant
+from opensvc_hb.sim.invariants.checker import Checker, Violation
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.trial import Trial
+
+
+class Cluster:
+    """The services app and db run on deb1."""
+
+    def __init__(self, nodes=2, parent_on="", **settings):
+        spec = Spec(1, nodes, "net:2,dio:2", services="app,db", rates=",".join(["1.0"] * nodes), **settings)
+        self.nodes = spec.node_names
+        self.world, network = spec.world()
+        self.trial = Trial(spec, self.world, network, Checker(self.world, forbid_double_run=True))
+        for host in self.world.hosts.values() if parent_on else ():
+            app = replace(
+                host.config.services["app"], relations=(Relation(RelationKind.PARENT, "db", parent_on),)
+            )
+            host.config = replace(host.config, services={**host.config.services, "app": app})
+        self.do(*(f"boot {node}" for node in self.nodes))
+        self.do("on app,db on deb1")
+
+    def do(self, *lines, run_s=4):
+        for line in lines:
+            self.trial.do(line)
+        self.world.run(run_s)
+
+    def inputs(self, node):
+        return AlarmInput(self.world.hosts[node].core, self.world.local_time(node))
+
+    def status(self, node="deb1", evidence=None):
+        inputs = self.inputs(node)
+        evidence = evidence or evidence_of(self.world, node)
+        return status_document(inputs.state, {}, DaemonProblems(), inputs.now, evidence)
+
+
+def green_outputs(status):
+    return {
+        status_text(status).startswith("all is well"),
+        _health_of(status)[0] == "OK",
+        'opensvc_hb_verdict{level="well"} 1' in metrics_text(status, 0.0),
+        "All is well" in status_page(status, {}, {}, 0.0),
+    }
+
+
+@pytest.mark.parametrize(
+    ("settings", "order", "protection", "words"),
+    [
+        ({}, "calm", "protected", "all is well"),
+        ({"relations": "app/parents/db"}, "calm", "protected", "all is well"),
+        ({"relations": "app/hard_affinity/db", "nodes": 3}, "calm", "protected", "all is well"),
+        ({"nodes": 3}, "freeze-stop app on deb2", "protected", "all is well"),
+        ({"relations": "app/parents/db", "nodes": 3}, "freeze-stop db on deb2", "protected", "all is well"),
+        ({}, "off db on deb1", "protected", "all is well; 1 service is off"),
+        ({}, "freeze-stop app on deb2", "chosen", "it is frozen on deb2; on deb2: hbmgr unfreeze app"),
+        ({}, "freeze-start app on deb1", "chosen", "it is frozen on deb1 (maintenance mode)"),
+        ({}, "hold app on deb1", "chosen", "it is held"),
+        ({}, "standby deb2 on deb1 entering", "chosen", "2 services are not protected by choice"),
+        ({"relations": "app/hard_anti_affinity/db"}, "calm", "chosen", "hard_anti_affinity = db keeps it"),
+        (
+            {"relations": "app/parents/db"},
+            "off db on deb1",
+            "unprotected",
+            "runs nowhere; on deb2: hbmgr on db",
+        ),
+        ({"parent_on": "deb1"}, "calm", "unprotected", "would wait for parents = db@deb1"),
+        ({"relations": "app/parents/nobody"}, "calm", "unprotected", "a takeover would wait for it"),
+        ({"relations": "app/parents/db"}, "freeze-stop db on deb2", "unprotected", "would run on no node"),
+    ],
+)
+def test_verdict_agrees_with_the_power_cut_that_follows(settings, order, protection, words):
+    """All nodes and all outputs say the same, and the service survives exactly if it was protected."""
+    cluster = Cluster(**settings)
+    cluster.do(order)
+    is_protected = protection == "protected"
+    for node in cluster.nodes:
+        status = cluster.status(node)
+        assert status["services"]["app"]["protection"] == protection
+        assert status["verdict"] == cluster.status()["verdict"]
+        assert status["findings"] == cluster.status()["findings"]
+        assert green_outputs(status) == {is_protected}
+        assert words in " ".join(status_text(status).split())
+        assert any(map(fails_check, status["findings"])) is (protection == "unprotected")
+    [active_node] = cluster.world.nodes_running("app")
+    cluster.do(f"kill {active_node}", run_s=8)
+    assert bool(cluster.world.nodes_running("app")) is is_protected
+
+
+@pytest.mark.parametrize(
+    ("node", "missing", "words"),
+    [
+        ("deb1", {"reports": {}}, "deb2 has not reported"),
+        ("deb1", {"checked": {}}, "deb2 has not checked"),
+        ("deb1", {"compared": {}}, "deb2 was not compared"),
+        ("deb2", {"is_overdue": True}, "too old"),
+    ],
+)
+def test_missing_evidence_makes_readiness_unknown(node, missing, words):
+    """No output is green, and the answer has the reason."""
+    cluster = Cluster()
+    status = cluster.status(node, replace(evidence_of(cluster.world, node), **missing))
+    assert status["verdict"] == {
+        "level": "unknown",
+        "text": "no alarm, but 2 services are not known to be protected",
+    }
+    assert green_outputs(status) == {False}
+    assert words in status["services"]["app"]["readiness"]["deb2"]["cause"]
+
+
+def test_what_a_parent_lacks_leaves_its_child_unprotected():
+    """The finding is shown on the other node too, but only its own node has it as an alarm."""
+    cluster = Cluster(relations="app/parents/db")
+    evidence = evidence_of(cluster.world, "deb1")
+    svcname = cluster.world.hosts["deb2"].config.services["db"].svcname
+    evidence.checked["deb2", svcname] = [Finding("cannot-start", Severity.ERROR, "no disk", node="deb2")]
+    status = cluster.status("deb1", evidence)
+    assert status_text(status).startswith(
+        "1 alarm; 2 services are not protected\nALARM on deb2: db: no disk\n"
+    )
+    assert status["alarms"] == []
+
+
+def test_accepted_service_is_quiet_until_it_is_down():
+    """The first line still counts it."""
+    cluster = Cluster()
+
+    def verdict():
+        evidence = replace(evidence_of(cluster.world, "deb1"), accepted=frozenset({"app"}))
+        return cluster.status("deb1", evidence)["verdict"]
+
+    cluster.do("freeze-stop app on deb2")
+    assert verdict() == {"level": "well", "text": "all is well; 1 service is accepted as unprotected"}
+    cluster.do("freeze-stop app on deb1")
+    assert verdict()["level"] == "error"
+
+
+def test_reports_from_before_a_switch_keep_the_verdict_green():
+    """An operator who looks right after the switch need not wait for new reports."""
+    cluster = Cluster()
+    evidence = evidence_of(cluster.world, "deb2")
+    cluster.do("switch app on deb1")
+    assert cluster.world.nodes_running("app") == ["deb2"]
+    assert green_outputs(cluster.status("deb2", evidence)) == {True}
+
+
+def test_heartbeat_overrules_an_older_report():
+    """The line of hb#0 has the same reason."""
+    cluster = Cluster()
+    evidence = evidence_of(cluster.world, "deb1")
+    cluster.do("freeze-stop app on deb2")
+    inputs = cluster.inputs("deb1")
+    verdict = judge_cluster(inputs, evidence).services["app"]
+    [line] = instance_document(inputs.state, inputs.state.instances["app"], verdict)["warnings"]
+    assert line.startswith("unprotected: no node could take it over: it is frozen on deb2")
+
+
+@pytest.mark.parametrize("node", ["deb1", "deb2"])
+def test_spare_node_is_not_ready_while_a_heartbeat_disk_fails(node):
+    """The networks still carry the heartbeats, but a claim needs both slots."""
+    cluster = Cluster()
+    cluster.world.hosts[node].path.fails = True
+    cluster.do()
+    assert cluster.status()["services"]["app"]["protection"] == "unprotected"
+
+
+def test_readiness_follows_the_answer_of_the_fence_devices():
+    """A device that was not asked yet is unknown."""
+    inputs = Cluster().inputs("deb2")
+    state = replace(inputs.state, config=replace(inputs.state.config, fenced=frozenset({"deb1"})))
+    devices = [{"deb1": True}, {"deb1": False}, {}]
+    answers = [forecast_takeovers(state, inputs.now, answer)["app"].readiness for answer in devices]
+    assert answers == [Readiness.READY, Readiness.NOT_READY, Readiness.UNKNOWN]
+
+
+def test_report_counts_only_while_its_daemon_renews_it():
+    """A report of a hung thread, or of an earlier daemon, proves nothing."""
+    cluster = Cluster()
+    state = cluster.inputs("deb1").state
+
+    def exchange_of(node):
+        return ReportExchange(
+            SimpleNamespace(), lambda _: judge_cluster(cluster.inputs(node), Evidence()), dict
+        )
+
+    receiver = exchange_of("deb1")
+    sender = exchange_of("deb2")
+    sender.exchange(cluster.inputs("deb2").state, 0.0)
+    beat = make_beat(sender="deb2", incarnation=state.peers["deb2"].incarnation)
+    for piece in sender.documents.pieces(1, beat, 100):
+        receiver.documents.add_piece(beat, piece)
+    receiver.exchange(state, 0.0)
+    assert receiver.reports(state, 1.0) == {"deb2": sender.verdict.own_report}
+    restarted = replace(state.peers["deb2"], incarnation=beat.incarnation + 1)
+    assert receiver.reports(replace(state, peers={"deb2": restarted}), 1.0) == {}
+    receiver.exchange(state, AGE_MAX_S)
+    assert receiver.reports(state, AGE_MAX_S) == {}
+
+
+@pytest.mark.parametrize(
+    "document", [{}, [], {"findings": [{}], "services": {}}, {"findings": [], "services": 1}]
+)
+def test_unreadable_report_is_no_report(document):
+    """Its node then counts as unknown."""
+    assert decode_report("deb2", document) is None
+
+
+def test_simulator_finds_a_false_ready(monkeypatch):
+    """A forecast that overlooks a frozen spare node violates the invariant."""
+    cluster = Cluster()
+    cluster.do("freeze-stop app on deb2")
+    monkeypatch.setattr(invariant, "forecast_takeovers", lambda *_: {"app": READY, "db": READY})
+    with pytest.raises(Violation, match=invariant.READY_INVARIANT):
+        invariant.check_power_cut(cluster.trial.checker, cluster.nodes, cluster.trial.do, 10.0)
