@@ -80,6 +80,17 @@ class ConfigurationErrors(HbError):
         return [str(error) for error in self.errors]
 
 
+def plain_text(error: BaseException) -> str:
+    """Return any exception as one line for an operator, without the name of its class."""
+    if isinstance(error, OSError) and error.strerror:
+        return f"{error.filename}: {error.strerror}" if error.filename else error.strerror
+    if isinstance(error, KeyError):
+        return f"{error} is missing"
+    if isinstance(error, SystemExit):
+        return f"it exits with {error.code or 0}"
+    return " ".join(str(error).split()) or "an error without a message"
+
+
 SHOWN_MAX = 20  # further errors of one file are only counted
 
 

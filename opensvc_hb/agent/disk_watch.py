@@ -30,7 +30,7 @@ from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.node import paths
@@ -126,7 +126,7 @@ class ServiceWatcher:
             except HbError as error:
                 check_results = [(False, str(error).splitlines()[0])]
             except DRIVER_ERRORS as error:  # a driver may raise anything
-                check_results = [(False, f"{type(error).__name__}: {error}")]
+                check_results = [(False, plain_text(error))]
             self._check_started_at = None
             if not self._is_stopped:
                 self._notify(*max(check_results, key=lambda res: (res[0], bool(res[1])), default=(False, "")))

@@ -20,6 +20,7 @@ from typing import Callable, Collection, NamedTuple, Optional, TypeVar, Union
 
 import opensvc_hb
 from opensvc_hb.agent.resource import Keyword, Resource
+from opensvc_hb.errors import plain_text
 
 T = TypeVar("T")
 DRIVERS_PACKAGE = "opensvc_hb.drivers"
@@ -50,7 +51,7 @@ def format_fault(error: BaseException) -> str:
 
     frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
     driver_frames = [location for location in frames if "/drivers/resource/" in location[0]]
-    error_text = " ".join(f"{type(error).__name__}: {error}".split())
+    error_text = plain_text(error)
     filename, line = (driver_frames or frames or [("", 0)])[-1]
     if filename == __file__:
         return str(error)  # `call_site_driver` raised the error, and its text already names the file

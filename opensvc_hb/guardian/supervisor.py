@@ -29,6 +29,7 @@ from typing import Callable, Mapping, Optional, Protocol, Union
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model.events import GuardianActed
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.errors import plain_text
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.client import LOST, Confirmation, GuardianConnection, GuardianUp
 from opensvc_hb.guardian.installation import installation_id
@@ -129,7 +130,7 @@ class GuardianSupervisor:
                 found_guardian = self._supervise_once(found_guardian)
             except Exception as error:  # this thread must survive: only it restarts the guardian
                 log.exception("the guardian thread failed; it looks for a guardian again")
-                found_guardian = f"{type(error).__name__}: {error}"
+                found_guardian = plain_text(error)
                 self._closing.wait(_RETRY_FIRST_S)  # avoid a busy loop if the failure repeats
         if isinstance(found_guardian, FoundGuardian):
             found_guardian.connection.sock.close()

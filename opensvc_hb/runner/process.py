@@ -21,6 +21,7 @@ import sys
 import traceback
 from typing import Optional, Sequence
 
+from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.memlock import trim_heap
 from opensvc_hb.node import paths
@@ -116,7 +117,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         except Exception as error:  # importing a site's own driver may raise anything
             traceback.print_exc()
             sock.setblocking(True)
-            channel.send(Unable(f"cannot load the agent: {type(error).__name__}: {error}".splitlines()[0]))
+            channel.send(Unable(f"cannot load the agent: {plain_text(error)}"))
             channel.flush()
             return 1
         soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)

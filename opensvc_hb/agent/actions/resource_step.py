@@ -13,6 +13,7 @@ from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, ServiceResource
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.tagging import set_resource_tag
+from opensvc_hb.errors import plain_text
 
 
 class ActionAbortedError(Exception):
@@ -38,7 +39,7 @@ class ResourceStep(NamedTuple):
             return str(error)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self.log.trace(traceback.format_exc())
-            return f"unexpected error: {type(error).__name__}: {error}"
+            return f"unexpected error: {plain_text(error)}"
 
     def probe_before_start(self, rsc: ServiceResource) -> None:
         """Probe a resource before its start; if the probe fails, the start repeats it."""
@@ -110,7 +111,7 @@ class ResourceStep(NamedTuple):
         except DRIVER_ERRORS as error:  # a driver may raise anything
             if not isinstance(error, ActionError):
                 self.log.trace(traceback.format_exc())
-                resource.context.error(f"unexpected error: {type(error).__name__}: {error}")
+                resource.context.error(f"unexpected error: {plain_text(error)}")
             elif str(error):
                 resource.context.error(str(error))
             resource.needs_person = isinstance(error, PersonNeededError)

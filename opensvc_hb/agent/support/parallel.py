@@ -23,6 +23,7 @@ import sys
 import threading
 from typing import Any, Callable, NamedTuple, NoReturn, Optional, Sequence
 
+from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import ended_within
 
@@ -234,7 +235,7 @@ def run_task(task: Task) -> TaskResult:
     except (Exception, SystemExit) as error:  # a driver may raise anything
         import traceback
 
-        return TaskResult(None, f"{type(error).__name__}: {error}", traceback.format_exc())
+        return TaskResult(None, plain_text(error), traceback.format_exc())
 
 
 def _new_process_group(pid: int) -> None:

@@ -20,6 +20,7 @@ from opensvc_hb.core.model.standby import orders_from_json
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.errors import plain_text
 
 FILE_MAGIC = b"OSVCHBst"
 FORMAT_VERSION = 1
@@ -251,7 +252,7 @@ def decode_copy(raw_copy: bytes) -> Union[Copy, UnreadableCopy]:
     try:
         return Copy(generation, copy_size, _decode_payload(payload))
     except (LookupError, TypeError, ValueError, AttributeError) as error:
-        return UnreadableCopy(f"checksum matches, content does not: {error!r}")
+        return UnreadableCopy(f"checksum matches, content does not: {plain_text(error)}")
 
 
 @dataclass(frozen=True)

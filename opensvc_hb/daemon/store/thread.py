@@ -19,6 +19,7 @@ from opensvc_hb.core.model.events import Event, StatesStored
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.store.spare import SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
+from opensvc_hb.errors import plain_text
 
 log = logging.getLogger("store")
 
@@ -145,7 +146,7 @@ class StoreThread:
             return str(error)
         except Exception as error:  # this thread must survive: without it no service could start here
             log.exception("a record could not be written")
-            return f"{self.store.path}: {error!r}"
+            return f"{self.store.path}: {plain_text(error)}"
         return ""
 
     def _reserve_space(self, service_count: int) -> None:

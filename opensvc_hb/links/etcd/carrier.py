@@ -17,6 +17,7 @@ import errno
 from typing import Any, Iterator, Optional, Sequence
 
 from opensvc_hb.core.model.config import Link
+from opensvc_hb.errors import plain_text
 from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
 from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
@@ -34,7 +35,7 @@ def _expect_etcd_reply() -> Iterator[None]:
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
-        raise OSError(errno.EPROTO, f"what it answers is not of an etcd: {error!r}") from error
+        raise OSError(errno.EPROTO, f"what it answers is not of an etcd: {plain_text(error)}") from error
 
 
 class EtcdCarrier(SlotCarrier):

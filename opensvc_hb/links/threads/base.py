@@ -21,6 +21,7 @@ from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.core.model.events import Event, LinkFailed
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.errors import plain_text
 from opensvc_hb.links.carrier import LinkEnd, LinkRole
 from opensvc_hb.links.wire.codec import RejectReason
 
@@ -115,7 +116,7 @@ class LinkThread(ABC):
                 break
             except Exception as error:  # last resort: the thread must survive a bug
                 LOG.exception("%s: the thread failed and begins again", self.link.id)
-                self._record_failure(f"internal error: {error!r}")
+                self._record_failure(f"internal error: {plain_text(error)}")
                 if self._stop_event.wait(_CRASH_PAUSE_S):
                     break
         self._close_carrier()
@@ -181,7 +182,7 @@ class LinkThread(ABC):
 
 def error_text(error: OSError) -> str:
     """Return the error as one readable line."""
-    return error.strerror or str(error) or type(error).__name__
+    return error.strerror or plain_text(error)
 
 
 def _name_kernel_thread(thread_name: str) -> None:

@@ -14,7 +14,7 @@ import re
 import socket
 from typing import Any, Callable, Iterator, Optional
 
-from opensvc_hb.errors import ActionError
+from opensvc_hb.errors import ActionError, plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 
@@ -118,7 +118,7 @@ def parsing_docker_reply() -> Iterator[None]:
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
-        raise _query_error(f"what it answers is not of docker: {error!r}") from error
+        raise _query_error(f"what it answers is not of docker: {plain_text(error)}") from error
 
 
 def is_listening(path: str) -> bool:

@@ -19,7 +19,7 @@ from typing import Any, Callable, NamedTuple, Protocol, Sequence
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.core.queries.health import ProbeResult
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import HbError, plain_text
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
 from opensvc_hb.runner.protocol.messages import Request
@@ -184,8 +184,7 @@ def error_text(error: BaseException) -> str:
     if isinstance(error, HbError):
         return str(error)
     traceback.print_exc()
-    message_lines = str(error).strip().splitlines()
-    return f"{type(error).__name__}: {message_lines[0]}" if message_lines else type(error).__name__
+    return plain_text(error)
 
 
 def _report_status(svcname: str, adapter: AgentAdapter, send_report: Send) -> bool:

@@ -173,7 +173,7 @@ def test_driver_exception_is_error_with_traceback_in_log(site):
     """The user sees one line, the traceback is in the service's log file."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = crash\n")
     assert do(site, "svc", "start") == 1
-    assert "ERROR SVC.FS#1 unexpected error: RuntimeError: broken driver" in site.log
+    assert "ERROR SVC.FS#1 unexpected error: broken driver" in site.log
     assert "Traceback" in (site.root.log / "svc.log").read_text()
 
 

@@ -145,7 +145,7 @@ def test_probe_exception_gives_warning_and_logs_traceback(site):
     """One line in the tree, the traceback in the log."""
     site.service("svc", BASE + FS + "fails = crash\n")
     status = look(site)
-    assert status.resources[0].messages == ("unable to determine status: RuntimeError: broken driver",)
+    assert status.resources[0].messages == ("unable to determine status: broken driver",)
     assert "broken driver" in (site.root.log / "svc.log").read_text()
 
 
@@ -207,7 +207,7 @@ def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
     first, second = look(site).resources[:2]
     assert not first.known
     assert not second.known
-    assert first.messages == second.messages == ("unable to determine status: RuntimeError: broken driver",)
+    assert first.messages == second.messages == ("unable to determine status: broken driver",)
 
 
 def test_sync_on_passive_node_reports_age_of_local_copy(site):

@@ -85,7 +85,7 @@ def test_driver_without_in_use_check_falls_back_to_its_status_check(tmp_path):
     (site.top / "up").touch()
     assert adapter(site).held("svc").because == "fs#1 holds fake up"
     site.service("svc", BASE + HEARTBEAT + FS + "fails = crash\n")
-    assert adapter(site).held("svc").because == "fs#1 cannot tell (RuntimeError: broken driver)"
+    assert adapter(site).held("svc").because == "fs#1 cannot tell (broken driver)"
 
 
 def test_restarted_daemon_detects_resources_still_in_use_although_none_is_up(site):

@@ -45,7 +45,7 @@ def test_task_that_raises_or_dies_does_not_affect_other_tasks():
         os.kill(os.getpid(), signal.SIGKILL)
 
     answers = run_forked([broken, killed, *[lambda: 1] * 5], LIMIT_S, 1)
-    assert answers[0].problem == "ValueError: no"
+    assert answers[0].problem == "no"
     assert "in broken" in answers[0].trace
     assert answers[1].problem == "ended without an answer (exit status -9)"
     assert [answer.value for answer in answers[2:]] == [1] * 5

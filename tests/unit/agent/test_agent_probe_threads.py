@@ -45,9 +45,9 @@ def test_task_exception_is_reported_with_reason():
         raise SystemExit(3)
 
     broken, left, well = run_in_threads([breaks, leaves, lambda: 1], LIMIT_S)
-    assert broken.problem == "KeyError: 'fs#1'"
+    assert broken.problem == "'fs#1' is missing"
     assert "in breaks" in broken.trace
-    assert left.problem == "SystemExit: 3"
+    assert left.problem == "it exits with 3"
     assert well == TaskResult(value=1)
 
 

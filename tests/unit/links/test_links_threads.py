@@ -738,7 +738,7 @@ def test_exception_in_link_thread_is_reported_and_survived(cluster, image, caplo
     disk = failing_links(cluster, NODES[1], image)
     disk.failure = ZeroDivisionError("a defect")
     [failed] = take_until(cluster.inbox[NODES[1]], lambda event: isinstance(event, LinkFailed))
-    assert failed.reason == "internal error: ZeroDivisionError('a defect')"
+    assert failed.reason == "internal error: a defect"
     assert "Traceback" in caplog.text
     disk.failure = None
     wait_for(lambda: not cluster.counters(NODES[1]).failing, "the link that works")

@@ -138,9 +138,9 @@ def test_failed_stop_is_reported_with_its_exit_status(world):
 @pytest.mark.parametrize(
     ("text", "detail"),
     [
-        ("def start(): raise RuntimeError('no\\ndisk')", "RuntimeError: no"),
+        ("def start(): raise RuntimeError('no\\ndisk')", "no"),
         ("def start(): raise SystemExit(4)", "SystemExit: 4"),
-        ("def start(): return 0\ndef avail(): return 'perhaps'", "ValueError: 'perhaps' is not"),
+        ("def start(): return 0\ndef avail(): return 'perhaps'", "'perhaps' is not"),
         ("def start(): import os; os._exit(7)", "ended with status 7 before it had reported"),
         ("def start(): import os; os.kill(os.getpid(), 9)", "was killed by SIGKILL"),
     ],
@@ -565,7 +565,7 @@ def test_failed_status_query_is_answered_with_reason(world):
     answers = queue.Queue()
     runner = world.runner()
     runner.status(["svc1"], answers.put)
-    assert answers.get(timeout=LIMIT_S) == QueryFailed("svc1", "KeyError: 'fs#1'")
+    assert answers.get(timeout=LIMIT_S) == QueryFailed("svc1", "'fs#1' is missing")
     runner.status(["svc2"], answers.put, limit_s=0.2)
     assert answers.get(timeout=LIMIT_S) == QueryFailed("svc2", "its time limit of 0.2 s passed")
     runner.status(["svc3"], answers.put)
@@ -587,7 +587,7 @@ def test_batched_status_queries_are_answered_per_service(world):
     late = f"its time limit of {limit_s:g} s passed"
     assert told == [
         StatusEvaluated("svc1", well),
-        QueryFailed("svc2", "KeyError: 'fs#1'"),
+        QueryFailed("svc2", "'fs#1' is missing"),
         StatusEvaluated("svc3", well),
         QueryFailed("svc4", late, was_in_batch=True),
         QueryFailed("svc5", late, was_in_batch=True),

@@ -984,7 +984,7 @@ def test_worker_setup_failure_fails_action_with_reason(world):
     world.environment["PYTHONPATH"] += f":{world.top}"
     world.ask(world.runner(argv=[*ARGV[:-1], "not_well:Adapter"]), "svc1")
     finished = world.finished()
-    assert (finished.outcome, finished.detail) == (ActionResult.FAILED, "OSError: no /proc here")
+    assert (finished.outcome, finished.detail) == (ActionResult.FAILED, "no /proc here")
 
 
 ALONE = """

@@ -247,7 +247,7 @@ def test_driver_import_failure_is_reported_with_file_and_cause(site):
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = broken\n")
     assert errors == [
         "svc.env:5: fs#1.type: driver drivers/resource/fs/broken.py cannot be loaded: "
-        "ModuleNotFoundError: No module named 'nosuchmodule' (drivers/resource/fs/broken.py:1)"
+        "No module named 'nosuchmodule' (drivers/resource/fs/broken.py:1)"
     ]
 
 

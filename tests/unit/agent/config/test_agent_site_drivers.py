@@ -73,7 +73,7 @@ def test_custom_driver_that_fails_to_import_is_error_and_has_no_fallback(tmp_pat
     finder = DriverFinder(tmp_path)
     missing = finder.choose("app", "mine")
     assert isinstance(missing, NoDriver)
-    assert f"{place}/mine.py cannot be loaded: ModuleNotFoundError" in missing.reason
+    assert f"{place}/mine.py cannot be loaded: No module named" in missing.reason
     assert finder.choose("app", "").type_name == "app"
     (place / "another.py").write_text(f"open({str(tmp_path / 'imported')!r}, 'w')")
     assert DriverFinder(tmp_path).choose("app", "").type_name == "app"
@@ -150,7 +150,7 @@ def test_check_command_covers_other_services_despite_broken_driver(site):
     mistakes = "FsFlag.holds = FsFlag.concerns = FsFlag.programs = lambda self: {}['colour']\n"
     found = [finding.text for finding in node_findings(site(mistakes))]
     assert any("good.env" in text for text in found)
-    assert any("site.env" in text and "KeyError: 'colour'" in text for text in found)
+    assert any("site.env" in text and "'colour' is missing" in text for text in found)
 
 
 def test_driver_calling_sys_exit_fails_start_and_triggers_rollback(site):
