@@ -116,6 +116,7 @@ OPTIONS: tuple[OptionSpec, ...] = (
     OptionSpec(("-h", "--help"), "", "show this help and exit"),
     OptionSpec(("--version",), "", "show the version and exit"),
 )
+REPEATABLE_OPTIONS = ("param", "value", "kw")
 
 
 class UsageError(Exception):
@@ -186,6 +187,9 @@ def read_command_line(arguments: Sequence[str], option_specs: Sequence[OptionSpe
             if not remaining_args:
                 raise UsageError(f"{spelling} option requires an argument")
             value = remaining_args.pop(0)
+        first = options.get(spec.name, value)
+        if first != value and spec.name not in REPEATABLE_OPTIONS:
+            raise UsageError(f"{spelling} is given twice, as '{first}' and as '{value}': give one of them")
         options[spec.name] = value
         option_values.append((spec.name, value))
     action = "_".join(positionals)
