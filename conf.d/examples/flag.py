@@ -8,7 +8,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from opensvc_hb.agent.resource import ActionError, Keyword, Resource, Status, absolute_path
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Keyword,
+    Names,
+    Resource,
+    Status,
+    absolute_path,
+)
 
 
 class FsFlag(Resource):
@@ -20,7 +27,10 @@ class FsFlag(Resource):
     sections = ("fs",)  # in which sections
     keywords = (
         Keyword("type", "Chooses this driver.", required=True, candidates=types),
-        Keyword("path", "The file.", convert=absolute_path, required=True, scopable=True),
+        # A start makes this file. With Names.FILE each node would check that it has it.
+        Keyword(
+            "path", "The file.", convert=absolute_path, required=True, scopable=True, names=Names.NOTHING
+        ),
     )
 
     @property

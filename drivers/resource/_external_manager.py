@@ -10,7 +10,7 @@ import contextlib
 import os
 from typing import ClassVar, Iterator, Optional
 
-from opensvc_hb.agent.resource import ActionError, Concern, PersonNeededError, Resource, Status
+from opensvc_hb.agent.resource import ActionError, PersonNeededError, Resource, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
@@ -90,10 +90,6 @@ class ExternallyManagedResource(Resource):
     def programs(self) -> tuple[tuple[str, str], ...]:
         check_argv = self.options.get("check")
         return () if check_argv is None else (("check", check_argv[0]),)
-
-    def _check_concerns(self) -> tuple[str, ...]:
-        bad_programs = [path for _, path in self.programs() if not os.access(path, os.X_OK)]
-        return tuple(Concern(f"{path} cannot be run", "check") for path in bad_programs)
 
     def start(self) -> None:
         self.activated = False

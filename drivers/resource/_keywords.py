@@ -6,7 +6,15 @@ import functools
 import re
 from typing import Callable
 
-from opensvc_hb.agent.resource import Kind, arguments, command, scoped, seconds, words
+from opensvc_hb.agent.resource import (
+    Kind,
+    Names,
+    arguments,
+    command,
+    scoped,
+    seconds,
+    words,
+)
 
 required_word = functools.partial(scoped, required=True, kind=Kind.WORD)
 required_path = functools.partial(scoped, required=True, kind=Kind.PATH)
@@ -40,6 +48,8 @@ CHECK = scoped(
     "and a start ends it first. Without check it is up while it runs.",
     convert=parse_check_command,
     kind=Kind.COMMAND,
+    names=Names.PROGRAM,
+    is_needed=False,
 )
 TIMEOUT_KEYWORD = scoped(
     "timeout",

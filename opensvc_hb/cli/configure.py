@@ -20,6 +20,7 @@ from opensvc_hb.agent.config.sections import KEYS, section_name_error
 from opensvc_hb.agent.service import change as file_change
 from opensvc_hb.agent.service.declared_keywords import find_keyword
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.relations import unknown_service_notices
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.node.paths import Root
@@ -79,7 +80,9 @@ class _ConfigActions:
         parameters = self.line.values("param")
         if not parameters:
             raise _RefusedError(NO_PARAM_ERROR)
-        section, key = file_change.split_parameter(parameters[-1])
+        if len(set(parameters)) > 1:
+            raise UsageError("get prints one keyword: give --param once")
+        section, key = file_change.split_parameter(parameters[0])
         if not section or not key:
             raise _RefusedError(BAD_PARAM_ERROR)
         config = self.loader.read_config(svcname)
@@ -119,9 +122,15 @@ class _ConfigActions:
 
     def _change(self, svcname: str, edit_text: Callable[[str], str], change_texts: list[str]) -> None:
         """Edit the service's file; with --dry-run, only validate the result and log the `change_texts`."""
-        file_change.change_file(self.loader, svcname, edit_text, self.dry_run)
+        has_changed = file_change.change_file(self.loader, svcname, edit_text, self.dry_run)
+        if has_changed and not self.dry_run:
+            self._note_unknown_services(svcname)
         for change_text in change_texts if self.dry_run else ():
             self.loader.log(svcname).info(change_text)
+
+    def _note_unknown_services(self, svcname: str) -> None:
+        for notice in unknown_service_notices(self.loader, self.loader.read_config(svcname)):
+            sys.stderr.write(f"{notice} (notice)\n")
 
     def _quoted_value(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:
         """Return a value with quotes if the file needs them."""
@@ -192,6 +201,7 @@ class _ConfigActions:
             raise _RefusedError(str(error)) from None
         if not self.dry_run:
             link_svcmgr_command(self.loader.root, svcname)
+            self._note_unknown_services(svcname)
         sys.stdout.write(f"{path}\n")
 
     def _initial_text(self) -> tuple[str, str]:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, is_dataclass
 from typing import Any, Sequence
 
 from opensvc_hb.agent.config import sections
-from opensvc_hb.agent.config.keywords import Keyword, boolean, value_kind_of
+from opensvc_hb.agent.config.keywords import Keyword, Names, boolean, value_kind_of
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver, selecting_keyword
 from opensvc_hb.agent.resource import Resource
 
@@ -98,6 +98,8 @@ def keyword_notes(keyword: Keyword) -> list[str]:
     value_kind = value_kind_of(keyword)
     if value_kind is not None and not keyword.candidates and keyword.convert is not boolean:
         notes.append(value_kind.value)
+    if keyword.names not in (None, Names.NOTHING, Names.SERVICE):
+        notes.append("checked on each node")
     if default_text(keyword):
         notes.append(f"default {default_text(keyword)}")
     if keyword.candidates:

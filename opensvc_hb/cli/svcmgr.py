@@ -305,7 +305,9 @@ class _SvcmgrCommand:
         return int(ExitCode.DONE)
 
     def _validate_config(self, svcname: str) -> int:
-        errors, notices = self.loader.validate(svcname)
+        from opensvc_hb.agent.service.relations import validate_with_relations
+
+        errors, notices = validate_with_relations(self.loader, svcname)
         if self.line.has("format"):
             self.documents[svcname] = {"errors": list(map(str, errors)), "notices": list(map(str, notices))}
         else:

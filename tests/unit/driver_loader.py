@@ -5,7 +5,17 @@ import importlib.util
 import inspect
 from pathlib import Path
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Resource, ResourceContext
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    Concern,
+    Occasion,
+    Resource,
+    ResourceContext,
+    Severity,
+)
+from opensvc_hb.agent.service.prerequisites import provided_by, resource_findings
+from opensvc_hb.agent.service.presence import Presence
 
 DRIVERS = Path(__file__).resolve().parents[2] / "drivers"
 
@@ -99,3 +109,25 @@ def context(tmp_path, recorder, **changes):
     }
     values.update(changes)
     return ResourceContext(**values)
+
+
+def findings(resource, occasion):
+    """Return what the agent finds for a resource: by its keywords, and by its driver."""
+    presence = Presence(resource.context.run, lambda: provided_by(resource.context.service_resources()))
+    return list(resource_findings(resource, presence, occasion))
+
+
+def checked(resource):
+    """Return the lines of `hbmgr check` except the dangers, as texts that have `keyword` and `prevents`."""
+    found = [it for it in findings(resource, Occasion.CHECK) if it.severity is not Severity.DANGER]
+    return tuple(Concern(it.text, it.keyword, it.severity is Severity.ERROR) for it in found)
+
+
+def alarms_of(resource):
+    """Return the dangers that a status reports."""
+    return tuple(it.text for it in resource.findings(Occasion.STATUS) if it.severity is Severity.DANGER)
+
+
+def obstacle_of(resource):
+    """Return what the status of a spare node reports as missing, or an empty text."""
+    return next((it.text for it in findings(resource, Occasion.STANDBY) if it.severity is Severity.ERROR), "")

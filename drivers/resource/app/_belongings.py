@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Callable, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Holding, Resource, Status
+from opensvc_hb.agent.resource import ActionError, Holding, Names, Resource, Status
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list, unit_list
 
@@ -16,16 +16,20 @@ KEYWORDS = (
         "Containers that the application starts, and that stop with it: NAME, docker:NAME, podman:NAME or "
         "compose:PROJECT.",
         convert=container_list,
+        names=Names.NOTHING,
     ),
     word_list(
         "node_units",
         "Units that the application needs, but that are the node's own: the cluster leaves them alone.",
         convert=unit_list,
+        names=Names.UNIT,
+        is_needed=False,
     ),
     word_list(
         "untracked",
         "Programs such as su or tmux, through which it starts work that only its own stop ends. If that stop "
         "does not succeed in time on an isolated node, the node is reset.",
+        names=Names.NOTHING,
     ),
 )
 

@@ -1,34 +1,12 @@
-"""A start script as a file: can it be run here, and what was its last output?"""
+"""A start script as a file: what is its first line, and what was its last output?"""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
 
-from opensvc_hb.agent.resource import ResourceContext
-
-from .._path_mounts import locate
-
 LAST_LINE_BYTES = 4096
 LAST_LINE_CHARS = 160
-
-
-def script_error(context: ResourceContext, path: Path) -> str:
-    if not path.exists():
-        return f"script {path} does not exist on this node: copy it here, or correct 'script'"
-    if not os.access(path, os.X_OK):
-        return f"script {path} is not executable: chmod +x {path}"
-    shebang_line = first_line(path)
-    if shebang_line.startswith(b"\x7fELF"):
-        return ""
-    if not shebang_line.startswith(b"#!"):
-        return f"script {path} lacks a #! line: write #!/bin/sh, or its like, at its top"
-    if shebang_line.endswith(b"\r"):
-        return f"script {path} has the line ends of Windows: dos2unix {path}"
-    interpreter = os.fsdecode((shebang_line[2:].split() or [b""])[0])
-    if Path(interpreter).exists() or locate(context, interpreter or "/").unmounted:
-        return ""
-    return f"script {path} needs {interpreter}, which does not exist on this node: install it"
 
 
 def format_duration(seconds: float) -> str:

@@ -9,15 +9,28 @@ Source: OCF resource agent API 1.1; resource-agents 4.12.
 from __future__ import annotations
 
 import functools
+import os
 import re
 from pathlib import Path
-from typing import Any, ClassVar, Iterator, Mapping, Optional, Union
+from typing import Any, ClassVar, Iterable, Iterator, Mapping, Optional, Union
 
-from opensvc_hb.agent.resource import Concern, ResourceContext, Status, scoped, seconds
+from opensvc_hb.agent.resource import (
+    Finding,
+    Keyword,
+    Named,
+    Names,
+    Occasion,
+    ResourceContext,
+    Severity,
+    Status,
+    scoped,
+    seconds,
+)
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import install_command
 
 from .._commands import os_errors_as
+from .._findings import findings_of
 from .._keywords import required_word
 from ._start_order import LAST_SEQ, POSITION_KEYWORDS, start_sort_key, stop_sort_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
@@ -63,7 +76,9 @@ class OcfApp(SimpleApp):
     takes_more = True
     down_exit_codes = (7, 5)  # OCF_NOT_RUNNING, OCF_ERR_INSTALLED
     keywords = (
-        required_word("ocf", "The agent, PROVIDER:TYPE, such as heartbeat:pgsql.", parse_agent_name),
+        required_word(
+            "ocf", "The agent, PROVIDER:TYPE, such as heartbeat:pgsql.", parse_agent_name, names=Names.PROGRAM
+        ),
         *POSITION_KEYWORDS,
         scoped(
             "timeout",
@@ -115,14 +130,21 @@ class OcfApp(SimpleApp):
     def programs(self) -> tuple[tuple[str, str], ...]:
         return (("ocf", str(self.script_path)),)
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
         if not self.script_path.exists():
-            problem_text = f"{self.label} is not on this node: {install_command('resource-agents')}"
-            return (Concern(problem_text, "ocf", prevents=True),)
-        return tuple(Concern(text, "ocf") for text in self._parameter_errors())
+            message = f"{self.label} is not on this node: {install_command('resource-agents')}"
+            yield Finding.from_message(message, keyword="ocf")
+        elif occasion is Occasion.CHECK and os.access(self.script_path, os.X_OK):
+            yield from findings_of(Severity.ADVICE, self._parameter_errors(), "ocf")
 
-    def lacks(self) -> str:
-        return "" if self.script_path.exists() else self.concerns()[0]
+    def named_by(self, keyword: Keyword) -> Iterable[Named]:
+        """Name the agent's file; if that is missing, `findings` names its package instead."""
+        if keyword.name != "ocf":
+            return super().named_by(keyword)
+        return (
+            [Named(Names.PROGRAM, str(self.script_path), keyword.name)] if self.script_path.exists() else []
+        )
 
     def _parameter_errors(self) -> Iterator[str]:
         try:

@@ -12,7 +12,16 @@ import os
 from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Union
 
-from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Holding,
+    HoldingKind,
+    Names,
+    Occasion,
+    Severity,
+    Status,
+)
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
@@ -22,6 +31,7 @@ from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._external_manager import ExternallyManagedResource
+from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, required_word
 from ._belongings import (
     KEYWORDS,
@@ -63,6 +73,7 @@ class UnitApp(ExternallyManagedResource):
             "unit",
             "The unit, such as nginx or postgresql@15-main; also a .socket, .timer or .path.",
             parse_unit,
+            names=Names.UNIT,
         ),
         CHECK,
         *POSITION_KEYWORDS,
@@ -154,12 +165,6 @@ class UnitApp(ExternallyManagedResource):
     def holds(self) -> tuple[Holding, ...]:
         return tuple(Holding(HoldingKind.UNIT, name) for name in self.managed.names)
 
-    def lacks(self) -> str:
-        return systemd_unit.file_error(self.managed.name)
-
-    def dangers(self) -> tuple[str, ...]:
-        return (*self._stray_warnings(), *dangers_of(self, self.belongings))
-
     def _stray_warnings(self) -> Iterator[str]:
         name = self.managed.name
         if not self.is_elsewhere or unit_groups.is_permitted(self.context.runtime, name):
@@ -171,12 +176,19 @@ class UnitApp(ExternallyManagedResource):
             for holding in self.belongings.held():
                 yield f"{holding} of {name} runs on this node, and its service does not: stop it"
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.wants_dangers:
+            yield from findings_of(Severity.DANGER, self._stray_warnings())
+            yield from findings_of(Severity.DANGER, dangers_of(self, self.belongings))
+        if not occasion.is_thorough:
+            return
         properties = self.managed.properties()
         problem_text = systemd_unit.load_error(self.managed.name, properties)
         if problem_text:
-            return (Concern(problem_text, "unit", prevents=True),)
-        return (*self._check_concerns(), *(Concern(text, "unit") for text in self._unit_advice(properties)))
+            yield Finding.from_message(problem_text, keyword="unit")
+        elif occasion is Occasion.CHECK:
+            yield from findings_of(Severity.ADVICE, self._unit_advice(properties), "unit")
 
     def _unit_advice(self, properties: Mapping[str, str]) -> Iterator[str]:
         name = self.managed.name

@@ -1,4 +1,4 @@
-"""What would a takeover of a container lack on this node? For `hbmgr check`; starts nothing."""
+"""What would a takeover of a container lack on this node? Starts nothing."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ import socket
 from dataclasses import dataclass
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, ResourceContext
+from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext, Severity
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.managers.package_manager import install_command
 
+from .._findings import findings_of
 from ._container_spec import ContainerSpec
 from ._daemon import PrivateDaemon, program_path
 
 HELP_LIMIT_S = 20.0
+ENGINE_DOWN = Finding("docker daemon of this node is not running", "systemctl enable --now docker")
 _ANY_ADDRESS = ("", "0.0.0.0", "::")  # noqa: S104  # the wildcard addresses of a listener
 _PORT_MAPPING = re.compile(
     r"(?:(?P<ip>\[[^]]*\]|[0-9.]*):)?(?P<first>\d+)(?:-(?P<last>\d+))?:\d+(?:-\d+)?(?:/(?P<protocol>\w+))?"
@@ -31,44 +33,47 @@ class Port:
     protocol: str = "tcp"
 
 
-def daemon_concerns(context: ResourceContext, daemon: Optional[PrivateDaemon], client: str) -> list[Concern]:
-    concerns = []
+def daemon_findings(
+    context: ResourceContext, daemon: Optional[PrivateDaemon], client: str
+) -> Iterator[Finding]:
     if not program_path(client):
         remedy = f"{install_command('docker-cli', 'docker-ce-cli')}, or set docker_exe"
-        concerns.append(Concern(f"docker's client {client} is not found, no container can be made: {remedy}"))
+        cause = f"docker's client {client} is not found, no container can be made: {remedy}"
+        yield Finding(cause, severity=Severity.UNKNOWN)
     if daemon is None:
-        return concerns
+        return
     obstacle = daemon.start_obstacle() or _argument_error(context, daemon)
     if obstacle:
-        return [*concerns, Concern(obstacle, prevents=True)]
-    warnings = [daemon.settings.warning, *(daemon.concerns() if len(context.nodes) > 1 else ())]
-    return [*concerns, *(Concern(line) for line in warnings if line)]
+        yield Finding.from_message(obstacle)
+        return
+    yield from findings_of(Severity.ADVICE, [daemon.settings.warning])
+    if len(context.nodes) > 1:  # the images of a stopped engine cannot be listed
+        yield from findings_of(Severity.UNKNOWN, daemon.storage_warnings())
 
 
-def container_concerns(
+def container_findings(
     svcname: str, spec: ContainerSpec, engine: Engine, daemon: Optional[PrivateDaemon]
-) -> list[Concern]:
-    """Return what this node lacks to run a container; if docker is down, the image is not checked."""
-    concerns = []
+) -> Iterator[Finding]:
+    """Yield what this node lacks to run a container; if docker is down, the image is not checked."""
     try:
         engine_state = engine.query(spec.image)
     except EngineDownError:
         if daemon is None:
-            message = "docker daemon of this node is not running: systemctl enable --now docker"
-            concerns.append(Concern(message, prevents=True))
+            yield ENGINE_DOWN
     except ActionError as error:
-        concerns.append(Concern(str(error), prevents=True))
+        yield Finding(str(error))
     else:
         container = engine_state.find_container(spec.name)
         if engine_state.find_image(spec.image) is None:
             client = "docker" if daemon is None else f"svcmgr -s {svcname} docker"
-            message = f"image {spec.image} is not on this node: {client} pull {spec.image}"
-            concerns.append(Concern(message, "run_image", prevents=container is None))
+            cause = f"image {spec.image} is not on this node"
+            severity = Severity.ERROR if container is None else Severity.WARNING
+            yield Finding(cause, f"{client} pull {spec.image}", severity, "run_image")
         if container is not None and container.is_alive:
-            return concerns  # skip the port check: the running container itself holds the ports
+            return  # skip the port check: the running container itself holds the ports
     address = daemon.option("--ip") if daemon is not None else ""
     busy_ports = port_conflicts(tuple(published_ports(spec.options.args, address)))
-    return [*concerns, *(Concern(message, "run_args", prevents=True) for message in busy_ports)]
+    yield from findings_of(Severity.ERROR, busy_ports, "run_args")
 
 
 def published_ports(args: Sequence[str], default_address: str) -> Iterator[Port]:

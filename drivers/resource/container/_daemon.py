@@ -117,7 +117,7 @@ class PrivateDaemon:
             return f"{network.PACKET_FILTER} cannot be run: chmod 755 {network.PACKET_FILTER}"
         return ""
 
-    def concerns(self) -> tuple[str, ...]:
+    def storage_warnings(self) -> tuple[str, ...]:
         if moves_with_service(self.context.service_resources(), self.paths.data_root):
             return ()
         return (

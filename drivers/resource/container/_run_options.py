@@ -12,7 +12,9 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import dataclass
-from typing import Mapping, Sequence
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.agent.resource import Named, Names
 
 _FLAG_OPTION_NAMES = """
     --disable-content-trust --help --init --interactive --no-healthcheck --oom-kill-disable --privileged
@@ -176,3 +178,17 @@ def _pop_value(option: str, pending_args: list[str]) -> str:
     if not pending_args:
         raise ValueError(f"option {option} of docker run needs a value")
     return pending_args.pop(0)
+
+
+def named_in_options(args: Sequence[str]) -> Iterator[Named]:
+    """Yield the files and devices of the node that the options of `run` name."""
+    for argument, following in zip(args, (*args[1:], "")):
+        option, equals_sign, attached = argument.partition("=")
+        value = attached if equals_sign else following
+        if option == "--env-file" and value.startswith("/"):
+            yield Named(Names.FILE, value, "run_args")
+        elif option == "--device" and value.startswith("/"):
+            yield Named(Names.DEVICE, value.partition(":")[0], "run_args")
+        elif option == "--mount":
+            sources = re.findall(r"(?:^|,)(?:source|src)=(/[^,]*)", value)
+            yield from (Named(Names.DIRECTORY, source, "run_args") for source in sources)

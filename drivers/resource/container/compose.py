@@ -16,11 +16,16 @@ from typing import Any, ClassVar, Iterator, Mapping, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
-    Concern,
+    Finding,
     Holding,
     HoldingKind,
+    Keyword,
     Kind,
+    Named,
+    Names,
+    Occasion,
     ResourceContext,
+    Severity,
     Status,
     absolute_path,
     scoped,
@@ -35,8 +40,10 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 
 from .._commands import require_ok, run_logged
 from .._external_manager import ExternallyManagedResource
+from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter, required_path, word_list
-from .._path_mounts import file_error
+from .._path_mounts import file_error, locate, unmounted_points
+from ._checks import ENGINE_DOWN
 
 _ARG_KEYS = ("file", "directory", "overrides", "env_files", "profiles")  # the keywords that `Compose` takes
 _NON_NAME_CHAR = re.compile(r"[^a-z0-9_-]+")
@@ -110,26 +117,39 @@ class ComposeProject(ExternallyManagedResource):
     query_limit_s = 5 * QUERY_S + LIMIT_S
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("compose",)),
-        required_path("file", "The compose file; it may be on a file system of the service.", absolute_path),
+        required_path(
+            "file",
+            "The compose file; it may be on a file system of the service.",
+            absolute_path,
+            names=Names.FILE,
+        ),
         optional_word(
-            "project", "The name of the project in docker compose ls; by default SVC-N.", parse_project_name
+            "project",
+            "The name of the project in docker compose ls; by default SVC-N.",
+            parse_project_name,
+            names=Names.NOTHING,
         ),
         word_list(
             "overrides",
             "Further compose files, or none. By default those that compose finds by itself: "
             "compose.override.yaml, or COMPOSE_FILE in .env.",
             kind=Kind.PATHS,
+            names=Names.FILE,
         ),
         scoped(
             "directory",
             "The project's directory, for relative paths and PWD; by default that of file.",
             convert=absolute_path,
             default="",
+            names=Names.DIRECTORY,
         ),
         word_list(
-            "env_files", "Files with the variables of the compose files; by default .env.", kind=Kind.PATHS
+            "env_files",
+            "Files with the variables of the compose files; by default .env.",
+            kind=Kind.PATHS,
+            names=Names.FILE,
         ),
-        word_list("profiles", "The profiles that a start enables."),
+        word_list("profiles", "The profiles that a start enables.", names=Names.NOTHING),
         CHECK,
         TIMEOUT_KEYWORD,
     )
@@ -171,17 +191,21 @@ class ComposeProject(ExternallyManagedResource):
         return status
 
     def prepare(self) -> None:
-        for concern in self._missing_files():
-            raise ManagerError(concern)
-
-    def _missing_files(self) -> Iterator[Concern]:
         compose = self.managed.compose
         files: tuple[str, ...] = (compose.file,)
         with contextlib.suppress(ActionError):  # the next call of compose reports the error
             files = compose.files
-        for keyword, paths in (("file", files), ("env_files", compose.env_files)):
-            file_errors = (file_error(self.context, str(compose.folder / path)) for path in paths)
-            yield from (Concern(text, keyword, prevents=True) for text in file_errors if text)
+        for path in (*files, *compose.env_files):
+            problem_text = file_error(self.context, str(compose.folder / path))
+            if problem_text:
+                raise ManagerError(problem_text)
+
+    def named_by(self, keyword: Keyword) -> Iterator[Named]:
+        for named in super().named_by(keyword):
+            if keyword.names is not Names.FILE:
+                yield named
+            elif (keyword.name, named.name) != ("overrides", "none"):
+                yield named._replace(name=str(self.managed.compose.folder / named.name))
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
@@ -204,33 +228,51 @@ class ComposeProject(ExternallyManagedResource):
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.PROJECT, self.managed.name),)
 
-    def dangers(self) -> tuple[str, ...]:
+    def _restart_warnings(self) -> tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
             return tuple(text for ctr in self.managed.existing() for text in restart_warnings(ctr))
         return ()
 
-    def concerns(self) -> tuple[str, ...]:
-        concerns, path = [*self._check_concerns(), *self._missing_files()], Path(self.options["file"])
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.wants_dangers:
+            yield from findings_of(Severity.DANGER, self._restart_warnings())
+        if not occasion.is_thorough:
+            return
         try:
-            containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
-            project_names = {ctr.labels[PROJECT] for ctr in containers if str(path) in paths_of(ctr)}
-            for rival in sorted(project_names - {self.managed.name}) if not self.options["project"] else ():
-                text = f"the project {rival} was also made from {path}, and the service has other volumes"
-                concerns.append(Concern(f"{text}: write project = {rival} or project = {self.managed.name}"))
-            concerns += self._grace_concerns()
-            if path.exists() and not any(self._missing_files()):
+            yield from findings_of(Severity.ADVICE, self._rival_projects())
+            yield from findings_of(Severity.ADVICE, self._long_grace_periods())
+            if self._has_its_files():
                 self.managed.read_services()
         except EngineDownError:
-            text = "docker daemon of this node is not running: systemctl enable --now docker"
-            concerns.append(Concern(text, prevents=True))
+            yield ENGINE_DOWN
         except ActionError as error:
-            concerns.append(Concern(str(error)))
-        return tuple(concerns)
+            # The compose file may refer to a file that comes with the service's disk.
+            needs_disk = any(
+                f"{mount_point}/" in str(error) for mount_point in unmounted_points(self.context)
+            )
+            yield Finding(str(error), severity=Severity.ADVICE if needs_disk else Severity.UNKNOWN)
 
-    def _grace_concerns(self) -> Iterator[Concern]:
+    def _has_its_files(self) -> bool:
+        """Tell whether the files that a start would use can be read now."""
+        keywords = [keyword for keyword in self.keywords if keyword.names is Names.FILE]
+        paths = [named.name for keyword in keywords for named in self.named_by(keyword)]
+        return all(Path(path).exists() and not locate(self.context, path).unmounted for path in paths)
+
+    def _rival_projects(self) -> Iterator[str]:
+        path = Path(self.options["file"])
+        containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
+        if self.options["project"]:
+            return
+        project_names = {it.labels[PROJECT] for it in containers if str(path) in paths_of(it)}
+        for rival in sorted(project_names - {self.managed.name}):
+            text = f"the project {rival} was also made from {path}, and the service has other volumes"
+            yield f"{text}: write project = {rival} or project = {self.managed.name}"
+
+    def _long_grace_periods(self) -> Iterator[str]:
         limit_s = self._timeout_s("stop")
         for container in self.managed.existing():
             if (container.stop_grace_s or 0) > limit_s:
                 times = f"{container.stop_grace_s} s to stop, the service {limit_s:.0f} s"
-                yield Concern(f"compose gives {container.name} {times}: raise stop_timeout in [DEFAULT]")
+                yield f"compose gives {container.name} {times}: raise stop_timeout in [DEFAULT]"

@@ -17,19 +17,25 @@ import os
 import re
 import shutil
 from pathlib import Path
-from typing import ClassVar, Iterator
+from typing import ClassVar, Iterable, Iterator
 
 from opensvc_hb.agent.resource import (
     ActionError,
     CommandResult,
-    Concern,
+    Finding,
     Holding,
     HoldingKind,
+    Keyword,
+    Named,
+    Names,
+    Occasion,
     ResourceContext,
+    Severity,
     container_notes,
     scoped,
 )
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
@@ -37,13 +43,19 @@ from opensvc_hb.linux.managers.external_manager import (
     ManagerReply,
     ReportedState,
 )
-from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
+from opensvc_hb.linux.managers.libvirt_files import (
+    bridges,
+    disk_devices,
+    disk_files,
+    firmware_files,
+    machine_processes,
+)
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import Process
 
 from .._external_manager import ExternallyManagedResource, reply_without_manager
+from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter
-from .._path_mounts import file_error
 from ._firmware import FirmwareCopies
 
 QUERY_LIMIT_S = 4.0
@@ -162,7 +174,12 @@ class KvmMachine(ExternallyManagedResource):
     query_limit_s = 4 * QUERY_LIMIT_S + 2.5
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("kvm",)),
-        optional_word("name", "The machine's name in virsh; by default the service's name.", parse_vm_name),
+        optional_word(
+            "name",
+            "The machine's name in virsh; by default the service's name.",
+            parse_vm_name,
+            names=Names.OTHER,
+        ),
         CHECK,
         TIMEOUT_KEYWORD,
     )
@@ -184,8 +201,8 @@ class KvmMachine(ExternallyManagedResource):
     def prepare(self) -> None:
         """Check that the machine may start, define it if it is unknown, and disable its autostart."""
         machine = self.managed
-        if self.lacks():
-            raise CannotStartError(self.lacks())
+        if self._definition_error():
+            raise CannotStartError(self._definition_error())
         if machine.may_have_moved:
             raise CannotStartError(
                 f"{machine.name} was started here, and may run on another node by now: if it does, "
@@ -260,14 +277,10 @@ class KvmMachine(ExternallyManagedResource):
                 file.write(xml_bytes)
             temp_path.replace(self._xml_copy)
 
-    def lacks(self) -> str:
+    def _definition_error(self) -> str:
         if self.managed.definition.exists() or self._xml_copy.exists():
             return ""
         return f"libvirt has no machine {self.managed.name} here: virsh define FILE.xml"
-
-    def dangers(self) -> tuple[str, ...]:
-        """Report libvirt's autostart, missing firmware files, and an outdated definition."""
-        return (*self._danger_texts(), *self._fw_sync.failures())
 
     def _danger_texts(self) -> Iterator[str]:
         machine = self.managed
@@ -281,17 +294,31 @@ class KvmMachine(ExternallyManagedResource):
         if has_both_xmls and self._xml_copy.read_bytes() != machine.definition.read_bytes():
             yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._xml_copy}"
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.wants_dangers:
+            yield from findings_of(Severity.DANGER, (*self._danger_texts(), *self._fw_sync.failures()))
+        yield from findings_of(Severity.ERROR, [self._definition_error()], "name")
+        if occasion.is_thorough:
+            yield from findings_of(Severity.ERROR, [self._libvirt_error()])
+
+    def _libvirt_error(self) -> str:
         if not shutil.which("virsh"):
             remedy = install_command("libvirt-clients libvirt-daemon-system", "libvirt")
-            return (Concern(f"virsh is not on this node: {remedy}", prevents=True),)
-        concerns = list(self._check_concerns())
+            return f"virsh is not on this node: {remedy}"
         try:
             result = self.managed.virsh("version")
-            if result.status != 0:
-                concerns.append(Concern(result.error_text, prevents=True))
         except ActionError as error:
-            concerns.append(Concern(f"libvirt does not answer: {error}", prevents=True))
-        missing = (self.lacks(), *(file_error(self.context, path) for path in disk_files(self._definition())))
-        concerns.extend(Concern(problem, "name", prevents=True) for problem in missing if problem)
-        return tuple(concerns)
+            return f"libvirt does not answer: {error}"
+        return "" if result.status == 0 else result.error_text
+
+    def named_by(self, keyword: Keyword) -> Iterable[Named]:
+        """A machine's name stands for the disks and bridges of the definition that a start would use."""
+        if keyword.name != "name":
+            return super().named_by(keyword)
+        definition = text_of(self.managed.definition) or self._definition()
+        return [
+            *(Named(Names.FILE, path, keyword.name) for path in disk_files(definition)),
+            *(Named(Names.DEVICE, path, keyword.name) for path in disk_devices(definition)),
+            *(Named(Names.INTERFACE, bridge, keyword.name) for bridge in bridges(definition)),
+        ]

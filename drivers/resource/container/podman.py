@@ -19,11 +19,16 @@ from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
-    Concern,
+    Finding,
     Holding,
     HoldingKind,
+    Keyword,
     Kind,
+    Named,
+    Names,
+    Occasion,
     ResourceContext,
+    Severity,
     arguments,
     boolean,
     container_notes,
@@ -42,11 +47,12 @@ from opensvc_hb.linux.process.table import Process
 
 from .._commands import run_ok
 from .._external_manager import ExternallyManagedResource, reply_without_manager
+from .._findings import findings_of
 from .._keywords import CHECK, argument_list, optional_word, required_word
 from ._container_spec import DIGEST_LABEL
 from ._daemon_paths import forget_container
 from ._processes import EngineProcesses
-from ._run_options import commas_to_blanks, image_ref, split_env_values, split_options
+from ._run_options import commas_to_blanks, image_ref, named_in_options, split_env_values, split_options
 
 QUERY_LIMIT_S = 5.0
 COMMAND_LIMIT_S = 60.0
@@ -216,6 +222,7 @@ _LIST_OPTIONS: Mapping[str, tuple[str, str]] = {
     "devices": ("device", "Devices of the node in the container: /dev/sdb:/dev/xvda."),
     "environment": ("env", 'Variables: COLOUR=green "NAME=two words". Names become upper case.'),
 }
+_NAMED_BY_LIST = {"volume_mounts": Names.DIRECTORY, "devices": Names.DEVICE, "environment": Names.NOTHING}
 
 
 class PodmanContainer(ExternallyManagedResource):
@@ -232,14 +239,26 @@ class PodmanContainer(ExternallyManagedResource):
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("podman",)),
         required_word(
-            "image", "The image: name:tag, or the first digits of its id.", image_ref, aliases=("run_image",)
+            "image",
+            "The image: name:tag, or the first digits of its id.",
+            image_ref,
+            aliases=("run_image",),
+            names=Names.IMAGE,
         ),
-        optional_word("name", "The container's name in podman ps; by default SVC.container.N."),
-        argument_list(
-            "command", "The command in the container; by default the image's.", aliases=("run_command",)
+        optional_word(
+            "name", "The container's name in podman ps; by default SVC.container.N.", names=Names.NOTHING
         ),
         argument_list(
-            "run_args", "Further options of podman run. A restart policy has no effect.", convert=run_options
+            "command",
+            "The command in the container; by default the image's.",
+            aliases=("run_command",),
+            names=Names.NOTHING,
+        ),
+        argument_list(
+            "run_args",
+            "Further options of podman run. A restart policy has no effect.",
+            convert=run_options,
+            names=Names.OTHER,
         ),
         scoped("rm", "Each start replaces the container.", convert=boolean, default=False),
         scoped(
@@ -250,12 +269,23 @@ class PodmanContainer(ExternallyManagedResource):
             candidates=("once", "always"),
         ),
         *(
-            scoped(name, help_text, kind=Kind.WORD, aliases=("net",) if name == "netns" else ())
+            scoped(
+                name,
+                help_text,
+                kind=Kind.WORD,
+                aliases=("net",) if name == "netns" else (),
+                names=Names.NOTHING,
+            )
             for name, (_, help_text) in _VALUE_OPTIONS.items()
         ),
         *(scoped(name, help_text, convert=boolean) for name, help_text in _SWITCH_OPTIONS.items()),
         *(
-            argument_list(name, help_text, convert=parse_env_list if name == "environment" else parse_mounts)
+            argument_list(
+                name,
+                help_text,
+                convert=parse_env_list if name == "environment" else parse_mounts,
+                names=_NAMED_BY_LIST[name],
+            )
             for name, (_, help_text) in _LIST_OPTIONS.items()
         ),
         CHECK,
@@ -265,7 +295,9 @@ class PodmanContainer(ExternallyManagedResource):
             convert=seconds,
         ),
         scoped("stop_timeout", "Seconds for its stop; then it is killed. By default the service's.", seconds),
-        scoped("pull_timeout", "Not used: start_timeout also applies to fetching the image."),
+        scoped(
+            "pull_timeout", "Not used: start_timeout also applies to fetching the image.", names=Names.NOTHING
+        ),
     )
 
     @functools.cached_property
@@ -316,25 +348,24 @@ class PodmanContainer(ExternallyManagedResource):
     def after_stop(self) -> None:
         self.managed.forget()
 
-    def dangers(self) -> tuple[str, ...]:
-        return (self.managed.restart_warning,) if self.managed.restart_warning else ()
-
-    def lacks(self) -> str:
-        return "" if shutil.which("podman") else f"podman is not on this node: {install_command('podman')}"
-
-    def concerns(self) -> tuple[str, ...]:
-        if self.lacks():
-            return (Concern(self.lacks(), prevents=True),)
-        image = str(self.options["image"])
-        try:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion is not Occasion.STATUS and not shutil.which("podman"):
+            yield Finding.from_message(f"podman is not on this node: {install_command('podman')}")
+            return
+        if occasion.is_thorough:
             self.managed.inspect()
-            has_image = self.context.run(["podman", "image", "exists", image], QUERY_LIMIT_S).status == 0
-        except ActionError as error:
-            return (Concern(str(error)),)
-        concerns = [*(Concern(text, prevents=True) for text in self.dangers()), *self._check_concerns()]
-        if not has_image:
-            concerns.append(Concern(f"image {image} is not on this node: podman pull {image}", "image"))
-        return tuple(concerns)
+        yield from findings_of(Severity.DANGER, [self.managed.restart_warning])
+
+    def named_by(self, keyword: Keyword) -> Iterator[Named]:
+        if keyword.name == "run_args":
+            yield from named_in_options(self.options["run_args"])
+            return
+        for named in super().named_by(keyword):
+            if keyword.name not in _LIST_OPTIONS:
+                yield named._replace(engine="podman")
+            elif named.name.startswith("/") and (":" in named.name or named.kind is Names.DEVICE):
+                yield named._replace(name=named.name.partition(":")[0])  # podman creates any other volume
 
 
 def _restart_warning(inspect_json: Mapping[str, Any]) -> str:

@@ -15,11 +15,14 @@ from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
-    Concern,
+    Finding,
     Holding,
     HoldingKind,
+    Names,
+    Occasion,
     PersonNeededError,
     Resource,
+    Severity,
     Status,
     scoped,
 )
@@ -55,10 +58,21 @@ class DiskDrbd(Resource):
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: drbd.", candidates=types),
         required_word(
-            "res", "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.", parse_res_name
+            "res",
+            "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.",
+            parse_res_name,
+            names=Names.OTHER,
         ),
-        scoped("scsireserv", "Not used: each node has its own disk.", aliases=("scsi_reserve",)),
-        *(scoped(name, "Not used here; the agents create the resource with it.") for name in _PROVISION_KEYS),
+        scoped(
+            "scsireserv",
+            "Not used: each node has its own disk.",
+            aliases=("scsi_reserve",),
+            names=Names.NOTHING,
+        ),
+        *(
+            scoped(name, "Not used here; the agents create the resource with it.", names=Names.NOTHING)
+            for name in _PROVISION_KEYS
+        ),
     )
 
     # The pause between attempts to become primary; twice as long between attempts to become secondary.
@@ -108,18 +122,24 @@ class DiskDrbd(Resource):
     def files_to_push(self) -> tuple[str, ...]:
         return (f"/etc/drbd.d/{self.name}.res",)
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
         if not is_installed("drbdadm"):
-            remedy = install_command("drbd-utils")
-            return (Concern(f"drbdadm is not installed: {remedy}", "type", prevents=True),)
+            yield Finding.from_message(
+                f"drbdadm is not installed: {install_command('drbd-utils')}", keyword="type"
+            )
+            return
         result = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
         if result.status != 0:
-            return (Concern(result.error_text or "drbdadm dump fails", "res", prevents=True),)
-        concerns = [Concern(text, "res", is_fatal) for text, is_fatal in self._config_problems(result.stdout)]
+            yield Finding(result.error_text or "drbdadm dump fails", keyword="res")
+            return
+        for text, is_fatal in self._config_problems(result.stdout):
+            yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
         if self.look() is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
-            concerns.append(Concern(f"{self.absent}; {remedy}", "res", prevents=True))
-        return tuple(concerns)
+            yield Finding(f"{self.absent}; {remedy}", keyword="res")
 
     def _config_problems(self, config_dump: str) -> Iterator[tuple[str, bool]]:
         units_output = self.context.run(units_argv(self.name), QUERY_TIMEOUT_S).stdout

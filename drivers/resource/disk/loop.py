@@ -10,10 +10,10 @@ from typing import ClassVar
 
 from opensvc_hb.agent.resource import (
     ActionError,
-    Concern,
     Holding,
     HoldingKind,
     Kind,
+    Names,
     Resource,
     Status,
     scoped,
@@ -23,7 +23,7 @@ from opensvc_hb.linux.storage.loop_devices import loop_devices_of, loop_number
 
 from .._commands import run_ok
 from .._keywords import regex_converter, required_path
-from .._path_mounts import locate, sibling_mounts_of
+from .._path_mounts import sibling_mounts_of
 from .._reservation_check import require_reservation
 from ..fs._unmounting import Unmounter
 
@@ -39,8 +39,10 @@ class DiskLoop(Resource):
     sections = ("loop", "disk")
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: loop.", candidates=types),
-        required_path("file", "The file that becomes a block device.", parse_image_path),
-        scoped("size", "Not used here; the agents create the file with it.", kind=Kind.WORD),
+        required_path("file", "The file that becomes a block device.", parse_image_path, names=Names.FILE),
+        scoped(
+            "size", "Not used here; the agents create the file with it.", kind=Kind.WORD, names=Names.NOTHING
+        ),
     )
 
     proc_path: ClassVar[Path] = Path("/proc")
@@ -81,15 +83,6 @@ class DiskLoop(Resource):
 
     def held(self) -> tuple[str, ...]:
         return tuple(f"{device} bound to {self.file}" for device in self._bound_after_wait())
-
-    def concerns(self) -> tuple[str, ...]:
-        if Path(self.file).exists() or locate(self.context, self.file).unmounted:
-            return ()
-        problem_text = f"file {self.file} does not exist on this node: create it, or correct 'file'"
-        return (Concern(problem_text, "file", prevents=True),)
-
-    def lacks(self) -> str:
-        return next(iter(self.concerns()), "")
 
     def stop(self) -> None:
         """Unmount what is mounted from the loop devices, then release them."""

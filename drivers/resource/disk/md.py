@@ -1,7 +1,7 @@
 """A RAID array of the kernel's md on disks that both nodes see: `[disk#N] type = md`.
 
 A start assembles it, a stop ends it. A node writes to the members of an assembled array even if nothing is
-mounted: so only one node at a time may assemble it, and no node at boot (`preflight`).
+mounted: so only one node at a time may assemble it, and no node at boot (`findings`).
 /dev/md/UUID is our link to udev's link, which exists while the array is here: mdadm takes no name of more
 than 32 characters, and some releases no colon (https://github.com/md-raid-utilities/mdadm/pull/160).
 """
@@ -12,9 +12,20 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Holding,
+    HoldingKind,
+    Names,
+    Occasion,
+    Resource,
+    Severity,
+    Status,
+    scoped,
+)
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import install_command
 
@@ -49,9 +60,14 @@ class DiskMd(Resource):
     sections = ("disk",)
     keywords = (
         scoped("type", "Chooses this driver: md.", required=True, candidates=types),
-        required_word("uuid", "The array's UUID in mdadm --detail. The device is /dev/md/UUID.", parse_uuid),
+        required_word(
+            "uuid",
+            "The array's UUID in mdadm --detail. The device is /dev/md/UUID.",
+            parse_uuid,
+            names=Names.OTHER,
+        ),
         *(
-            scoped(name, "Not used here; the agents create the array with it.")
+            scoped(name, "Not used here; the agents create the array with it.", names=Names.NOTHING)
             for name in ("devs", "level", "layout", "chunk", "spares", "shared")
         ),
     )
@@ -86,13 +102,16 @@ class DiskMd(Resource):
     def held(self) -> tuple[str, ...]:
         return () if self._name_and_state()[1] in _ABSENT_STATES else (f"array {self.uuid}",)
 
-    def concerns(self) -> tuple[Concern, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Report if mdadm or the array's disks are missing, or if a boot would assemble the array."""
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
         if not is_installed("mdadm"):
-            return (Concern(f"mdadm is not installed: {install_command('mdadm')}", "type", prevents=True),)
-        concerns = []
+            yield Finding.from_message(f"mdadm is not installed: {install_command('mdadm')}", keyword="type")
+            return
         if self._name_and_state()[1] in _ABSENT_STATES and not self.reservable_disks():
-            concerns.append(Concern(f"no disk here belongs to array {self.uuid}", "uuid", prevents=True))
+            yield Finding(f"no disk here belongs to array {self.uuid}", keyword="uuid")
         path, conf_text = self._settings()
         conf_rows = [line.split("#")[0].split() for line in conf_text.lower().splitlines()]
         array_lines = [line for line in conf_rows if line[:1] == ["array"] and f"uuid={self.uuid}" in line]
@@ -102,8 +121,7 @@ class DiskMd(Resource):
                 "a boot assembles it on this node, too, and both nodes write to its disks: add the line "
                 f"'ARRAY <ignore> UUID={self.uuid}' to {path}, then update-initramfs -u (dracut -f)"
             )
-            concerns.append(Concern(problem_text, "uuid"))
-        return tuple(concerns)
+            yield Finding(problem_text, "", Severity.WARNING, "uuid")
 
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the array's device if it is assembled, otherwise its member disks."""

@@ -11,13 +11,23 @@ import re
 import shutil
 import time
 from pathlib import Path
-from typing import Callable, ClassVar, Optional, Sequence
+from typing import Callable, ClassVar, Iterator, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, Keyword, Resource, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Keyword,
+    Names,
+    Occasion,
+    Resource,
+    Severity,
+    Status,
+)
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
 
+from .._findings import findings_of
 from ._reservation_poller import Poll, ReservationPoller
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
 from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below
@@ -38,8 +48,14 @@ class DiskScsireserv(Resource):
     type_name = "disk.scsireserv"
     tells_activation = True
     keywords = (
-        Keyword("protects", "The resource whose disks are reserved; set by the agent, no text of a file."),
-        Keyword("no_preempt_abort", "As in the section of that resource.", default=False),
+        Keyword(
+            "protects",
+            "The resource whose disks are reserved; set by the agent, no text of a file.",
+            names=Names.NOTHING,
+        ),
+        Keyword(
+            "no_preempt_abort", "As in the section of that resource.", default=False, names=Names.NOTHING
+        ),
     )
 
     sys_path: ClassVar[Path] = Path("/sys")
@@ -79,8 +95,10 @@ class DiskScsireserv(Resource):
             return Status.WARN
         return statuses[0] if statuses else Status.NA
 
-    def concerns(self) -> tuple[str, ...]:
-        return tuple(Concern(text, "scsireserv", prevents=True) for text in self._start_obstacles() if text)
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.is_thorough:
+            yield from findings_of(Severity.ERROR, self._start_obstacles(), "scsireserv")
 
     def _start_obstacles(self) -> Sequence[str]:
         if not self._has_tool(SG_PERSIST):

@@ -12,13 +12,25 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Holding,
+    HoldingKind,
+    Names,
+    Occasion,
+    Resource,
+    Severity,
+    Status,
+    scoped,
+)
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from .._commands import run_logged, run_ok, run_retrying
+from .._findings import findings_of
 from .._keywords import regex_converter, required_word
 from .._reservation_check import disks_of_arrays, require_reservation
 from . import _lvm as lvm
@@ -42,6 +54,7 @@ class DiskVg(Resource):
             "The volume group; all its logical volumes are activated.",
             parse_vg_name,
             aliases=("name",),
+            names=Names.OTHER,
         ),
     )
 
@@ -84,29 +97,32 @@ class DiskVg(Resource):
             self.say(boot_warning)
         return status
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Report what prevents a start, and any activation of the group outside the service."""
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
         try:
             volume_group = lvm.volume_group(self.context, self.name)
             settings = {} if volume_group is None else lvm.lvm_settings(self.context)
         except ActionError as error:
             remedy = f": {install_command('lvm2')}" if str(error).endswith("command not found") else ""
-            return (Concern(f"{error}{remedy}", "vgname", prevents=True),)
+            yield Finding.from_message(f"{error}{remedy}", keyword="vgname")
+            return
         if volume_group is None:
-            return (Concern(self._not_found_text(), "vgname", prevents=True),)
+            yield Finding(self._not_found_text(), keyword="vgname")
+            return
         blocking_problems = (
             self._lost_pvs(volume_group) if volume_group.missing_count else "",
             self._exported_text() if volume_group.is_exported else "",
             lvm.volume_list_warning(volume_group, settings, self.tag),
         )
-        is_foreign = volume_group.active and self._foreign_tags(volume_group)
-        warning_texts = (
-            f"{self._foreign_active_text(volume_group)}: run vgchange -a n {self.name}" if is_foreign else "",
-            lvm.boot_warning(volume_group, settings, self.tag, self._has_lvm_generator()),
-            *self._unknown_tag_texts(volume_group),
-        )
-        concerns = [Concern(text, "vgname", prevents=True) for text in blocking_problems if text]
-        return (*concerns, *(text for text in warning_texts if text))
+        yield from findings_of(Severity.ERROR, blocking_problems, "vgname")
+        if volume_group.active and self._foreign_tags(volume_group):
+            fix = f"vgchange -a n {self.name}"
+            yield Finding(self._foreign_active_text(volume_group), fix, Severity.WARNING, "vgname")
+        boot_warning = lvm.boot_warning(volume_group, settings, self.tag, self._has_lvm_generator())
+        yield from findings_of(Severity.ADVICE, (boot_warning, *self._unknown_tag_texts(volume_group)))
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.VOLUME_GROUP, self.name),)

@@ -12,9 +12,20 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Holding,
+    HoldingKind,
+    Names,
+    Occasion,
+    Resource,
+    Severity,
+    Status,
+    scoped,
+)
 from opensvc_hb.linux.managers.package_manager import install_command
 
 from .._commands import require_ok, run_logged, run_retrying
@@ -45,6 +56,7 @@ class DiskZpool(Resource):
             "The pool; its file systems are mounted where their property mountpoint says.",
             convert=parse_pool_name,
             aliases=("poolname",),
+            names=Names.OTHER,
         ),
     )
 
@@ -74,24 +86,27 @@ class DiskZpool(Resource):
     def held(self) -> tuple[str, ...]:
         return (f"pool {self.name}",) if self._state() else ()
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Report if ZFS or the pool is missing, or if multihost protection is off."""
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
         if not is_installed("zpool"):
             remedy = f"{install_command('zfs-dkms zfsutils-linux', 'zfs')}, from contrib or from OpenZFS"
-            return (Concern(f"zpool is not installed: {remedy}", "type", prevents=True),)
+            yield Finding(f"zpool is not installed: {remedy}", keyword="type")
+            return
         if not self._state():
             output = self.context.run(["zpool", "import"], QUERY_TIMEOUT_S).stdout
             if not re.search(rf"^\s*pool: {re.escape(self.name)}$", output, re.MULTILINE):
-                return (Concern(f"pool {self.name} not found on any disk", "name", prevents=True),)
-            return ()
+                yield Finding(f"pool {self.name} not found on any disk", keyword="name")
+            return
         argv = ["zpool", "get", "-H", "-o", "value", "multihost", self.name]
-        if self.context.run(argv, QUERY_TIMEOUT_S).stdout.strip() == "on":
-            return ()
-        problem_text = (
-            f"ZFS does not watch for another node that has the pool: run zgenhostid on each node, then "
-            f"zpool set multihost=on {self.name}"
-        )
-        return (Concern(problem_text, "name"),)
+        if self.context.run(argv, QUERY_TIMEOUT_S).stdout.strip() != "on":
+            problem_text = (
+                f"ZFS does not watch for another node that has the pool: run zgenhostid on each node, then "
+                f"zpool set multihost=on {self.name}"
+            )
+            yield Finding(problem_text, "", Severity.ADVICE, "name")
 
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the pool's disks, found by their label even if the pool is not imported."""

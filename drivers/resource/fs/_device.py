@@ -10,9 +10,21 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
-from typing import Callable, ClassVar, Optional, Sequence
+from typing import Callable, ClassVar, Iterable, Iterator, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, Fact, Holding, HoldingKind, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Fact,
+    Finding,
+    Holding,
+    HoldingKind,
+    Keyword,
+    Named,
+    Names,
+    Occasion,
+    Severity,
+    Status,
+)
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.device_use import DeviceProbe, is_claimed, wait_for_release
@@ -22,7 +34,8 @@ from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, r
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
 from .._commands import run_logged
-from .._path_mounts import hidden_files_warning, locate, sibling_mounts_of
+from .._findings import findings_of
+from .._path_mounts import hidden_files_warning, sibling_mounts_of
 from .._reservation_check import disks_of_arrays
 from ._boot_mounts import system_mounts
 from ._file_system import PROBE_TIMEOUT_S, FileSystem
@@ -162,15 +175,19 @@ class DeviceFileSystem(FileSystem):
                 return False
             time.sleep(DEVICE_POLL_S)
 
-    def device_concerns(self) -> tuple[str, ...]:
-        hidden_warning = "" if mounts_at(self.mounts(), self.mnt) else hidden_files_warning(self.mnt)
-        warnings = (hidden_warning,) if hidden_warning else ()
-        if self._has_disk_resources() or device_number(self.device_path()) is not None:
-            return warnings
-        if self.dev.startswith("/") and locate(self.context, self.dev, self.proc_path).unmounted:
-            return warnings
-        problem_text = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
-        return (*warnings, Concern(problem_text, "dev", prevents=True))
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.wants_dangers:
+            yield from findings_of(Severity.DANGER, self._danger_texts())
+        if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
+            yield from findings_of(Severity.ADVICE, [hidden_files_warning(self.mnt)])
+
+    def named_by(self, keyword: Keyword) -> Iterable[Named]:
+        """Name a device by the path that the status has found for its label, which saves a second search."""
+        known_paths = self._cache[1]
+        if keyword.name == "dev" and known_paths:
+            return [Named(Names.DEVICE, known_paths[0], keyword.name)]
+        return super().named_by(keyword)
 
     def facts(self) -> Sequence[Fact]:
         """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
@@ -189,7 +206,7 @@ class DeviceFileSystem(FileSystem):
         )
         return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in fact_rows]
 
-    def dangers(self) -> tuple[str, ...]:
+    def _danger_texts(self) -> tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, hidden uses, and an ambiguous name."""
         boot_mounts = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
         messages = [

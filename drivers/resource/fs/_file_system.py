@@ -11,17 +11,20 @@ import functools
 import os
 import re
 from pathlib import Path
-from typing import Callable, ClassVar, Optional, Sequence
+from typing import Callable, ClassVar, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
     CommandResult,
-    Concern,
+    Finding,
     Holding,
     HoldingKind,
     Keyword,
     Kind,
+    Names,
+    Occasion,
     Resource,
+    Severity,
     Status,
     scoped,
 )
@@ -88,9 +91,12 @@ def parse_mount_options(text: str) -> str:
 
 
 def fs_keywords(
-    types: Sequence[str], device: Callable[[str], str] = str, default_type: Optional[str] = None
+    types: Sequence[str],
+    device: Callable[[str], str] = str,
+    default_type: Optional[str] = None,
+    names: Names = Names.DEVICE,
 ) -> tuple[Keyword, ...]:
-    """Return the keywords of an [fs#N] section; `device` converts its `dev`."""
+    """Return the keywords of an [fs#N] section; `device` converts its `dev`, which `names` describes."""
     type_help = "Type of the file system, as mount takes it with -t."
     return (
         scoped("type", type_help, required=not default_type, default=default_type, candidates=tuple(types)),
@@ -101,14 +107,16 @@ def fs_keywords(
             convert=device,
             required=True,
             kind=Kind.DEVICE,
+            names=names,
         ),
-        required_path("mnt", "The mount point; created if it is missing.", mount_point),
+        required_path("mnt", "The mount point; created if it is missing.", mount_point, names=Names.OTHER),
         scoped(
             "mnt_opt",
             "Mount options, separated by commas. An image file also gets loop.",
             convert=parse_mount_options,
             default="",
             kind=Kind.OPTIONS,
+            names=Names.NOTHING,
         ),
     )
 
@@ -189,21 +197,24 @@ class FileSystem(Resource):
         our_mounts = self.own_mounts(self.mounts())
         return tuple(f"{mount.source} mounted on {mount.mount_point}" for mount in our_mounts)
 
-    def concerns(self) -> tuple[str, ...]:
-        concerns: list[str] = [
-            Concern(f"{program} is not installed: {install_command(*packages)}", "type", prevents=True)
-            for program, *packages in self.required_programs
-            if not is_installed(program)
-        ]
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
+        for program, *packages in self.required_programs:
+            if not is_installed(program):
+                message = f"{program} is not installed: {install_command(*packages)}"
+                yield Finding.from_message(message, keyword="type")
         if not self._kernel_supports():
-            concerns.append(f"this kernel has no file system {self.type_to_mount()}: install its module")
+            cause = f"this kernel has no file system {self.type_to_mount()}: install its module"
+            yield Finding(cause, "", Severity.UNKNOWN, "type")
         path_mounts = locate(self.context, self.mnt, self.proc_path)
-        if not [mount_point for mount_point in path_mounts.unmounted if mount_point != path_mounts.path]:
-            concerns.extend(_mount_point_problems(path_mounts.path))
-        return (*concerns, *self.device_concerns())
-
-    def lacks(self) -> str:
-        return next((str(text) for text in self.device_concerns() if getattr(text, "prevents", False)), "")
+        is_reachable = set(path_mounts.unmounted) <= {path_mounts.path}
+        if not is_reachable or mounts_at(self.mounts(), self.mnt):
+            return
+        may_bind_file = self.type_to_mount() == "none" and not Path(self.dev).is_dir()
+        if not (may_bind_file and Path(self.mnt).is_file()):
+            yield from _mount_point_findings(path_mounts.path)
 
     def begin(self) -> None:
         """Begin a start, without waiting for the mount."""
@@ -307,9 +318,6 @@ class FileSystem(Resource):
     def device_exists(self) -> bool:
         return True
 
-    def device_concerns(self) -> tuple[str, ...]:
-        return ()
-
     def health(self, mount: Mount) -> tuple[Status, str]:
         """Return a mount's status and the reason: down if the kernel has disabled it, warn if it hangs."""
         if "ro" not in self.mount_options and is_given_up(mount, self.sys_path):
@@ -364,15 +372,16 @@ def _reraise(error: ActionError) -> None:
     raise error
 
 
-def _mount_point_problems(path: str) -> list[str]:
-    """Return why a directory cannot be a mount point."""
+def _mount_point_findings(path: str) -> Iterator[Finding]:
+    """Yield why a directory cannot be a mount point."""
     existing_dir = Path(path)
     if existing_dir.is_dir():
-        return []
+        return
     while not existing_dir.exists():
         existing_dir = existing_dir.parent
     if not existing_dir.is_dir():
-        return [f"mount point {path}: {existing_dir} is no directory: move it away, or correct 'mnt'"]
-    if not os.access(existing_dir, os.W_OK):
-        return [f"mount point {path} does not exist, and {existing_dir} is not writable: create it"]
-    return []
+        cause = f"mount point {path}: {existing_dir} is no directory: move it away, or correct 'mnt'"
+        yield Finding(cause, keyword="mnt")
+    elif os.statvfs(existing_dir).f_flag & os.ST_RDONLY:
+        cause = f"mount point {path} does not exist, and {existing_dir} is not writable: create it"
+        yield Finding(cause, keyword="mnt")

@@ -6,7 +6,17 @@ by force. Others may legitimately mount the same source elsewhere.
 
 from __future__ import annotations
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Status
+import re
+from typing import Iterable
+
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    Keyword,
+    Named,
+    Names,
+    Status,
+)
 from opensvc_hb.linux.storage.mounts import Mount
 
 from .._commands import run_logged
@@ -24,6 +34,15 @@ class NetworkFileSystem(FileSystem):
         """Tell whether a mount has our source and type; the kernel reports FUSE types as fuse.TYPE."""
         same_type = mount.fs_type.rpartition(".")[2] in self.types
         return same_type and mount.source.rstrip("/").lower() == self.dev.rstrip("/").lower()
+
+    def named_by(self, keyword: Keyword) -> Iterable[Named]:
+        """Name the server of `HOST:/PATH` or `//HOST/SHARE`, unless an option gives its address."""
+        if keyword.name != "dev":
+            return super().named_by(keyword)
+        server = re.match(r"(?://)?([\w.-]+)[:/]", self.dev)
+        if server is None or any(option.startswith(("ip=", "addr=")) for option in self.mount_options):
+            return ()
+        return [Named(Names.HOST, server[1], keyword.name)]
 
     def check_file_system(self) -> None:
         """Do nothing: the server checks the file system."""

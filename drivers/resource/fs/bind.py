@@ -10,12 +10,11 @@ import os
 from pathlib import Path
 from typing import Callable, Iterator, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, absolute_path
+from opensvc_hb.agent.resource import ActionError, Finding, Names, Occasion, absolute_path
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, volume_of
 
 from .._commands import run_ok
-from .._path_mounts import locate
 from ._file_system import FileSystem, fs_keywords
 
 
@@ -24,7 +23,7 @@ class FsBind(FileSystem):
 
     is_shared = True
     types = ("bind", "none")
-    keywords = fs_keywords(types, absolute_path)
+    keywords = fs_keywords(types, absolute_path, names=Names.DIRECTORY)
 
     @property
     def sort_key(self) -> tuple[str, ...]:
@@ -40,14 +39,16 @@ class FsBind(FileSystem):
                 run_ok(self.context, argv, self.context.limit_s("start"))
         super().make_mount_point()
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Also report a volume's place that no engine uses here: its container would get an empty volume."""
-        stores = [data_root for _, data_root in self._engines()] if volume_of(self.mnt) else []
-        if not stores or is_below(self.mnt, stores):
-            return super().concerns()
-        problem = f"this node keeps its volumes below {' and '.join(stores)}, so it would not use {self.mnt}"
-        remedy = "give the engine the same data directory on all nodes"
-        return (*super().concerns(), Concern(f"{problem}: {remedy}", "mnt", prevents=True))
+        yield from super().findings(occasion)
+        if not occasion.is_thorough or not volume_of(self.mnt):
+            return
+        stores = [data_root for _, data_root in self._engines()]
+        if stores and not is_below(self.mnt, stores):
+            places = " and ".join(stores)
+            problem = f"this node keeps its volumes below {places}, so it would not use {self.mnt}"
+            yield Finding(f"{problem}: give the engine the same data directory on all nodes", keyword="mnt")
 
     def _engines(self) -> Iterator[tuple[str, str]]:
         """Yield each container engine that answers, with its data directory."""
@@ -66,12 +67,6 @@ class FsBind(FileSystem):
 
     def device_exists(self) -> bool:
         return Path(self._directory).exists()
-
-    def device_concerns(self) -> tuple[str, ...]:
-        if self.device_exists() or locate(self.context, self._directory, self.proc_path).unmounted:
-            return ()
-        problem_text = f"directory {self.dev} does not exist on this node: create it, or correct 'dev'"
-        return (Concern(problem_text, "dev", prevents=True),)
 
     def check_file_system(self) -> None:
         """Do nothing: the source file system is already mounted."""

@@ -12,6 +12,8 @@ import os
 from pathlib import Path
 from typing import Callable, Mapping
 
+from opensvc_hb.agent.resource import Names
+
 from .._commands import os_errors_as
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
@@ -37,7 +39,7 @@ class FsCifs(NetworkFileSystem):
     """A mount that other nodes may have at the same time."""
 
     types = ("cifs", "smb3", "glusterfs", "ceph", "sshfs", "9p", "gfs2", "ocfs2")
-    keywords = fs_keywords(types, parse_share)
+    keywords = fs_keywords(types, parse_share, names=Names.HOST)
 
     def options_to_mount(self) -> tuple[str, ...]:
         """Return the mount options, with passwords replaced by the path of a credentials file."""

@@ -7,14 +7,20 @@ service.
 
 from __future__ import annotations
 
-import grp
-import pwd
 import re
 import stat
 from pathlib import Path
 from typing import ClassVar, Iterator, NamedTuple, Optional
 
-from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Kind,
+    Names,
+    Resource,
+    Status,
+    absolute_path,
+    scoped,
+)
 
 from .._commands import os_errors_as, run_ok
 from .._keywords import regex_converter, required_path
@@ -51,10 +57,18 @@ class FsDirectory(Resource):
     tells_activation = True
     keywords = (
         scoped("type", "A directory, not a file system.", required=True, candidates=("directory",)),
-        required_path("path", "The directory; a start creates it if it is missing.", absolute_path),
-        scoped("user", "Its owner, by name or number.", convert=owner, kind=Kind.WORD),
-        scoped("group", "Its group, by name or number.", convert=owner, kind=Kind.WORD),
-        scoped("perm", "Its permissions in octal, such as 1777.", convert=mode, kind=Kind.WORD),
+        required_path(
+            "path", "The directory; a start creates it if it is missing.", absolute_path, names=Names.NOTHING
+        ),
+        scoped("user", "Its owner, by name or number.", convert=owner, kind=Kind.WORD, names=Names.USER),
+        scoped("group", "Its group, by name or number.", convert=owner, kind=Kind.WORD, names=Names.GROUP),
+        scoped(
+            "perm",
+            "Its permissions in octal, such as 1777.",
+            convert=mode,
+            kind=Kind.WORD,
+            names=Names.NOTHING,
+        ),
     )
 
     proc_path: ClassVar[Path] = Path("/proc")
@@ -111,17 +125,6 @@ class FsDirectory(Resource):
         for keyword, wanted, _ in self._differences(path_info):
             argument = wanted.zfill(5) if keyword == "perm" else wanted  # 5 digits make chmod clear setgid
             run_ok(self.context, [_SETTER_TOOLS[keyword], argument, self.path], self.context.limit_s("start"))
-
-    def concerns(self) -> tuple[str, ...]:
-        concerns: list[str] = []
-        for keyword, find_account in (("user", pwd.getpwnam), ("group", grp.getgrnam)):
-            name = str(self.options.get(keyword) or "")
-            try:
-                if name and not name.isdigit():
-                    find_account(name)
-            except KeyError:
-                concerns.append(Concern(f"there is no {keyword} {name} on this node", keyword, prevents=True))
-        return tuple(concerns)
 
     def _stat_path(self) -> Optional[_PathInfo]:
         """Check the path in a child process, which can be killed if the storage hangs."""

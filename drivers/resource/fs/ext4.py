@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import Callable, ClassVar, Optional
+from typing import Callable, ClassVar, Iterator, Optional
 
+from opensvc_hb.agent.resource import Finding, Occasion, Severity
 from opensvc_hb.linux.storage.disk_names import device_number
 
 from .._commands import run_ok
@@ -24,17 +25,18 @@ class FsExt(DeviceFileSystem):
     types: ClassVar[tuple[str, ...]] = ("ext4", "ext3", "ext2")
     keywords = fs_keywords(types, parse_device)
 
-    def concerns(self) -> tuple[str, ...]:
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Also report if the next start would check the whole file system."""
-        concerns, superblock = super().concerns(), self._read_superblock()
+        yield from super().findings(occasion)
+        superblock = self._read_superblock() if occasion is Occasion.CHECK else None
         why = superblock.reason_to_check(time.time()) if superblock is not None else ""
         if not why:
-            return concerns
-        return (
-            *concerns,
+            return
+        cause = (
             f"the next start checks all of {self.dev}, which takes minutes on a large disk, since {why}: do "
-            f"that while the service may be down: stop it, then on one node alone: e2fsck -f {self.dev}",
+            f"that while the service may be down: stop it, then on one node alone: e2fsck -f {self.dev}"
         )
+        yield Finding(cause, severity=Severity.ADVICE)
 
     def check_file_system(self) -> None:
         """Run `e2fsck -p` unless the journal is enough; serious errors are left to an operator."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from opensvc_hb.agent.resource import Names
 from opensvc_hb.linux.storage.mounts import Mount
 
 from .._keywords import regex_converter
@@ -13,7 +14,9 @@ class FsNfs(NetworkFileSystem):
     """A mount from an NFS server: up when the mount table names this server and path."""
 
     types = ("nfs", "nfs4")
-    keywords = fs_keywords(types, regex_converter(".*:.*", "is no directory of a server: write HOST:/PATH"))
+    keywords = fs_keywords(
+        types, regex_converter(".*:.*", "is no directory of a server: write HOST:/PATH"), names=Names.HOST
+    )
     required_programs = (("mount.nfs", "nfs-common", "nfs-utils"),)
 
     def is_own(self, mount: Mount) -> bool:

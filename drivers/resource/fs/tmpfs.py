@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
+from opensvc_hb.agent.resource import Names
 from opensvc_hb.linux.storage.mounts import Mount
 
 from ._file_system import FileSystem, fs_keywords
@@ -13,7 +14,7 @@ class FsTmpfs(FileSystem):
     """A tmpfs: up when one is mounted on the mount point."""
 
     types = ("tmpfs",)
-    keywords = fs_keywords(types)
+    keywords = fs_keywords(types, names=Names.NOTHING)
 
     def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of the tmpfs instance that is on our mount point."""

@@ -5,11 +5,12 @@ It mounts no two with one UUID, so that a copy which a backup has mounted here k
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import Iterator, Optional
 
-from opensvc_hb.agent.resource import ActionError, Concern
+from opensvc_hb.agent.resource import ActionError, Finding, Occasion, Severity
 from opensvc_hb.linux.storage.disk_names import device_number
 
+from .._findings import findings_of
 from ._device import DeviceFileSystem
 from ._file_system import PROBE_TIMEOUT_S, fs_keywords, parse_device
 
@@ -21,9 +22,10 @@ class FsXfs(DeviceFileSystem):
     types = ("xfs",)
     keywords = fs_keywords(types, parse_device)
 
-    def concerns(self) -> tuple[str, ...]:
-        warning = self._same_uuid_warning()
-        return (*super().concerns(), *([Concern(warning, "dev", prevents=True)] if warning else []))
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        yield from super().findings(occasion)
+        if occasion.is_thorough:
+            yield from findings_of(Severity.ERROR, [self._same_uuid_warning()], "dev")
 
     def start(self) -> None:
         """Mount; if that fails, name any mounted clone: the kernel only says "wrong fs type"."""

@@ -7,7 +7,14 @@ start and stop, not the reverse.
 
 from __future__ import annotations
 
-from opensvc_hb.agent.resource import Keyword, Kind, Resource, Status, seconds
+from opensvc_hb.agent.resource import (
+    Keyword,
+    Kind,
+    Names,
+    Resource,
+    Status,
+    seconds,
+)
 
 UNDETERMINED_TEXT = "unable to determine cluster service state"
 NOT_RUNNING_TEXT = "open-ha daemons are not running"
@@ -33,12 +40,13 @@ class HbOpenHa(Resource):
     types = ("openha",)
     sections = ("hb",)
     keywords = (
-        Keyword("type", "OpenHA, in upper or lower case.", required=True),
+        Keyword("type", "OpenHA, in upper or lower case.", required=True, names=Names.NOTHING),
         Keyword(
             "name",
             "The service's name in the heartbeat; by default its own name.",
             convert=parse_hb_name,
             kind=Kind.WORD,
+            names=Names.NOTHING,
         ),
         Keyword(
             "failback",

@@ -1,11 +1,14 @@
-"""What here prevents an address from being taken, or takes it away again? For `hbmgr check`."""
+"""What here prevents an address from being taken, or takes it away again?"""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.agent.resource import Concern, ResourceContext
+from opensvc_hb.agent.resource import (
+    Finding,
+    ResourceContext,
+)
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.network.addresses import Address, Interface, NetState
 
@@ -19,15 +22,13 @@ _KEEP_CONFIG_VALUES = ("static", "yes", "true", "on", "1")
 _STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
 
 
-def interface_concerns(network: NetState, name: str) -> tuple[str, ...]:
-    interface = network.interface(name)
-    if interface is None:
-        interface_names = ", ".join(nic.name for nic in network.interfaces)
-        problem_text = f"interface {name} not found: set ipdev to one that this node has ({interface_names})"
-        return (Concern(problem_text, "ipdev", prevents=True),)
+def link_findings(interface: Interface) -> Iterator[Finding]:
+    name = interface.name
     if not interface.is_up:
-        return (f"interface {name} is not set up: run 'ip link set {name} up', and have it up after a boot",)
-    return () if has_uplink(interface) else (f"interface {name} {NO_LINK_TEXT}",)
+        cause = f"interface {name} is not set up, which it must also be after a boot"
+        yield Finding(cause, f"ip link set {name} up", keyword="ipdev")
+    elif not has_uplink(interface):
+        yield Finding(f"interface {name} {NO_LINK_TEXT}", keyword="ipdev")
 
 
 def has_uplink(interface: Interface) -> bool:
@@ -89,7 +90,7 @@ def network_manager_concerns(interface: Interface, address: Address, nm_dir: Pat
     if interface.is_loopback or "managed=true" not in text_of(nm_dir / str(interface.index)).split():
         return ()
     problem = f"NetworkManager removes {address} if {interface.name} has no link for some seconds"
-    return (Concern(f"{problem}, and nothing restores it: write monitor = true and restart = 2", "monitor"),)
+    return (f"{problem}, and nothing restores it: write monitor = true and restart = 2",)
 
 
 def is_stopped_everywhere(context: ResourceContext) -> bool:

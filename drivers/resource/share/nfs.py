@@ -16,9 +16,19 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import ClassVar, Optional, Sequence
+from typing import ClassVar, Iterator, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, scoped
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    Kind,
+    Names,
+    Occasion,
+    Resource,
+    Severity,
+    Status,
+    scoped,
+)
 
 from .._installed_programs import is_installed
 from .._path_mounts import PathMounts, locate
@@ -61,13 +71,21 @@ class ShareNfs(Resource):
     sections = ("share",)
     keywords = (
         scoped("type", "Kind of share; chooses the driver.", required=True, candidates=types),
-        scoped("path", "The directory to export.", convert=parse_share_path, required=True, kind=Kind.PATH),
+        scoped(
+            "path",
+            "The directory to export.",
+            convert=parse_share_path,
+            required=True,
+            kind=Kind.PATH,
+            names=Names.DIRECTORY,
+        ),
         scoped(
             "opts",
             "Clients with their export options: client(opt,opt) client(opt).",
             convert=clients,
             required=True,
             kind=Kind.ITEMS,
+            names=Names.OTHER,
         ),
     )
 
@@ -121,21 +139,22 @@ class ShareNfs(Resource):
             return ()
         return tuple(f"export of {export.path} to {export.client}" for export in self._own_exports())
 
-    def concerns(self) -> tuple[str, ...]:
-        """Report a missing or stopped NFS server, a missing directory, and unresolvable clients."""
+    def findings(self, occasion: Occasion) -> Iterator[Finding]:
+        """Report a missing or stopped NFS server, and unresolvable clients."""
+        yield from super().findings(occasion)
+        if not occasion.is_thorough:
+            return
         if not is_installed("exportfs", self.tools_path):
-            return (Concern(str(exports.NotInstalledError()), "type", prevents=True),)
-        notes: list[str] = []
-        if not self._is_nfsd_running():
-            notes.append("the NFS server does not run on this node: systemctl enable --now nfs-server")
-        path_mounts = self._path_mounts()
-        if not path_mounts.unmounted and not Path(path_mounts.path).is_dir():
-            problem_text = f"directory {self.path} does not exist: create it, or correct 'path'"
-            notes.append(Concern(problem_text, "path", prevents=True))
+            yield Finding.from_message(str(exports.NotInstalledError()), keyword="type")
+            return
+        units = [str(sibling.options.get("unit")) for sibling in self.context.service_resources()]
+        if not self._is_nfsd_running() and not any(unit.startswith("nfs-") for unit in units):
+            cause = "the NFS server does not run on this node"
+            yield Finding(cause, "systemctl enable --now nfs-server", Severity.UNKNOWN, "type")
         for client, _ in self.clients:
             if _HOST_NAME.fullmatch(client) and not self._canonical_name(client):
-                notes.append(f"client {client} has no address: write it into /etc/hosts, or name its address")
-        return tuple(notes)
+                cause = f"client {client} has no address: write it into /etc/hosts, or name its address"
+                yield Finding(cause, "", Severity.UNKNOWN, "opts")
 
     def start(self) -> None:
         path_mounts = self._path_mounts()

@@ -17,6 +17,7 @@ from opensvc_hb.agent.resource import (
     ActionError,
     Keyword,
     Kind,
+    Names,
     Peer,
     absolute_path,
     arguments,
@@ -90,16 +91,27 @@ class Rsync(RsyncCopy):
             convert=parse_sources,
             required=True,
             kind=Kind.PATHS,
+            names=Names.NOTHING,
         ),
-        scoped("dst", "Directory for the copies on the other nodes.", absolute_path, required=True),
+        scoped(
+            "dst",
+            "Directory for the copies on the other nodes.",
+            absolute_path,
+            required=True,
+            names=Names.NOTHING,
+        ),
         word_list(
-            "target", "Who gets a copy: nodes, drpnodes, or both; by default nobody.", convert=parse_targets
+            "target",
+            "Who gets a copy: nodes, drpnodes, or both; by default nobody.",
+            convert=parse_targets,
+            names=Names.NOTHING,
         ),
-        argument_list("options", "Further options of rsync."),
+        argument_list("options", "Further options of rsync.", names=Names.NOTHING),
         argument_list(
             "exclude",
             "What is not copied: patterns of rsync, or its options --exclude=PATTERN.",
             convert=parse_excludes,
+            names=Names.NOTHING,
         ),
         scoped(
             "dstfs",
@@ -107,12 +119,14 @@ class Rsync(RsyncCopy):
             "because that would fill the file system above it.",
             convert=absolute_path,
             default="",
+            names=Names.NOTHING,
         ),
         scoped(
             "snap",
             "Copy a snapshot of the file system. Not available: only false is accepted.",
             convert=refuse_snapshot,
             default=False,
+            names=Names.NOTHING,
         ),
         Keyword(
             "bwlimit",
@@ -133,6 +147,7 @@ class Rsync(RsyncCopy):
             "The same as sync_schedule, for this resource.",
             convert=synchronize.schedule,
             since="1.8",
+            names=Names.NOTHING,
         ),
         *synchronize.KEYWORDS,
     )

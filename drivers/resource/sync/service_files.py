@@ -15,7 +15,14 @@ import time
 from pathlib import Path
 from typing import Mapping
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, remote, synchronize
+from opensvc_hb.agent.resource import (
+    ActionError,
+    CommandResult,
+    Names,
+    Peer,
+    remote,
+    synchronize,
+)
 
 from .._keywords import argument_list
 from ._rsync import BACKUP_FOLDER, RsyncCopy
@@ -47,7 +54,7 @@ class InternalSync(RsyncCopy):
 
     sections = ()
     keywords = (
-        argument_list("options", "Options of rsync for this transfer.", scopable=False),
+        argument_list("options", "Options of rsync for this transfer.", scopable=False, names=Names.NOTHING),
         *synchronize.KEYWORDS,
     )
 

@@ -26,7 +26,7 @@ from typing import Any, Callable, Iterable, Iterator, Mapping, Sequence
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
-from opensvc_hb.agent.resource import ActionError, Concern, Fact
+from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
@@ -76,9 +76,12 @@ def _package(path: str) -> tuple[str, list[str]]:
 
 
 def _image_id(engine: str, name: str) -> str:
-    if (cmd_result := run((engine, "images", "--quiet", "--", name))).status != 0:
+    result = run((engine, "images", "--quiet", "--", name))
+    if result.status != 0:
         raise ActionError(f"{engine} does not answer: start it")
-    return cmd_result.stdout[:12]
+    if not result.stdout.strip():  # docker lists nothing for an ID, or a name that begins with docker.io/
+        result = run((engine, "image", "inspect", "--format={{.Id}}", "--", name))
+    return result.stdout.strip().removeprefix("sha256:")[:12]
 
 
 def _permissions_text(path: str) -> str:
@@ -219,11 +222,14 @@ def _owner_facts(top_dir: Path, uids: list[int], has_containers: bool) -> Iterat
 
 
 def run_comparisons(
-    loader: Loader, is_embedded: bool, applications_of: Callable[[str], Mapping[str, Belongings]]
+    loader: Loader,
+    is_embedded: bool,
+    applications_of: Callable[[str], Mapping[str, Belongings]],
+    findings_of: Callable[[str], Sequence[Mapping[str, str]]],
 ) -> dict[str, Any]:
     """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
     tasks, holds, secret_key = json.loads((loader.root.run / "hb.comparison").read_text())
-    result: dict[str, Any] = {"running": {}, "described": {}, "local": []}
+    result: dict[str, Any] = {"running": {}, "described": {}, "checked": {}, "local": []}
     holdings_by_service = {
         name: [Holding(HoldingKind(kind), text) for kind, text in rows] for name, rows in holds.items()
     }
@@ -240,20 +246,22 @@ def run_comparisons(
         )
 
     def run_task(task_kind: str, name: str) -> Any:
+        if task_kind == "checked":
+            return findings_of(name)
         holdings = holdings_by_service.get(name, [])
         try:
             if find_script_service(loader.root, name) is not None:
                 return {}  # a script-driven service has no file that lists its needs
             comparison = _NodeComparison(loader, name, holdings, is_embedded, bytes.fromhex(secret_key))
             if task_kind == "described":
-                owner_node, rows = tasks[task_kind][name]  # `rows` is a dict if the owner sent a warning
+                owner_node, rows = tasks[task_kind][name]  # `rows` is a dict if the owner has no facts
                 return rows if isinstance(rows, dict) else comparison.compare(owner_node, rows)
             warnings = local_data_warnings(loader.root, comparison.config, holdings, comparison.section)
             result["local"] += [(name, text) for text in warnings]
             return comparison.describe()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             error_text = error if isinstance(error, ActionError) else format_fault(error)
-            return {"warnings": f"the nodes were not compared: {loader.node}: {error_text}"}
+            return {"unknown": f"the nodes were not compared: {loader.node}: {error_text}"}
 
     # Observation comes first: the guardian relies on it, and a description may take seconds.
     for name in tasks.get("running", ()):
@@ -350,14 +358,6 @@ class _NodeComparison:
             is_larger = kind == "sectors of" and int(mine or 0) > int(remote)
             is_error = remote and not is_larger and (fact.must_match or (fact.must_exist and not mine))
             yield bool(is_error), name, f"{kind} {name} {difference}: {fact.fix or fix}"
-        # Ask each container's driver for port conflicts: only the driver knows the published ports.
-        for resource in (item for item in self._resources if rows and item.group == "container"):
-            concerns = (item for item in resource.concerns() if isinstance(item, Concern))
-            yield from (
-                (True, "", str(concern))
-                for concern in concerns
-                if concern.keyword == "run_args" and concern.prevents
-            )
 
     def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
         """Return an error for the differences that make a start fail here, and a warning for the others."""

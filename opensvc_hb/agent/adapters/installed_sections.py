@@ -26,7 +26,7 @@ from opensvc_hb.parsing.ini import DEFAULT, read
 from opensvc_hb.parsing.values import Kind
 
 KeywordEvaluator = Callable[[str, str, str], str]  # asks the agent for a value: (service, section, keyword)
-_DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
+DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
 _STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
 # For each type of disk: the kind of its holding, and the keywords that may name it.
 _DISK_HOLDINGS = {
@@ -90,7 +90,7 @@ def holdings_of(
         if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
             yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
             dev = value(section, "dev")
-            if _is_device(dev, rtype, value_of(conf, section, "mnt_opt")) and dev not in staying_devices:
+            if is_device(dev, rtype, value_of(conf, section, "mnt_opt")) and dev not in staying_devices:
                 yield Holding(HoldingKind.DEVICE, dev)
         elif family == "ip":
             addresses = _resolve_addresses(value(section, "ipname"), use_dns=evaluator is not None)
@@ -107,12 +107,12 @@ def holdings_of(
                     yield from holdings_of(volume, evaluator, object_path(name + at_sign + namespace, "vol"))
         elif family == "container" and rtype == "kvm":
             yield Holding(HoldingKind.MACHINE, value(section, "name") or base_name)
-        elif family == "container" and rtype in ("docker", "podman") and not value(DEFAULT, *_DATA_DIR_KEYS):
+        elif family == "container" and rtype in ("docker", "podman") and not value(DEFAULT, *DATA_DIR_KEYS):
             name = value(section, "name") or f"{namespace and f'{namespace}..'}{base_name}.container.{index}"
             yield Holding(HoldingKind.CONTAINER, f"{rtype}:{name}")
 
 
-def _is_device(dev: str, fs_type: str, mount_options: str) -> bool:
+def is_device(dev: str, fs_type: str, mount_options: str) -> bool:
     """Tell whether `dev` names a disk or an image file, and not a directory, a dataset or a share."""
     if {fs_type, *mount_options.split(",")} & {"bind", "rbind", "none"} or dev.startswith("//"):
         return False
@@ -126,7 +126,7 @@ def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]
         script, start = (value_of(config, section, keyword) for keyword in ("script", "start"))
         command = (str(folder / script), "start") if script else tuple(start.split()) if "/" in start else ()
         if section.partition("#")[0] == "app" and command:
-            units = _units_of(command[0])
+            units = units_of_script(command[0])
             yield section, Application(units, () if units else command, has_section=False)
 
 
@@ -160,7 +160,7 @@ def _may_stay_up(conf: ResolvedConfig, section: str) -> bool:
     return is_set or "noaction" in value_of(conf, section, "tags")
 
 
-def _units_of(path: str) -> tuple[str, ...]:
+def units_of_script(path: str) -> tuple[str, ...]:
     """Return the systemd units that a start script stands for, if it is a link to `hbmgr`."""
     name = path.rpartition("/")[2]
     is_hbmgr = name.endswith(UNIT_SUFFIXES) and os.path.realpath(path).endswith("/hbmgr")

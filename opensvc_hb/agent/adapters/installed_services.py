@@ -43,6 +43,18 @@ class AgentGone(HbError):
     """The agent that drove this node's services is no longer installed."""
 
 
+def installed_svcnames(root: Root, agent: InstalledAgent) -> list[str]:
+    """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
+    conf_files = root.etc.glob("namespaces/*/svc/*.conf") if agent.family is Family.V2 else ()
+    pairs = [(path.stem, path.parents[1].name) for path in sorted(conf_files)]
+    return [*list_services(root), *("@".join(pair) for pair in pairs if all(map(is_service_name, pair)))]
+
+
+def installed_file(root: Root, svcname: str) -> Path:
+    """Return the file of a service, which may be in a namespace."""
+    return Path(f"{root.service_stem(svcname)}.conf") if "@" in svcname else service_file(root, svcname)
+
+
 class InstalledServices:
     """The services of the installed agent on one node; `run_query` runs the agent's read-only commands."""
 
@@ -64,7 +76,9 @@ class InstalledServices:
             errors.append(f"{self._agent.name} {problem_text}: make {self._root.etc} a link to it")
         # If two services have the same heartbeat name, prefer the service that has already run on this node.
         ran_here = {service.svcname for service in run_history.read(self._root).values()}
-        for svcname in sorted(self._list_svcnames(), key=lambda svcname: svcname not in ran_here):
+        for svcname in sorted(
+            installed_svcnames(self._root, self._agent), key=lambda svcname: svcname not in ran_here
+        ):
             try:
                 config = self._read_config(svcname)
                 service = read_declaration(config)
@@ -95,12 +109,6 @@ class InstalledServices:
             by_name[name] = replace(by_name[name], holds=external_use.holdings)
         return Declarations(tuple(sorted(by_name.values(), key=lambda svc: svc.svcname)), tuple(errors))
 
-    def _list_svcnames(self) -> list[str]:
-        """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
-        conf_files = self._root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.V2 else ()
-        pairs = [(path.stem, path.parents[1].name) for path in sorted(conf_files)]
-        return [*list_services(self._root), *("@".join(p) for p in pairs if all(map(is_service_name, p)))]
-
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""
         config = self._read_config(svcname)
@@ -122,8 +130,7 @@ class InstalledServices:
     def _read_config(self, svcname: str) -> ResolvedConfig:
         """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
         root = self._root
-        path = Path(f"{root.service_stem(svcname)}.conf") if "@" in svcname else service_file(root, svcname)
-        conf_file = read(path, known=KEYS)
+        conf_file = read(installed_file(root, svcname), known=KEYS)
         config_entry = conf_file.lookup(DEFAULT, "nodes")
         if config_entry is None or not set("{*$") & set(config_entry.value):
             return ResolvedConfig(conf_file, svcname, self._node, cluster_nodes(root))

@@ -21,6 +21,7 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
+from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
 from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
 from opensvc_hb.agent.resource import Status
@@ -49,7 +50,6 @@ from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT,
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 
-_SCRIPT_RID = "app#script"  # the only resource of a script-driven service
 # The agent that starts and stops the services that have a file.
 Agent = Union[EmbeddedAgent, InstalledAdapter, NoAgent]
 
@@ -109,8 +109,7 @@ class NodeAdapter:
         """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
         line = find_script_service(self._root, svcname)
         if line is not None:
-            belongings = script_services.script_belongings(self._root, line.script)
-            return ExternalUse.lookup((WHOLE_SCRIPT,), {_SCRIPT_RID: belongings})
+            return script_services.script_use(self._root, line.script)
         if isinstance(self._agent, InstalledAdapter):
             return self._agent.look_up(svcname)
         return ExternalUse((), {})
@@ -217,7 +216,7 @@ class NodeAdapter:
         if line is None:
             return self._agent.status(svcname)
         status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
-        resources = (ResourceStatus(_SCRIPT_RID, "app", "app", "app", status, line.script),)
+        resources = (ResourceStatus(script_services.SCRIPT_RID, "app", "app", "app", status, line.script),)
         svc_status = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
         external_use = self.external_use(svcname)
         return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
@@ -230,7 +229,8 @@ class NodeAdapter:
                 return self._agent.app_belongings(svcname)
             return belongings_of(loader.service(svcname))
 
-        return run_comparisons(loader, isinstance(self._agent, EmbeddedAgent), applications_of)
+        is_embedded = isinstance(self._agent, EmbeddedAgent)
+        return run_comparisons(loader, is_embedded, applications_of, partial(round_document, loader))
 
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):

@@ -1,152 +1,357 @@
-"""What on this machine endangers or prevents a start of the services, before anybody needs it?
+"""What on this node endangers or prevents a start of the services, before anybody needs it?
 
-Asks every resource of every service, and adds what no driver can know: whose commands are missing, and which
-service is meant for this node under another name. Changes nothing. Called by `hbmgr check`.
+One answer for every kind of agent: `round_findings` for the daemon, and `node_findings` for `hbmgr check`,
+which adds the advice and what the daemon learns from the statuses. Changes nothing.
 """
 
 from __future__ import annotations
 
 import contextlib
-import os
-import shutil
-import traceback
+from dataclasses import dataclass, replace
+from fnmatch import fnmatch
 from pathlib import Path
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterable, Iterator, Optional
 
 from opensvc_hb.agent.adapters.comparison import KINDS, probe, unit_prerequisites
-from opensvc_hb.agent.config.keywords import node_list
+from opensvc_hb.agent.adapters.declaration import read_declaration
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_names import installed_findings
+from opensvc_hb.agent.adapters.installed_services import installed_file, installed_svcnames
+from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
+from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.names import list_services
-from opensvc_hb.agent.config.resolve import scopes_of
-from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import run_checks
-from opensvc_hb.agent.resource import Concern, Fact
+from opensvc_hb.agent.resource import Finding, Names, Occasion, Severity
+from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import read_paths
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.prerequisites import Prerequisites
+from opensvc_hb.agent.service.presence import program_finding
+from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import permission_notices
 from opensvc_hb.core.queries.health import CHECK_RESULTS
-from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.node.ownership import HoldingKind
-from opensvc_hb.parsing.ini import DEFAULT, Configuration, parse
+from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
+from opensvc_hb.parsing.ini import DEFAULT, parse, read
+from opensvc_hb.parsing.printable import printable
 
 UNIT_NEEDS_TEXT = "is missing, and its unit needs it"
+NODE_ITSELF = ""  # stands for a service's name in the findings that concern all services
+SYSTEMD_LIMIT_S = 10.0
+CAUSE_CHARS_MAX = 1000
+_ACCEPTABLE = (Severity.UNKNOWN, Severity.WARNING)
 
 
-class Finding(NamedTuple):
-    """One line of `hbmgr check`; `prevents`: a takeover here would fail because of it, or harm the data."""
+@dataclass(frozen=True)
+class NodeFinding:
+    """A finding with its place in the files."""
 
-    text: str
-    prevents: bool = False
-    is_hint: bool = False  # True for advice that `hbmgr check` shows even without --all
+    svcname: str
+    subject: str  # a stable ID such as `fs#1.dev`; `accept_differences` takes it
+    severity: Severity
+    cause: str  # one line that begins with the file and the line, if there are any
+    fix: str = ""
+    is_hint: bool = False  # True for a note that `hbmgr check` shows even without --all
+
+    @property
+    def text(self) -> str:
+        return f"{self.cause}: {self.fix}" if self.fix else self.cause
+
+    @property
+    def prevents(self) -> bool:
+        """Whether a takeover here would fail because of it, or harm the data."""
+        return self.severity in (Severity.ERROR, Severity.DANGER)
 
 
-def node_findings(loader: Loader) -> tuple[Finding, ...]:
-    findings: list[Finding] = []
-    for svcname in list_services(loader.root):
-        try:
-            file = loader.file(svcname)
-            findings.extend(_misspelt_node(loader.node, file))
-            service = loader.service(svcname)
-        except HbError:
-            continue
-        has_hb = any(not rsc.disable for rsc in service.of_group("hb"))
-        try:
-            svc_findings = tuple(_service_findings(loader, service, file))
-        except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
-            svc_findings = (Finding(f"{file.path}: its drivers fail: {format_fault(error)}", prevents=True),)
-        findings.extend(finding._replace(prevents=finding.prevents and has_hb) for finding in svc_findings)
+def node_findings(loader: Loader) -> tuple[NodeFinding, ...]:
+    """Return the findings of all services and of the node, except the errors of invalid files."""
+    checker = _NodeChecker(loader, Occasion.CHECK)
+    findings: list[NodeFinding] = []
+    for svcname in (*checker.svcnames(), NODE_ITSELF):
+        with contextlib.suppress(HbError):
+            findings += checker.findings(svcname)
     return tuple(findings)
 
 
-def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[Finding, ...]:
+def round_findings(loader: Loader, svcname: str) -> list[NodeFinding]:
+    """Return the errors, unknowns and warnings of a service, or of `NODE_ITSELF`."""
+    try:
+        findings = _NodeChecker(loader, Occasion.ROUND).findings(svcname)
+    except HbError as error:
+        return [NodeFinding(svcname, "file", Severity.ERROR, str(error).partition("\n")[0])]
+    return [finding for finding in findings if finding.severity not in (Severity.ADVICE, Severity.DANGER)]
+
+
+def round_document(loader: Loader, svcname: str) -> list[dict[str, str]]:
+    """Return `round_findings` as a worker sends them to the daemon."""
+    return [
+        {
+            "severity": finding.severity.value,
+            "subject": finding.subject,
+            "cause": printable(finding.cause, CAUSE_CHARS_MAX),
+            "fix": finding.fix,
+        }
+        for finding in round_findings(loader, svcname)
+    ]
+
+
+def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[NodeFinding, ...]:
+    """Return the embedded agent's findings for a file that is not written yet."""
     service = loader.check_text(svcname, path, text).service
     if service is None:
         return ()
-    return tuple(_service_findings(loader, service, parse(text, str(path), KEYS)))
+    config = ResolvedConfig(parse(text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
+    return tuple(_EmbeddedChecker(loader, service, config, Occasion.CHECK).findings())
 
 
-def _misspelt_node(node: str, config_file: Configuration) -> Iterator[Finding]:
-    """Report a service whose `nodes` lists this node's name with a missing or different domain."""
-    config_entry = config_file.own(DEFAULT, "nodes")
-    node_names = node_list(config_entry.value) if config_entry is not None else ()
-    if config_entry is None or node in node_names:
-        return
-    for name in node_names:
-        if name.partition(".")[0] == node.partition(".")[0]:
-            problem_text = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
-            error = ConfigurationError(config_file.path, config_entry.line, "DEFAULT.nodes", problem_text)
-            yield Finding(str(error), prevents=True)
-
-
-def _service_findings(loader: Loader, service: Service, file: Configuration) -> Iterator[Finding]:
-    scopes = scopes_of(service.node, service.nodes, service.drpnodes)
-    for rsc in service.enabled:
-        for text in _member_concerns(loader, service.name, rsc):
-            if not isinstance(text, Concern):
-                yield Finding(f"{service.name}: {rsc.rid}: {text}")
-            elif text.keyword != "monitor":
-                blocks_start = text.prevents and not rsc.optional
-                yield Finding(_with_location(file, scopes, rsc.rid, text.keyword, text), blocks_start)
-            elif not rsc.monitor and service.of_group("hb"):
-                yield Finding(_with_location(file, scopes, rsc.rid, text.keyword, text), is_hint=True)
-    for rid, status, detail in run_checks(service):
-        text = f"{CHECK_RESULTS[status]} here ({detail})"
-        yield Finding(_with_location(file, scopes, rid, "check", text), status == "unknown", status == "down")
-    yield from _command_findings(loader, service, file, scopes)
-    yield from (Finding(str(notice)) for notice in permission_notices(service, file))
-
-
-def _with_location(conf_file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
-    """Prefix a text with its file, line and keyword."""
-    section = rid if rid in conf_file.section_lines else rid[: -len("pr")]  # "fs#1pr" uses section fs#1
-    config_entry = conf_file.lookup(section, keyword, tuple(scopes)) if keyword else None
-    line = conf_file.section_lines.get(section, 0) if config_entry is None else config_entry.line
-    return str(ConfigurationError(conf_file.path, line, f"{section}.{keyword}" if keyword else rid, text))
-
-
-def _member_concerns(loader: Loader, svcname: str, rsc: ServiceResource) -> tuple[str, ...]:
+def boot_findings(run: Run) -> Iterator[NodeFinding]:
+    """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
     try:
-        danger_texts = () if rsc.standby else rsc.resource.dangers()
-        return (*rsc.resource.concerns(), *(Concern(danger, prevents=True) for danger in danger_texts))
-    except DRIVER_ERRORS as error:  # a driver may raise anything
-        loader.log(svcname).trace(traceback.format_exc())
-        return (f"{type(error).__name__}: {error}",)
-
-
-def _unit_needs(loader: Loader, resource: ServiceResource) -> Iterator[Fact]:
-    with contextlib.suppress(HbError):  # the resource's concerns report that systemd does not answer
-        for unit in units_of(resource.resource.holds()):
-            yield from unit_prerequisites(unit, loader.run)
-
-
-def _command_findings(
-    loader: Loader, service: Service, file: Configuration, scopes: Sequence[str]
-) -> Iterator[Finding]:
-    """Report missing commands and what units need, except those on the service's own file systems."""
-    holdings = (holding for rsc in service.enabled for holding in rsc.resource.holds())
-    mount_points = [Path(holding.name) for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT]
-    keyword_commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
-    for rsc in service.enabled:
-        keyword_commands.extend((rsc.rid, name, argv) for name, argv in rsc.triggers.items())
-        for fact in _unit_needs(loader, rsc):
-            if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
-                fix_hint = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
-                text = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}: {fix_hint}"
-                yield Finding(_with_location(file, scopes, rsc.rid, "unit", text), not rsc.optional)
-    for section, keyword, argv in keyword_commands:
-        if not argv or any(mount_point in Path(argv[0]).parents for mount_point in mount_points):
-            continue
-        problem = program_problem(argv[0])
-        if problem:
-            # Only a blocking trigger's failure fails the action.
-            is_fatal = keyword.startswith("blocking_") and keyword.endswith("_start")
-            yield Finding(_with_location(file, scopes, section, keyword, f"{argv[0]} {problem}"), is_fatal)
+        shown = run(["systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb"], SYSTEMD_LIMIT_S)
+        cycle = ordering_cycle(run)
+    except HbError as error:
+        yield NodeFinding(NODE_ITSELF, "boot", Severity.UNKNOWN, f"the next boot was not checked: {error}")
+        return
+    if {"ActiveState=active", "UnitFileState=disabled"} <= set(shown.stdout.split()):
+        cause = "the daemon would not start at the next boot"
+        yield NodeFinding(NODE_ITSELF, "boot", Severity.WARNING, cause, "systemctl enable opensvc-hb")
+    if cycle:
+        yield NodeFinding(NODE_ITSELF, "boot.order", Severity.WARNING, cycle)
 
 
 def program_problem(program: str) -> str:
-    if "/" not in program:
-        return "" if shutil.which(program) else "is not installed here, or not in PATH"
-    if not Path(program).exists():
-        return "does not exist on this node"
-    return "" if os.access(program, os.X_OK) else "is not executable"
+    """Return why a program cannot be called, as the words that follow its name; "" if it can."""
+    finding = program_finding(program)
+    return "" if finding is None else finding.cause.removeprefix(f"{program} ")
+
+
+class _NodeChecker:
+    """Chooses the checks by what drives a service, and applies what a person has accepted."""
+
+    def __init__(self, loader: Loader, occasion: Occasion) -> None:
+        self._loader = loader
+        self._root = loader.root
+        self._occasion = occasion
+        self._choice = choose_agent(loader.root)
+        self._settings_section = DEFAULT if self._choice.active is None else "env"
+        all_lines = read_checked(services_path(loader.root))[0]
+        self._lines = [line for line in all_lines if loader.node in line.nodes]
+
+    def svcnames(self) -> list[str]:
+        agent = self._choice.active
+        with_file = list_services(self._root) if agent is None else installed_svcnames(self._root, agent)
+        with_script = [line.name for line in self._lines if find_script_service(self._root, line.name)]
+        return list(dict.fromkeys((*with_file, *with_script)))
+
+    def findings(self, svcname: str) -> list[NodeFinding]:
+        """Return the findings of a service or of the node; raises HbError if its file cannot be used."""
+        if svcname == NODE_ITSELF:
+            has_systemd = self._root.top == Path("/") and Path("/run/systemd/system").is_dir()
+            findings = list(boot_findings(self._loader.run)) if has_systemd else []
+            return [self._unless_accepted(finding, self.svcnames()) for finding in findings]
+        line = find_script_service(self._root, svcname)
+        if line is not None:
+            return list(self._of_script_service(line))
+        return [self._unless_accepted(finding, [svcname]) for finding in self._of_file(self._config(svcname))]
+
+    def _config(self, svcname: str) -> ResolvedConfig:
+        file = read(installed_file(self._root, svcname), known=KEYS)
+        return ResolvedConfig(file, svcname, self._loader.node, self._loader.cluster_nodes)
+
+    def _unless_accepted(self, finding: NodeFinding, svcnames: Iterable[str]) -> NodeFinding:
+        """Turn a finding that one of these services accepts into advice, or say how to accept it."""
+        if finding.severity not in _ACCEPTABLE:
+            return finding
+        accepted: list[str] = []
+        for svcname in svcnames:
+            with contextlib.suppress(HbError):  # a service without a readable file accepts nothing
+                accepted += read_paths(self._config(svcname), self._settings_section, "accept_differences")
+        if any(fnmatch(finding.subject, pattern) for pattern in accepted):
+            return replace(finding, severity=Severity.ADVICE)
+        if finding.fix or finding.svcname == NODE_ITSELF:
+            return finding
+        line = f"accept_differences = {' '.join((*accepted, finding.subject))}"
+        advice = f"To accept that, write  {line}  into [{self._settings_section}]"
+        return replace(finding, cause=f"{finding.cause}. {advice}")
+
+    def _of_script_service(self, line: ServiceLine) -> Iterator[NodeFinding]:
+        yield from self._of_column(line.name, line, "script", line.script)
+        yield from self._of_column(line.name, line, "check_script", line.check_script)
+        if self._occasion.wants_dangers:
+            yield from _undeclared_work(line.name, script_use(self._root, line.script))
+
+    def _of_column(self, svcname: str, line: ServiceLine, column: str, script: str) -> Iterator[NodeFinding]:
+        finding = program_finding(script)
+        if finding is not None:
+            cause = f"{services_path(self._root)}:{line.line}: {column}: {finding.cause}"
+            yield NodeFinding(svcname, column, Severity.ERROR, cause, finding.fix)
+
+    def _of_file(self, config: ResolvedConfig) -> list[NodeFinding]:
+        if self._choice.driver is Driver.NONE:
+            raise HbError(self._choice.reason)
+        misspelling = _misspelt_node(config)
+        if misspelling is not None:
+            return [_located(config, DEFAULT, misspelling)]
+        svcname = config.svcname
+        declaration = read_declaration(config)
+        names = {svcname, declaration.name} if declaration is not None else {svcname}
+        lines = [line for line in self._lines if (linked_service(line.script) or line.name) in names]
+        has_heartbeat = declaration is not None or bool(lines) or self._occasion is Occasion.ROUND
+        if not has_heartbeat and self._choice.active is not None:
+            return []
+        findings = self._of_resources(config)
+        if not has_heartbeat:
+            return [replace(finding, severity=Severity.ADVICE) for finding in findings]
+        findings += (_located(config, DEFAULT, finding) for finding in relation_findings(config))
+        for line in lines:
+            findings += self._of_column(svcname, line, "check_script", line.check_script)
+        return findings
+
+    def _of_resources(self, config: ResolvedConfig) -> list[NodeFinding]:
+        svcname = config.svcname
+        agent = self._choice.active
+        if agent is not None:
+            findings = [_located(config, *pair) for pair in installed_findings(config, self._loader.run)]
+            if self._occasion.wants_dangers:
+                adapter = InstalledAdapter(self._root, self._loader.node, agent)
+                with contextlib.suppress(HbError):  # the status reports an agent that does not answer
+                    findings += _undeclared_work(svcname, adapter.look_up(svcname))
+            return findings
+        service = self._loader.service(svcname)
+        try:
+            return list(_EmbeddedChecker(self._loader, service, config, self._occasion).findings())
+        except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
+            cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
+            return [NodeFinding(svcname, "drivers", Severity.ERROR, cause)]
+
+
+class _EmbeddedChecker:
+    """The checks of one service of the embedded agent."""
+
+    def __init__(self, loader: Loader, service: Service, config: ResolvedConfig, occasion: Occasion) -> None:
+        self._loader = loader
+        self._service = service
+        self._config = config
+        self._occasion = occasion
+        self._prerequisites = Prerequisites(loader, service)
+
+    def findings(self) -> Iterator[NodeFinding]:
+        for member in self._service.enabled:
+            yield from self._of_member(member)
+        for keyword in DEFAULT_KEYWORDS:
+            value = self._service.defaults[keyword.name]
+            if value != keyword.default:
+                for finding in self._prerequisites.presence.findings(
+                    named_in(keyword, value), self._occasion
+                ):
+                    yield _located(self._config, DEFAULT, finding)
+        if self._occasion is Occasion.CHECK:
+            yield from self._check_results()
+            for notice in permission_notices(self._service, self._config.file):
+                yield NodeFinding(self._service.name, "permissions", Severity.ADVICE, str(notice))
+        else:  # `hbmgr check` examines these commands with the other fencing devices
+            yield from self._of_fence_commands()
+
+    def _of_member(self, member: ServiceResource) -> Iterator[NodeFinding]:
+        member.resource.is_started_here = is_started(self._loader.root, self._service.name)
+        findings = self._prerequisites.findings(member, self._occasion)
+        for finding in (*findings, *self._unit_needs(member), *self._unwatched_dangers(member)):
+            located = _located(self._config, member.rid, finding)
+            if finding.severity is Severity.DANGER and member.standby:
+                continue
+            if finding.keyword == "monitor":
+                if not member.monitor and self._service.of_group("hb"):
+                    yield replace(located, severity=Severity.ADVICE, is_hint=True)
+            elif member.optional and located.prevents:
+                is_alarm = finding.severity is Severity.DANGER
+                yield replace(located, severity=Severity.ADVICE if is_alarm else Severity.WARNING)
+            else:
+                yield located
+
+    def _unwatched_dangers(self, member: ServiceResource) -> Iterator[Finding]:
+        """Yield the dangers of a start script on a spare node, where no status asks for them."""
+        is_watched = member.group != "app" or member.resource.tells_elsewhere or member.standby
+        if is_watched or self._occasion.wants_dangers or member.resource.is_started_here:
+            return
+        for finding in member.resource.findings(Occasion.STATUS):
+            if finding.severity is Severity.DANGER:
+                yield finding._replace(severity=Severity.WARNING)
+
+    def _unit_needs(self, member: ServiceResource) -> Iterator[Finding]:
+        facts = []
+        with contextlib.suppress(HbError):  # the driver reports that systemd does not answer
+            for unit in units_of(member.resource.holds()):
+                facts += list(unit_prerequisites(unit, self._loader.run))
+        for fact in facts:
+            if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
+                continue
+            cause = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}"
+            remedy = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+            if fact.kind in ("user", "group"):
+                yield Finding(cause, remedy, keyword="unit")
+            else:
+                yield Finding(f"{cause}: {remedy}", keyword="unit")
+
+    def _of_fence_commands(self) -> Iterator[NodeFinding]:
+        keyword = STONITH_SECTION.by_name["cmd"]
+        for section in self._config.file.sections:
+            if section.partition("#")[0] != STONITH:
+                continue
+            argv = keyword.convert(self._config.value(section, keyword) or "")
+            if argv in self._service.fences:
+                for finding in self._prerequisites.presence.findings(named_in(keyword, argv), self._occasion):
+                    yield _located(self._config, section, finding)
+
+    def _check_results(self) -> Iterator[NodeFinding]:
+        for rid, status, detail in run_checks(self._service):
+            severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
+            cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
+            located = _located(self._config, rid, Finding(cause, "", severity, "check"))
+            yield replace(located, is_hint=status == "down")
+
+
+def _undeclared_work(svcname: str, use: ExternalUse) -> Iterator[NodeFinding]:
+    for rid, text in use.dangers():
+        yield NodeFinding(svcname, rid, Severity.DANGER, f"{svcname}: {rid}: {text}")
+
+
+def _misspelt_node(config: ResolvedConfig) -> Optional[Finding]:
+    """Report a service whose `nodes` lists this node's name with a missing or different domain."""
+    node = config.node
+    if node in config.nodes:
+        return None
+    for name in config.nodes:
+        if name.partition(".")[0] == node.partition(".")[0]:
+            cause = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
+            return Finding(cause, keyword="nodes")
+    return None
+
+
+def _section_of(config: ResolvedConfig, rid: str) -> str:
+    return rid if rid in config.file.section_lines else rid.removesuffix("pr")  # fs#1pr is declared in fs#1
+
+
+def _place(config: ResolvedConfig, rid: str, keyword: str) -> str:
+    """Return `FILE:LINE` of a keyword, or else of its section."""
+    section = _section_of(config, rid)
+    entry = config.file.lookup(section, keyword, config.scopes) if keyword else None
+    line = config.file.section_lines.get(section, 0) if entry is None else entry.line
+    return f"{config.file.path}:{line}" if line else config.file.path
+
+
+def _located(config: ResolvedConfig, rid: str, finding: Finding) -> NodeFinding:
+    subject = f"{_section_of(config, rid)}.{finding.keyword}" if finding.keyword else rid
+    is_general = finding.severity is Severity.ADVICE and not finding.keyword
+    place = config.svcname if is_general else _place(config, rid, finding.keyword)
+    cause = f"{place}: {subject}: {finding.cause}"
+    return NodeFinding(config.svcname, subject, finding.severity, cause, finding.fix)

@@ -17,6 +17,7 @@ from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.adapters.check_script import RunScript, call_script, run_check
 from opensvc_hb.agent.config.names import NoSuchServiceError, service_file
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, LockHeldError, service_lock
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_script
@@ -29,13 +30,21 @@ from opensvc_hb.linux.tracking.belongings import Application, Belongings
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node import services_table
 from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.ownership import WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import NO_OP_CHECKS, ServiceLine, services_path
+
+SCRIPT_RID = "app#script"  # the only resource of a script-driven service
 
 # After a stop script, processes get EXIT_WAIT_S to exit; an urgent stop then waits GRACE_S after SIGTERM.
 EXIT_WAIT_S = TERM_GRACE_S = 5.0
 START_LIMIT_S = 600.0
 STOP_LIMIT_S = 600.0  # the original OpenHA has no such limit, and a hung script blocks its whole node
+
+
+def script_use(root: Root, script: str) -> ExternalUse:
+    """Return what belongs to the service that a script drives."""
+    return ExternalUse.lookup((WHOLE_SCRIPT,), {SCRIPT_RID: script_belongings(root, script)})
 
 
 def find_script_service(root: Root, svcname: str) -> Optional[ServiceLine]:

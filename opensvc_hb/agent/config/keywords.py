@@ -5,6 +5,7 @@ Parsing, validation, `print config keywords` and the manual read the same declar
 
 from __future__ import annotations
 
+import enum
 import functools
 import re
 import shlex
@@ -18,6 +19,25 @@ _QUOTED_TEXT = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
 # Shell syntax: operators, redirections, expansions, and a leading variable assignment.
 _SHELL_SYNTAX = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?\Z")
+
+
+class Names(enum.Enum):
+    """What a keyword's value names; from this follows what is checked on each node."""
+
+    NOTHING = "nothing"  # nothing that must exist before a start
+    PROGRAM = "program"
+    FILE = "file"
+    DIRECTORY = "directory"
+    DEVICE = "device"
+    IMAGE = "image"
+    USER = "user"
+    GROUP = "group"
+    INTERFACE = "interface"
+    HOST = "host"
+    UNIT = "unit"
+    NODE = "node"
+    SERVICE = "service"
+    OTHER = "other"  # an object that only the driver can look for, such as a volume group
 
 
 class Keyword(NamedTuple):
@@ -37,6 +57,8 @@ class Keyword(NamedTuple):
         aliases: other names that a section may write for it; its own name holds where both stand.
         kind: what it holds: that decides about quotes, commas and a comment behind the value. None: told
             by `convert` and `candidates`; where these do not tell, the text stays as it is written.
+        names: what its value names. None: told by `names_of`; where that does not tell, nothing is checked.
+        is_needed: a start fails without what it names; otherwise its absence is a warning.
     """
 
     name: str
@@ -51,6 +73,8 @@ class Keyword(NamedTuple):
     missing: str = ""
     kind: Optional[Kind] = None
     unless: tuple[str, ...] = ()
+    names: Optional[Names] = None
+    is_needed: bool = True
 
 
 # A shorthand for a keyword that may have a value for each node (`key@node`), as most driver keywords may.
@@ -126,6 +150,16 @@ def value_kind_of(keyword: Keyword) -> Optional[Kind]:
     if keyword.candidates or keyword.convert is boolean:
         return Kind.WORD
     return _KIND_BY_CONVERTER.get(keyword.convert)
+
+
+def names_of(keyword: Keyword) -> Optional[Names]:
+    """Return what a keyword names; a number, a boolean, a choice and a list of nodes need not declare it."""
+    if keyword.names is not None:
+        return keyword.names
+    kind = value_kind_of(keyword)
+    if kind is Kind.NUMBER or keyword.candidates or keyword.convert is boolean:
+        return Names.NOTHING
+    return Names.NODE if kind is Kind.NODES else None
 
 
 _KIND_BY_CONVERTER: dict[Callable[[str], Any], Kind] = {

@@ -17,6 +17,7 @@ from opensvc_hb.agent.config.foreign_keywords import known_keys
 from opensvc_hb.agent.config.keywords import (
     PROSE,
     Keyword,
+    Names,
     absolute_path,
     boolean,
     command,
@@ -100,7 +101,9 @@ def _relation(name: str, help_text: str, *aliases: str) -> Keyword:
                 raise ValueError(f"'{word}' is not the plain name of a service, such as db")
         return words(value)
 
-    return scoped(name, help_text, convert=convert, default=(), kind=Kind.WORDS, aliases=aliases)
+    return scoped(
+        name, help_text, convert=convert, default=(), kind=Kind.WORDS, aliases=aliases, names=Names.SERVICE
+    )
 
 
 _nodes_key = partial(Keyword, convert=valid_node_list, default=())
@@ -124,8 +127,8 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     ),
     Keyword("service_type", "Kind of service; mandatory in a .env file.", candidates=SERVICE_TYPES),
     Keyword("env", "The same as service_type.", candidates=ENVIRONMENTS, since="1.8"),
-    Keyword("app", "Application code, for people.", default="", kind=Kind.TEXT),
-    Keyword("comment", "Free text.", default="", kind=Kind.TEXT),
+    Keyword("app", "Application code, for people.", default="", kind=Kind.TEXT, names=Names.NOTHING),
+    Keyword("comment", "Free text.", default="", kind=Kind.TEXT, names=Names.NOTHING),
     Keyword("mode", "Shown by svcmon as container type.", default="hosted", candidates=("hosted",)),
     Keyword(
         "cluster_type",
@@ -140,12 +143,14 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "Without it the system's daemon runs the containers.",
         convert=parse_data_dir,
         kind=Kind.PATH,
+        names=Names.NOTHING,
     ),
     _command_keyword(
         "docker_daemon_args",
         "Further options for the service's docker daemon. With --config-file it reads that file, "
         "and nothing from the node's daemon.json.",
         convert=parse_daemon_args,
+        names=Names.NOTHING,
     ),
     _bool_keyword(
         "docker_daemon_private",
@@ -159,23 +164,35 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         default="",
         kind=Kind.PATH,
         since="1.8",
+        names=Names.PROGRAM,
+        is_needed=False,
     ),
     scoped(
-        "dockerd_exe", "The docker daemon, by path or name.", default="dockerd", kind=Kind.PATH, since="1.8"
+        "dockerd_exe",
+        "The docker daemon, by path or name.",
+        default="dockerd",
+        kind=Kind.PATH,
+        since="1.8",
+        names=Names.PROGRAM,
+        is_needed=False,
     ),
     _paths(
         "node_paths",
         "Directories and files that the application writes, and that each node keeps for itself: no warning "
         "says that they will not move.",
+        names=Names.NOTHING,
     ),
     _paths(
         "config_paths",
         "Directories and files with the application's settings: a warning says if they differ between nodes.",
+        names=Names.NOTHING,
     ),
     scoped(
         "accept_differences",
-        "Paths, names or patterns that may differ between nodes, and the node's own users of the data.",
+        "Paths, names or patterns that may differ between nodes, the node's own users of the data, and "
+        "the subjects of accepted warnings, such as app#1.post_stop.",
         kind=Kind.PATHS,
+        names=Names.NOTHING,
     ),
     _seconds_keyword("start_timeout", "Seconds after which a start is killed."),
     _seconds_keyword(
@@ -190,7 +207,11 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         candidates=MONITOR_ACTIONS,
     ),
     _command_keyword(
-        "pre_monitor_action", "Command run before the monitor action; its exit code is ignored.", since="1.8"
+        "pre_monitor_action",
+        "Command run before the monitor action; its exit code is ignored.",
+        since="1.8",
+        names=Names.PROGRAM,
+        is_needed=False,
     ),
     _seconds_keyword("restart_window", "Seconds for which a restart of a monitored resource counts."),
     scoped(
@@ -221,6 +242,8 @@ TRIGGER_KEYWORDS: tuple[Keyword, ...] = tuple(
         if action != "syncresync"
         else "Not used here.",
         aliases=(f"{phase}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
+        names=Names.NOTHING if action == "syncresync" else Names.PROGRAM,
+        is_needed=False,
     )
     for phase, when_text in (("pre", "before"), ("post", "after"))
     for action in _TRIGGER_ACTIONS
@@ -229,6 +252,8 @@ TRIGGER_KEYWORDS: tuple[Keyword, ...] = tuple(
         f"blocking_{phase}_{action}",
         f"Command run {when_text} this action, after {phase}_ACTION; if it fails, the action fails.",
         since="1.8",
+        names=Names.PROGRAM,
+        is_needed=action == "start",
     )
     for phase, when_text in (("pre", "before"), ("post", "after"))
     for action in ("start", "stop")
@@ -260,8 +285,10 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     _nodes_key(
         "always_on", "Nodes, `nodes` or `drpnodes` where it stays up without the service (standby resource)."
     ),
-    scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS),
-    scoped("subset", "Name of its subset within the family.", default="", kind=Kind.WORD),
+    scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS, names=Names.NOTHING),
+    scoped(
+        "subset", "Name of its subset within the family.", default="", kind=Kind.WORD, names=Names.NOTHING
+    ),
     *TRIGGER_KEYWORDS,
 )
 
@@ -297,11 +324,19 @@ STONITH_KEYWORDS: tuple[Keyword, ...] = (
         command,
         required=True,
         kind=Kind.COMMAND,
+        names=Names.PROGRAM,
     ),
 )
 
 CHECK_KEYWORDS: tuple[Keyword, ...] = (
-    scoped("check", "Exits with 0 if this node is fit.", command, required=True, kind=Kind.COMMAND),
+    scoped(
+        "check",
+        "Exits with 0 if this node is fit.",
+        command,
+        required=True,
+        kind=Kind.COMMAND,
+        names=Names.PROGRAM,
+    ),
     _seconds_keyword("timeout", "Seconds for one call, at most 20; a slower call has failed.", default=3.0),
     _bool_keyword("optional", "A failure is only an alarm."),
     *(keyword for keyword in RESOURCE_KEYWORDS if keyword.name in ("disable", "disable_on", "comment")),

@@ -13,7 +13,7 @@ import time
 from functools import partial
 from typing import Any, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.keywords import Keyword, Names
 from opensvc_hb.parsing.values import Kind, parse_number
 
 STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # the time in a last-sync file; microseconds and the zone follow it
@@ -138,7 +138,7 @@ def schedule(text: str) -> Schedule:
 
 
 _minutes_key = partial(Keyword, convert=minutes, kind=Kind.NUMBER)
-_list_keyword = partial(Keyword, kind=Kind.ITEMS)
+_list_keyword = partial(Keyword, kind=Kind.ITEMS, names=Names.NOTHING)
 
 # The keywords that say when a sync runs and when it is overdue. They are valid in [DEFAULT] and [sync#N].
 KEYWORDS: tuple[Keyword, ...] = (

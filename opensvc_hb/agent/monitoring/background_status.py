@@ -16,9 +16,11 @@ from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import comparable_names
 
@@ -35,7 +37,7 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     is_locked = is_locked or is_svc_busy(root, svcname)
     status_doc = {**status_document(svc_status, started_at), "in_hand": is_locked, **holdings_fields(service)}
     if not is_locked and svc_status.totals.avail not in (Status.UP, Status.WARN):
-        status_doc["lacks"] = _missing_prerequisite(loader, service)
+        status_doc["lacks"] = Prerequisites(loader, service).first_obstacle()
     elif not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     if service.checks:
@@ -58,18 +60,4 @@ def _remind_resources(loader: Loader, service: Service) -> None:
             if not rsc.disable:
                 rsc.resource.remind()
         except DRIVER_ERRORS as error:  # a driver may raise anything
-            loader.log(service.name).trace(f"{rsc.rid}: {type(error).__name__}: {error}")
-
-
-def _missing_prerequisite(loader: Loader, service: Service) -> str:
-    for rsc in service.members:
-        if rsc.disable or rsc.optional or rsc.group in ("hb", "sync"):
-            continue
-        try:
-            missing_text = rsc.resource.lacks()
-        except DRIVER_ERRORS as error:  # a driver may raise anything
-            loader.log(service.name).trace(f"{rsc.rid}: {type(error).__name__}: {error}")
-            continue
-        if missing_text:
-            return f"{rsc.rid}: {missing_text}"
-    return ""
+            loader.log(service.name).trace(f"{rsc.rid}: {plain_text(error)}")

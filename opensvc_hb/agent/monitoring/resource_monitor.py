@@ -17,6 +17,7 @@ from opensvc_hb.agent.actions.sequences import START_ORDER, Options, group_order
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.daemon_link import ask_daemon
@@ -100,7 +101,7 @@ def restart_resource(
         log.error(f"no resource {rid} in this service")
         return 1
     if rsc.group == "ip":  # wait for the link first: a network switch may be rebooting
-        _wait_until(lambda: not rsc.resource.lacks(), rsc.ready_limit_s, sleep)
+        _wait_until(lambda: not Prerequisites(loader, service).obstacle(rsc), rsc.ready_limit_s, sleep)
 
     def run_verb(verb: str) -> int:
         if verb == "stop" and rsc.resource.can_resume():  # a stop would end the database that is awaited

@@ -7,11 +7,13 @@ from typing import Iterator
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import read_setting
+from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
+from opensvc_hb.agent.resource import Finding, Severity
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.core.model.relations import CYCLE_ERROR, Relation, RelationKind, make_graph
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.parsing.ini import DEFAULT
+from opensvc_hb.node.services_table import read_checked, services_path
+from opensvc_hb.parsing.ini import DEFAULT, Notice
 
 
 def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
@@ -37,8 +39,65 @@ def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[Configur
     except ConfigurationError as error:
         yield error
         return
+    for finding in relation_findings(config):
+        line = _line_of(config, finding.keyword)
+        yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
     for other_svc in set(list_services(loader.root)) - {svcname} if relations[svcname] else ():
         with contextlib.suppress(HbError):  # an unreadable file states no relation
             relations[other_svc] = read_relations(loader.read_config(other_svc))
     for cycle in (cycle for cycle in make_graph(relations, {}).circles if svcname in cycle):
         yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
+
+
+def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:
+    """Yield the relations that can never hold, whatever other files say; raises ConfigurationError."""
+    for kind, other, node in read_relations(config):
+        if other == config.svcname and kind in (RelationKind.PARENT, RelationKind.CHILD):
+            yield Finding(f"{other} is this service itself: remove it", "", Severity.WARNING, kind.value)
+        elif node and config.cluster_nodes and node not in config.cluster_nodes:
+            cause = f"{node} is no node of the cluster: write one of {', '.join(config.cluster_nodes)}"
+            severity = Severity.ERROR if kind is RelationKind.PARENT else Severity.WARNING
+            yield Finding(cause, "", severity, kind.value)
+
+
+def unknown_service_notices(loader: Loader, config: ResolvedConfig) -> Iterator[Notice]:
+    """Yield the related services that this node does not have; raises ConfigurationError.
+
+    They are no errors: such a service may be created next, or exist only on other nodes. The daemon, which
+    hears all nodes, has an alarm for a name that none of them knows.
+    """
+    known = set(list_services(loader.root))
+    missing = [relation for relation in read_relations(config) if relation.other not in known]
+    if missing:
+        known.update(_heartbeat_names(loader))
+    for kind, other, _ in missing:
+        if other in known:
+            continue
+        similar = sorted(name for name in known if name.lower() == other.lower())
+        advice = f"did you mean {similar[0]}?" if similar else "unless another node has it, it is ignored"
+        text = f"this node has no service {other}: {advice}"
+        yield Notice(config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text)
+
+
+def _heartbeat_names(loader: Loader) -> Iterator[str]:
+    yield from (line.name for line in read_checked(services_path(loader.root))[0])
+    for svcname in list_services(loader.root):
+        with contextlib.suppress(HbError):  # an unreadable file gives no name
+            file = loader.file(svcname)
+            sections = [section for section in file.sections if section.startswith("hb#")]
+            yield from (file.value(section, "name") or svcname for section in sections)
+
+
+def _line_of(config: ResolvedConfig, keyword: str) -> int:
+    entry = config.entry(DEFAULT, KEYWORD_BY_NAME[keyword])
+    return 0 if entry is None else entry.line
+
+
+def validate_with_relations(loader: Loader, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
+    """Return the errors for which a change of the file would be refused, and all notices."""
+    errors, notices = loader.validate(svcname)
+    if not errors:
+        errors = list(relation_errors(loader, loader.read_config(svcname)))
+    if not errors:
+        notices += unknown_service_notices(loader, loader.read_config(svcname))
+    return errors, notices

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
-from opensvc_hb.agent.resource import UNREACHED, Status
+from opensvc_hb.agent.resource import UNREACHED, Occasion, Severity, Status
 from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.early_processes import has_storage, is_probe_due
 from opensvc_hb.agent.service.loader import Loader
@@ -20,6 +20,7 @@ from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, agg
 from opensvc_hb.agent.support.frozen import is_frozen
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import TaskResult, run_forked
+from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.tracking.started_flag import is_started
 
 STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
@@ -178,7 +179,7 @@ def _probe_in_process(rsc: ServiceResource, log: ServiceLog) -> ResourceStatus:
         import traceback
 
         log.trace(traceback.format_exc())
-        return _unknown_status(rsc, f"{type(error).__name__}: {error}")
+        return _unknown_status(rsc, plain_text(error))
     return _status(rsc, status, tuple(rsc.resource.messages))
 
 
@@ -203,7 +204,9 @@ def _alarms(probed_status: Optional[ResourceStatus]) -> Iterator[str]:
 
 def _danger_texts(rsc: ServiceResource) -> tuple[str, ...]:
     warning = early_processes.hidden_data_warning(rsc)
-    return (*rsc.resource.dangers(), *([warning] if warning else []))
+    findings = rsc.resource.findings(Occasion.STATUS)
+    dangers = [finding.text for finding in findings if finding.severity is Severity.DANGER]
+    return (*dangers, *([warning] if warning else []))
 
 
 def _unknown_status(rsc: ServiceResource, problem_text: str) -> ResourceStatus:

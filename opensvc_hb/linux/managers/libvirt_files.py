@@ -20,6 +20,8 @@ _NVRAM_TAG = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+
 _TPM_BACKEND = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
 _DISK_TAG = re.compile(r"<disk\b.*?</disk>", re.DOTALL)
 _SOURCE_FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
+_SOURCE_DEVICE = re.compile(r"<source\b[^>]*\bdev=['\"]([^'\"]+)")
+_SOURCE_BRIDGE = re.compile(r"<source\s+bridge=['\"]([^'\"]+)")
 _UUID_TAG = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
 
 
@@ -44,3 +46,13 @@ def firmware_files(domain_xml: str) -> Iterator[str]:
 def disk_files(domain_xml: str) -> list[str]:
     """Return the paths of the disk image files in a libvirt machine definition."""
     return [path for disk_xml in _DISK_TAG.findall(domain_xml) for path in _SOURCE_FILE.findall(disk_xml)[:1]]
+
+
+def disk_devices(domain_xml: str) -> list[str]:
+    """Return the paths of the block devices in a libvirt machine definition."""
+    return _SOURCE_DEVICE.findall("".join(_DISK_TAG.findall(domain_xml)))
+
+
+def bridges(domain_xml: str) -> list[str]:
+    """Return the node's bridges that a libvirt machine definition connects to."""
+    return _SOURCE_BRIDGE.findall(domain_xml)

@@ -12,6 +12,7 @@ if str(LAB) not in sys.path:
     sys.path.insert(0, str(LAB))
 
 from driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name  # noqa: E402
+from driver_loader import alarms_of  # noqa: E402
 from guardian_site import Site  # noqa: E402
 
 from opensvc_hb.agent.resource import ActionError  # noqa: E402
@@ -63,12 +64,12 @@ def scenario_holders(work):
             for holder in holders:
                 data.start()
                 with holder() as process:
-                    assert data.dangers() == ()
+                    assert alarms_of(data) == ()
                     sh("umount", "--lazy", data.mnt)
                     assert f" {process.pid} (" in data.held()[0]
-                    assert f" {process.pid} (" in data.dangers()[0]
+                    assert f" {process.pid} (" in alarms_of(data)[0]
                     assert f" {process.pid} (" in installed_probe(work, data).because
-                assert data.held() == data.dangers() == ()
+                assert data.held() == alarms_of(data) == ()
                 assert installed_probe(work, data).avail is Avail.DOWN
             assert bystander.poll() is None
 

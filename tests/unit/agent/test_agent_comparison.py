@@ -72,7 +72,9 @@ class Nodes:
     def _round(self, node, tasks, key):
         comparison._package.cache_clear(), comparison._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
-        result = comparison.run_comparisons(Loader(self.root, node), True, lambda _svcname: {})
+        result = comparison.run_comparisons(
+            Loader(self.root, node), True, lambda _svcname: {}, lambda _name: []
+        )
         return json.loads(json.dumps(result))
 
     def describe(self, key="01"):
@@ -227,7 +229,7 @@ def test_custom_driver_can_add_values_to_config_comparison_between_nodes(nodes):
     licence.unlink()
     nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
     licence.touch()
-    assert "were not compared: n1: FileNotFoundError" in nodes.compare()["warnings"]
+    assert "were not compared: n1: FileNotFoundError" in nodes.compare()["unknown"]
 
 
 @pytest.mark.parametrize(

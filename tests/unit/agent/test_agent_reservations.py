@@ -7,7 +7,7 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
-from opensvc_hb.agent.adapters.preflight import Finding, node_findings
+from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.errors import ConfigurationError
 
@@ -205,6 +205,8 @@ def test_scsi_reservation_problems_on_this_node_are_reported_with_file_and_line(
     site.service("bad", "[DEFAULT]\n")
     site.service("svc", BASE + VG + "[vg#2]\nvgname = off\ndisable = true\n")
     place = f"{site.root.etc}/svc.env:5: vg#1.vgname"
-    assert node_findings(site.loader) == (Finding(f"{place}: vgs: command not found: apt install lvm2"),)
+    assert [it.text for it in node_findings(site.loader)] == [
+        f"{place}: vgs: command not found: apt install lvm2"
+    ]
     site.results["vgs"] = CommandResult((), 5, '{"report": [{"vg": []}]}', 'Volume group "web" not found')
-    assert node_findings(site.loader) == (Finding(f"{place}: volume group web not found"),)
+    assert [it.text for it in node_findings(site.loader)] == [f"{place}: volume group web not found"]

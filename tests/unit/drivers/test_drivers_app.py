@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver, module
 from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
@@ -360,7 +360,7 @@ def test_failed_stop_on_passive_node_is_only_a_warning(tmp_path):
         (None, 0, "script {path} does not exist on this node: copy it here, or correct 'script'"),
         ("#!/bin/sh\n", 0o644, "script {path} is not executable: chmod +x {path}"),
         ("exit 0\n", 0o755, "script {path} lacks a #! line: write #!/bin/sh, or its like, at its top"),
-        ("#!/bin/sh\r\n", 0o755, "script {path} has the line ends of Windows: dos2unix {path}"),
+        ("#!/bin/sh\r\n", 0o755, "script {path} has the line ends of Windows: sed -i 's/\\r$//' {path}"),
         (
             "#!/no/such/perl -w\n",
             0o755,
@@ -378,20 +378,21 @@ def test_unrunnable_script_is_reported_before_takeover(tmp_path, text, mode, exp
         path.chmod(mode)
     (tmp_path / "link").symlink_to(path)
     for name in (path, tmp_path / "link"):
-        found = app(tmp_path, Recorder(), script=str(name), start="1").concerns()
+        found = checked(app(tmp_path, Recorder(), script=str(name), start="1"))
         assert found == (() if expected is None else (expected.format(path=name),))
         around = [NotMounted(tmp_path / "srv")]
-        assert app(tmp_path, Recorder(), script=str(name), start="1", around=around).concerns() == ()
+        assert checked(app(tmp_path, Recorder(), script=str(name), start="1", around=around)) == ()
 
 
 def test_script_without_start_or_check_keyword_gives_warning(tmp_path, launcher):
     """Somebody thought that the path is enough, or the end of the file is missing."""
     resource = app(tmp_path, log := Recorder(), script=str(launcher))
     resource.start()
-    assert [
-        f"{launcher} is not called" in text for text in (*resource.concerns(), *log.texts("WARNING"))
-    ] == [True, True]
-    assert app(tmp_path, Recorder(), script=str(launcher), check="1").concerns() == ()
+    assert [f"{launcher} is not called" in text for text in (*checked(resource), *log.texts("WARNING"))] == [
+        True,
+        True,
+    ]
+    assert checked(app(tmp_path, Recorder(), script=str(launcher), check="1")) == ()
 
 
 def test_missing_script_interpreter_is_reported_in_error(tmp_path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
@@ -130,7 +130,7 @@ def test_compose_is_called_with_configured_files_and_options(shop, present, writ
 def test_missing_compose_file_prevents_start(shop, keyword):
     """The project would be another one."""
     resource = shop[1](**{keyword: "prod"})
-    assert [each.prevents for each in resource.concerns()] == [True]
+    assert [each.prevents for each in checked(resource)] == [True]
     with pytest.raises(ActionError, match="/prod does not exist"):
         resource.start()
 
@@ -139,8 +139,8 @@ def test_second_compose_project_using_same_file_gives_warning(shop):
     """A section without `project` has other volumes than a project that somebody started by hand."""
     engine, make, file = shop
     engine.named("other").labels["com.docker.compose.project.config_files"] = str(file)
-    assert "write project = else" in make([PLUGIN, config(file)]).concerns()[0]
-    assert make([PLUGIN, config(file)], project="svc1-1").concerns() == ()
+    assert "write project = else" in checked(make([PLUGIN, config(file)]))[0]
+    assert checked(make([PLUGIN, config(file)], project="svc1-1")) == ()
 
 
 @pytest.mark.parametrize("version", ["2.26.1", "1.29.2"])
@@ -243,10 +243,10 @@ def test_start_removes_restart_policy_of_already_running_containers(shop):
     for each in engine.containers:
         each.state = "running"
     resource = make([PLUGIN, config(file, "web", "db")])
-    assert len(resource.dangers()) == 1
+    assert len(alarms_of(resource)) == 1
     resource.start()
     assert not resource.activated
-    assert resource.dangers() == ()
+    assert alarms_of(resource) == ()
     for each in engine.containers:
         each.policy = "always"
     assert make().status() is Status.UP
@@ -340,7 +340,7 @@ def test_grace_period_of_a_database_follows_that_of_its_application(shop):
     engine.named("web").stop_timeout = 20
     engine.named("db").stop_timeout = 30
     assert declared.total_grace_s(make().managed.existing()) == 50
-    (concern,) = make([PLUGIN, config(file)], timeout="35").concerns()
+    (concern,) = checked(make([PLUGIN, config(file)], timeout="35"))
     assert "compose gives cache 40 s to stop" in concern
 
 

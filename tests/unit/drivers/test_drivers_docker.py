@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from docker_service import DATA, FileSystem, Service, engine, label, named
-from driver_loader import module
+from driver_loader import alarms_of, checked, module
 from fake_engine import FakeContainer, SilentEngine, image_id, short_directory
 from waiting import LIMIT_S, wait_for
 
@@ -130,7 +130,7 @@ def test_system_docker_daemon_is_kept_from_restarting_container_of_service(top, 
     service = Service(top)
     with engine(service, named(1, state=state, policy="always")) as asked:
         service.first.status()
-        assert "docker update --restart=no svc1.container.1" in service.first.dangers()[0]
+        assert "docker update --restart=no svc1.container.1" in alarms_of(service.first)[0]
         (service.first.stop if state == "exited" else service.first.start)()
         assert asked.named("svc1.container.1").policy == "no"
 
@@ -425,13 +425,13 @@ def test_docker_data_outside_service_file_systems_give_warning(top):
     """They would stay behind; with a file system under them, or with one node, there is nothing to say."""
     service = Service(top, count=2, private=True)
     service.defaults["docker_daemon_args"] = ()
-    assert service.first.concerns() == (
+    assert checked(service.first) == (
         "docker_data_dir /nowhere/data is on no file system of this service: "
         "images and containers stay behind when it moves",
     )
-    assert service.containers[1].concerns() == ()
+    assert checked(service.containers[1]) == ()
     service.resources.append(FileSystem("fs#1", "/nowhere", Status.DOWN))
-    assert service.first.concerns() == ()
+    assert checked(service.first) == ()
 
 
 def test_too_long_socket_path_prevents_start(top):

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 from docker_service import Service, engine, named
-from driver_loader import module
+from driver_loader import checked, module
 from fake_engine import SilentEngine, image_id, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Status
@@ -239,11 +239,11 @@ def test_missing_image_gives_warning_with_pull_command(top):
     service = Service(top, run_image="nosuch:1")
     for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
         with engine(service, *containers):
-            (concern,) = service.first.concerns()
+            (concern,) = checked(service.first)
         assert concern == "image nosuch:1 is not on this node: docker pull nosuch:1"
         assert (concern.keyword, concern.prevents) == ("run_image", prevents)
     with engine(Service(top), named(1, image=2), images=[("opensvc/busybox:date",)]):
-        assert Service(top).first.concerns() == ()
+        assert checked(Service(top).first) == ()
 
 
 def test_published_port_used_by_other_process_gives_warning(top):
@@ -252,12 +252,12 @@ def test_published_port_used_by_other_process_gives_warning(top):
         port = listener.getsockname()[1]
         service = Service(top, run_args=f"-p {port}:80 -p 80 -p 127.0.0.2:{port}:80")
         with engine(service, named(1, state="exited")) as asked:
-            (line,) = service.first.concerns()
+            (line,) = checked(service.first)
             assert line.startswith(f"port {port}/tcp is taken by ")
             assert line.endswith(": end it, or publish another")
             assert (line.keyword, line.prevents) == ("run_args", True)
             asked.containers[0].state = "running"
-            assert service.first.concerns() == ()
+            assert checked(service.first) == ()
 
 
 def test_published_ports_are_parsed_as_docker_does():
@@ -283,7 +283,7 @@ def test_daemon_options_that_dockerd_refuses_give_warning(top):
     refusal = "Status: unknown flag: --nosuch\nSee 'dockerd --help'., Code: 125\n"
     service.defaults["docker_daemon_args"] = ("--nosuch",)
     service.recorder.transcript.append(("dockerd --nosuch --help", (1, "", refusal)))
-    assert service.first.concerns() == ("docker_daemon_args are refused by dockerd: unknown flag: --nosuch",)
+    assert checked(service.first) == ("docker_daemon_args are refused by dockerd: unknown flag: --nosuch",)
 
 
 def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blocks_start(top):
@@ -292,12 +292,12 @@ def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blo
     service.defaults["docker_daemon_args"] = ("--config-file=/nowhere/x.json",)
     expected = "docker daemon: /nowhere/x.json: No such file or directory"
     assert service.first.may_start() == expected
-    assert expected in service.first.concerns()
+    assert expected in checked(service.first)
 
 
 def test_stopped_system_docker_daemon_gives_warning(top):
     """Containers of the system's daemon need it; a service's own is started with the service."""
-    assert Service(top).first.concerns() == (
+    assert checked(Service(top).first) == (
         "docker daemon of this node is not running: systemctl enable --now docker",
     )
 
@@ -306,4 +306,4 @@ def test_image_configured_by_short_id_is_found(top):
     """As it stands in the file, 12 digits of it."""
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service):
-        assert service.first.concerns() == ()
+        assert checked(service.first) == ()

@@ -1,11 +1,12 @@
 """The ip driver, with a network of its own; and the packets it sends."""
 
 import ipaddress
+import socket
 import types
 from dataclasses import replace
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver, module, obstacle_of
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -186,12 +187,12 @@ def test_address_on_interface_without_link_is_reported_as_unreachable(tmp_path):
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
     cut(network)
-    assert made.lacks() == "interface eth0 has no link: look at its cable and its switch port"
+    assert obstacle_of(made) == "interface eth0 has no link: look at its cable and its switch port"
     made.start()
     assert (made.status(), made.held()) == (Status.UP, ("address 37.59.71.26 on eth0",))
     made.is_sought = False
     assert made.status() is Status.DOWN
-    assert made.messages == [f"{UNREACHED}{made.lacks()}"]
+    assert made.messages == [f"{UNREACHED}{obstacle_of(made)}"]
     made.stop()
     assert made.held() == ()
 
@@ -645,9 +646,19 @@ def test_failed_arp_announcement_is_only_a_warning(tmp_path):
     assert recorder.texts("WARNING") == ["37.59.71.26 is not announced on eth0: Network is down"]
 
 
+@pytest.fixture(autouse=True)
+def interfaces_of_the_fake(monkeypatch):
+    """The agent asks the kernel whether `ipdev` exists."""
+    names = [(interface.index, interface.name) for interface in FakeNetwork().interfaces]
+    monkeypatch.setattr(socket, "if_nameindex", lambda: names)
+
+
 CONCERNS = [
     ({"ipdev": "eth9"}, "interface eth9 not found: set ipdev to one that this node has (lo, eth0, "),
-    ({"ipdev": "eth1", "netmask": "24"}, "interface eth1 is not set up: run 'ip link set eth1 up'"),
+    (
+        {"ipdev": "eth1", "netmask": "24"},
+        "interface eth1 is not set up, which it must also be after a boot: ip link set eth1 up",
+    ),
     ({"ipdev": "enx020000000001"}, "no netmask: enx020000000001 has no address to take it from"),
     ({"netmask": "64"}, "netmask 64 is too long for 37.59.71.26"),
     ({"ipname": OWN}, f"{OWN} on eth0 is this node's own address"),
@@ -658,7 +669,7 @@ CONCERNS = [
 def test_ip_problems_that_would_fail_takeover_are_reported_with_remedy(tmp_path, written, words):
     """One line each, with its remedy."""
     made, _ = ip(tmp_path, FakeNetwork(), **written)
-    (concern,) = made.concerns()
+    (concern,) = checked(made)
     assert concern.startswith(words)
 
 
@@ -667,7 +678,7 @@ def test_host_name_that_could_not_be_resolved_at_takeover_is_reported(tmp_path):
     nowhere = [(f"getent {database} nosuch", (2, "", "")) for database in ("ahostsv4", "ahostsv6")]
     made, _ = ip(tmp_path, FakeNetwork(), nowhere, ipname="nosuch")
     hosts = tmp_path / "hosts"
-    assert made.concerns() == (f"could not resolve nosuch to an ip address: write it into {hosts}",)
+    assert checked(made) == (f"could not resolve nosuch to an ip address: write it into {hosts}",)
 
 
 @pytest.mark.parametrize(
@@ -685,9 +696,9 @@ def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, stat
     status = {"ok": True, "status": {"services": {"svc1": {"service": "svc1", "instances": instances}}}}
     lent = {"nodes": nodes, "ask_daemon": lambda request: status if states else {"ok": False}}
     made, _ = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
-    assert len(made.concerns()) == is_said
+    assert len(checked(made)) == is_said
     if is_said:
-        assert made.concerns()[0].startswith("37.59.71.26 is answered for by 02:00:00:00:00:99")
+        assert checked(made)[0].startswith("37.59.71.26 is answered for by 02:00:00:00:00:99")
 
 
 @pytest.mark.parametrize(
@@ -860,7 +871,7 @@ def test_address_lost_with_its_link_reports_link_as_cause(tmp_path):
     assert (made.status(), made.messages) == (Status.DOWN, [])
     made.start()
     network.addresses = own
-    assert (made.status(), made.messages) == (Status.DOWN, [f"{UNREACHED}{made.lacks()}"])
+    assert (made.status(), made.messages) == (Status.DOWN, [f"{UNREACHED}{obstacle_of(made)}"])
 
 
 @pytest.mark.parametrize(
@@ -871,7 +882,7 @@ def test_network_manager_config_that_would_remove_service_address_is_reported(tm
     made, _ = ip(tmp_path, FakeNetwork())
     (tmp_path / "devices").mkdir()
     (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
-    said = [text for text in made.concerns() if "NetworkManager" in text]
+    said = [text for text in checked(made) if "NetworkManager" in text]
     assert [(text.keyword, text.prevents) for text in said] == [("monitor", False)] * is_said
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
+from driver_loader import Recorder, alarms_of, context, converted, driver, obstacle_of
 
 from opensvc_hb.agent.resource import CommandResult, PersonNeededError, Status
 from opensvc_hb.linux.clock import boottime
@@ -49,7 +49,7 @@ def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeyp
 
 def test_vm_unknown_to_libvirt_is_defined_from_xml_file_of_service(machine, tmp_path):
     """It is booted anew, and by nobody else; without a definition the other node is told beforehand."""
-    assert "virsh define" in machine().lacks()
+    assert "virsh define" in obstacle_of(machine())
     off = (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", ""))
     with pytest.raises(PersonNeededError, match="no machine svc1"):
         machine(off).start()
@@ -131,10 +131,10 @@ def test_vm_firmware_state_is_copied_to_other_node(machine, tmp_path, nvram):
     )
     paths = [tmp_path / NVRAM[1:], tmp_path / "var/lib/libvirt/swtpm/11-22"]
     assert machine().files_to_push()[1:] == tuple(map(str, paths))
-    assert [str(path) in told for path, told in zip(paths, machine().dangers())] == [True, True]
+    assert [str(path) in told for path, told in zip(paths, alarms_of(machine()))] == [True, True]
     for path in paths:
         path.mkdir(parents=True)
-    assert machine().dangers() == ()
+    assert alarms_of(machine()) == ()
 
 
 class Guest:
@@ -187,10 +187,10 @@ def test_failed_firmware_state_copy_raises_alarm_but_does_not_fail_stop(tmp_path
     for failure in ("no route", "", "no route"):
         guest.failure = failure
         guest.resource().remind()
-        assert [text.endswith(": no route") for text in guest.resource().dangers()] == [True] * bool(failure)
+        assert [text.endswith(": no route") for text in alarms_of(guest.resource())] == [True] * bool(failure)
         guest.variables.write_text(f"after {guest.failure}")
     guest.resource().stop()
-    assert (guest.sent[-1], guest.resource().dangers()) == ("last", ())
+    assert (guest.sent[-1], alarms_of(guest.resource())) == ("last", ())
 
 
 @pytest.mark.usefixtures("machine")
@@ -211,9 +211,9 @@ def test_differing_vm_definition_and_libvirt_autostart_raise_alarms(machine, tmp
     copy = tmp_path / "var/lib/opensvc/svc1.svc1.xml"
     own.write_text("<domain/>")
     copy.write_text("<domain/>")
-    assert machine().dangers() == ()
+    assert alarms_of(machine()) == ()
     copy.write_text("<domain>more</domain>")
     (own.parent / "autostart/svc1.xml").symlink_to(own)
-    autostart, differs = machine().dangers()
+    autostart, differs = alarms_of(machine())
     assert autostart.endswith("virsh autostart --disable svc1")
     assert differs.endswith(f"virsh define {copy}")

@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 import pytest
 from agent_site import BASE, Site
-from driver_loader import Recorder, context, converted, driver
+from driver_loader import Recorder, context, converted, driver, obstacle_of
 
 from opensvc_hb.agent.resource import ActionError, Status
 
@@ -75,7 +75,7 @@ def test_ocf_agent_gets_timeouts_from_its_metadata(agent, tmp_path, default, lim
 def test_missing_ocf_agent_is_reported_with_package_to_install(agent, tmp_path):
     """With what to install."""
     (tmp_path / "resource.d/ours/state").unlink()
-    assert "apt install resource-agents" in agent().lacks()
+    assert "apt install resource-agents" in obstacle_of(agent())
     with pytest.raises(ActionError):
         agent().start()
 

@@ -6,7 +6,7 @@ import json
 import subprocess
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, alarms_of, context, converted, driver, module
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
 from opensvc_hb.linux.clock import boottime
@@ -140,7 +140,7 @@ def test_container_with_restart_policy_is_refused(web):
         web(*[restless] * 2, lives=lambda: True).start()
     resource = web(restless)
     resource.status()
-    assert "(--restart=always)" in resource.dangers()[0]
+    assert "(--restart=always)" in alarms_of(resource)[0]
     web(restless, ("podman stop --time 45 svc1.container.1", (0, "", ""))).managed.order_stop()
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -364,20 +364,20 @@ def test_problems_that_would_fail_nfs_export_are_reported_in_advance(bed):
     """Each with its remedy; nothing on a standby node, whose file system is not mounted."""
     made = bed.share("n3(rw) nobody(rw) 10.0.0.0/24(rw)", path=bed.folder / "nowhere")
     made.tools_path = ""
-    (missing,) = made.concerns()
+    missing = checked(made)[-1]
     assert missing == "exportfs is not installed: apt install nfs-kernel-server"
     (bed.folder / "exportfs").touch(0o755)
     made.tools_path = str(bed.folder)
-    assert [line.partition(":")[0] for line in made.concerns()] == [
+    assert [line.partition(":")[0] for line in checked(made)] == [
+        f"directory {bed.folder}/nowhere does not exist on this node",
         "the NFS server does not run on this node",
-        f"directory {bed.folder}/nowhere does not exist",
         "client nobody has no address",
     ]
     bed.serve()
     around = [Other("fs", "fs#1", mnt=str(bed.folder / "nowhere"))]
     made = bed.share("n3(rw)", path=bed.folder / "nowhere/data", around=around)
     made.tools_path = str(bed.folder)
-    assert made.concerns() == ()
+    assert checked(made) == ()
 
 
 @pytest.mark.parametrize("opts", ["", "n3", "n3(rw", "n3(rw) n3(ro)", "(rw)", "n3(a b)"])

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import pytest
-from driver_loader import context, converted, driver
+from driver_loader import alarms_of, checked, context, converted, driver
 from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
@@ -190,10 +190,10 @@ def test_unit_of_the_node_that_a_stop_would_take_along_is_reported(node, how, ne
             "unused.service": {how: f"{needed}.service"},
         }
     )
-    (alarm,) = node.app().dangers()
+    (alarm,) = alarms_of(node.app())
     assert f"as report.service has {how}={needed}.service" in alarm
     assert f"write  node_units = {line}  into" in alarm
-    assert node.app(node_units=line).dangers() == ()
+    assert alarms_of(node.app(node_units=line)) == ()
     assert node.app().belongings.dangers(lambda: [Holding(HoldingKind.UNIT, "report.service")]) == ()
 
 
@@ -210,17 +210,17 @@ def test_other_service_that_a_stop_would_hit_is_reported(node, other, queue, rem
     """That also holds through a unit that both services need."""
     node.has({"app.service": {"Requires": "queue.service"}, "other.service": other, "queue.service": queue})
     DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "other.service"): "other"}, bool)
-    alarms = node.app().dangers()
+    alarms = alarms_of(node.app())
     assert [remedy in alarm and "hits other.service" in alarm for alarm in alarms] == [True] * bool(remedy)
 
 
 def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
     """It runs on both nodes, although nobody has enabled it. The enabled units next to it are no alarm."""
     node.has({"app.service": {"Wants": "collector.service redis.service rotate.service queue.service"}})
-    (alarm,) = node.app().dangers()
+    (alarm,) = alarms_of(node.app())
     assert "collector.service runs on each node, as the node's monitor.service" in alarm
     assert "unit = collector.service" in alarm
-    assert node.app(node_units="collector").dangers() == ()
+    assert alarms_of(node.app(node_units="collector")) == ()
 
 
 def test_stop_fails_when_systemd_does_not_answer(node):
@@ -323,7 +323,7 @@ def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(no
     node.has({"app.service": runs("/usr/bin/docker compose up -d", lines)}, proxy)
     node.compose_reports("stacks", files="live.yml" if missing == "COMPOSE_FILE's" else "")
     assert node.app().belongings.unseen(tuple)
-    assert node.app().dangers() == ()
+    assert alarms_of(node.app()) == ()
     node.app().stop()
     assert node.containers()["proxy"] == ("running", "always")
 
@@ -336,12 +336,12 @@ def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
     node.has({"app.service": {**runs("/usr/bin/docker compose up -d", lines), "InvocationID": "1"}})
     node.compose_reports(None)
     node.app().start()
-    (alarm,) = node.app().dangers()
+    (alarm,) = alarms_of(node.app())
     assert "unknown (yaml: line 2: no key)" in alarm
     assert "containers = compose:PROJECT" in alarm
-    assert node.app(containers="compose:shop").dangers() == ()
+    assert alarms_of(node.app(containers="compose:shop")) == ()
     node.compose_reports("shop")
-    assert node.app().dangers() == ()
+    assert alarms_of(node.app()) == ()
     asked = "User=app --property=EnvironmentFile=-/absent --setenv=A=b -- /usr/bin/docker compose config"
     assert any(asked in line for line in node.systemd.ran)
     node.compose_reports("stacks")
@@ -375,7 +375,7 @@ def test_declared_container_is_stopped_by_name_even_after_replacement(node):
     node.app(containers="docker:shop").start()
     node.engine.containers[1:] = [FakeContainer("shop", 2, policy="always"), FakeContainer("shop2", 3)]
     before, resource = node.containers(), node.app(containers="docker:shop")
-    resource.status(), resource.held(), resource.concerns(), resource.belongings.dangers(tuple)
+    resource.status(), resource.held(), checked(resource), resource.belongings.dangers(tuple)
     assert node.containers() == before
     resource.protect()
     assert node.containers() == {**before, "shop": ("running", "no")}

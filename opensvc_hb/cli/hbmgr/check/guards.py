@@ -15,7 +15,7 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.agent.adapters.check_script import check_script_of
 from opensvc_hb.agent.adapters.preflight import program_problem
 from opensvc_hb.agent.disk_watch import HUNG_AFTER_S
-from opensvc_hb.agent.resource import Concern, Status
+from opensvc_hb.agent.resource import Occasion, Severity, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.support.parallel import run_forked
@@ -293,8 +293,7 @@ def check_disks(loader: Loader, svcname: str) -> LeaseCheck:
     except HbError as error:
         return LeaseCheck(False, str(error).splitlines()[0], ())
     for resource in reserved_disks:
-        disk_concerns = resource.concerns()
-        blockers = [text for text in disk_concerns if isinstance(text, Concern) and text.prevents]
+        blockers = [it.text for it in resource.findings(Occasion.ROUND) if it.severity is Severity.ERROR]
         problems += blockers
         if not blockers and resource.status() is not Status.NA:  # n/a: another resource reserves these disks
             disk_messages += resource.messages or [f"{resource.label} is reserved by nobody"]

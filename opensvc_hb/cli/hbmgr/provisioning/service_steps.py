@@ -15,11 +15,12 @@ from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.agent.adapters.declare import conflict_text
 from opensvc_hb.agent.adapters.installed_sections import value_of
-from opensvc_hb.agent.adapters.preflight import UNIT_NEEDS_TEXT, config_text_findings
+from opensvc_hb.agent.adapters.preflight import UNIT_NEEDS_TEXT, config_text_findings, round_findings
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.resource import Occasion, Severity
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_unused_name
@@ -142,10 +143,11 @@ def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], 
     # The request's `starts` is true on the node that will start the service; that start disables any
     # autostart of the application, except podman's restart policies. `definition` is a virtual machine's XML
     # from another node, which is written here later.
-    concerns = config_text_findings(svc.loader, svc.name, svc.path, svc.text)
-    concerns = tuple(it._replace(prevents=it.prevents and UNIT_NEEDS_TEXT not in it.text) for it in concerns)
-    errors = [finding.text for finding in concerns if finding.prevents]
-    warnings = [item.text for item in concerns if not (item.prevents or item.text.endswith(_DONE_BY_ADD))]
+    findings = config_text_findings(svc.loader, svc.name, svc.path, svc.text)
+    errors = [
+        finding.text for finding in findings if finding.prevents and UNIT_NEEDS_TEXT not in finding.text
+    ]
+    warnings = [it.text for it in findings if it.text not in errors and not it.text.endswith(_DONE_BY_ADD)]
     mount_points = [str(item.options.get("mnt")) for item in svc.resources("fs")]
     if not request["starts"] and is_below(svc.compose_section().get("file", ""), mount_points):
         # The shared disk will be mounted over this node's compose file, so errors in that file do not matter.
@@ -155,7 +157,8 @@ def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], 
     is_autostart_fixed = app is not None and "podman" not in app.types
     is_autostart_fixed = is_autostart_fixed and (request["starts"] or svc.is_running())
     # Untracked work, or a tie to another unit, is only a warning, because it does not prevent a start.
-    danger_texts = app.dangers() if app is not None else ()
+    app_findings = app.findings(Occasion.STATUS) if app is not None else ()
+    danger_texts = tuple(finding.text for finding in app_findings if finding.severity is Severity.DANGER)
     errors = [line for line in errors if not (is_autostart_fixed and line.endswith(danger_texts))]
     undeclared_texts = [text for text in danger_texts if UNDECLARED in text or TIE_ADVICE in text]
     warnings += undeclared_texts
@@ -166,7 +169,8 @@ def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], 
         errors += containers.compose_differences(svc.compose_section())
     if app is not None and request["definition"]:
         if not request["starts"]:
-            errors = [line for line in errors if not line.endswith(app.lacks() or "\n")]
+            undefined = tuple(finding.text for finding in app.findings(Occasion.STANDBY))
+            errors = [line for line in errors if not line.endswith(undefined)]
         errors += [
             f"{disk} does not exist: the disks of {app.label} must be where all nodes see them"
             for disk in disk_files(request["definition"])
@@ -215,11 +219,9 @@ def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
 
 
 def _start_obstacles(root: Root, node: str, request: Request) -> dict[str, Any]:
-    """Return why the embedded agent would fail to start a service here."""
-    is_embedded = choose_agent(root).driver is Driver.EMBEDDED and _service_file(root, request["service"])
-    resources = Loader(root, node).service(request["service"]).members if is_embedded else ()
-    concerns = (c for m in resources if not (m.disable or m.optional) for c in m.resource.concerns())
-    return {"errors": [str(text) for text in concerns if getattr(text, "prevents", False)]}
+    """Return why the start of a service would fail here."""
+    findings = round_findings(Loader(root, node), request["service"])
+    return {"errors": [finding.text for finding in findings if finding.prevents]}
 
 
 def _describe_service(root: Root, node: str, request: Request) -> dict[str, Any]:

@@ -4,6 +4,7 @@ import os
 import re
 
 import pytest
+from driver_loader import checked
 
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service import local_data
@@ -110,4 +111,4 @@ def test_docker_volume_bind_outside_local_engine_directory_gives_warning(home, i
 
     context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", run, print, print, print)
     bind = FsBind("fs#2", {"type": "bind", "dev": "/", "mnt": place}, context)
-    assert any(f"keeps its volumes below {home}" in text for text in bind.concerns()) is is_wrong
+    assert any(f"keeps its volumes below {home}" in text for text in checked(bind)) is is_wrong

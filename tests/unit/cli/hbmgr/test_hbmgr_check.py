@@ -39,7 +39,8 @@ def site(tmp_path):
 
 def found(site):
     """What is said, without the folder, and whether it prevents a takeover."""
-    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad, _ in node_findings(site.loader)]
+    findings = [(it.cause.partition(". To accept")[0], it.prevents) for it in node_findings(site.loader)]
+    return [(cause.replace(f"{site.root.etc}/", ""), prevents) for cause, prevents in findings]
 
 
 @pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from links_builders import make_slot
 
-from opensvc_hb.agent.resource import Concern, Status
+from opensvc_hb.agent.resource import Concern, Resource, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog, process_using
@@ -242,12 +242,13 @@ def test_invalid_arguments_and_files_give_one_line_error(node, capsys):
     assert (refused.value.exit_code, len(str(refused.value).splitlines())) == (6, 1)
 
 
-class Reserving:
+class Reserving(Resource):
     """The reservation of a service's disks, as its driver tells of it."""
 
     label = "/dev/sdb"
 
     def __init__(self, said=(), concerns=(), status=Status.DOWN):
+        super().__init__("fs#1pr", {}, None)
         self.messages, self._said, self._concerns, self._status = [], said, concerns, status
 
     def status(self):

@@ -4,7 +4,7 @@ import os
 import stat
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
+from driver_loader import Recorder, checked, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.agent.run_tool import run
@@ -70,8 +70,10 @@ def test_invalid_path_owner_or_mode_is_refused(made, tmp_path):
     resource, _ = made(path=str(tmp_path / "a"), user="no-such-user")
     with pytest.raises(ActionError, match="is no directory"):
         resource.start()
-    (concern,) = resource.concerns()
-    assert concern == "there is no user no-such-user on this node"
+    (concern,) = checked(resource)
+    assert (
+        concern == "there is no user no-such-user on this node: useradd --no-user-group --system no-such-user"
+    )
     assert concern.prevents
     for wrong in ({"perm": "rwx"}, {"perm": "788"}, {"user": "a b"}):
         with pytest.raises(ValueError, match="'"):

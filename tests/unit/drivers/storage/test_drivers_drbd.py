@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver, module
 
 from opensvc_hb.agent.disk_watch import replica_check
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
@@ -334,7 +334,7 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
             (lvm, (0, rows, "")),
             (LOOK, says()),
         ]
-        return disk.concerns()
+        return checked(disk)
 
     (concern,) = said("/dev/drbd0", "/dev/sdb")
     assert 'global_filter = [ "r|^/dev/sdb$|" ]' in concern

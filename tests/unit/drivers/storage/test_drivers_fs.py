@@ -7,7 +7,7 @@ import subprocess
 import threading
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -814,7 +814,7 @@ def test_shared_disk_also_listed_in_fstab_gives_warning(machine, image, line, re
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text(f"/dev/vda1 / ext4 rw 0 1\n{line.format(**locals())}\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    said = "".join(made.dangers())
+    said = "".join(alarms_of(made))
     assert said.startswith(f"{machine.tmp_path}/etc/fstab:2 has this node mount ") is bool(remedy)
     assert remedy in said
 
@@ -826,7 +826,7 @@ def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
     looked_up = Recorder([(f"{BLKID} LABEL=my data", (2, "", ""))])
     dev = "/dev/disk/by-label/my\\x20data"
     made = machine.resource("fs.ext4", looked_up, type="ext4", dev=dev, mnt="/m")
-    assert "fstab:1 has this node mount" in made.dangers()[0]
+    assert "fstab:1 has this node mount" in alarms_of(made)[0]
 
 
 @pytest.mark.parametrize("wanted", ["", "m.mount", "m.automount"])
@@ -838,7 +838,7 @@ def test_shared_disk_also_mounted_by_systemd_unit_gives_warning(machine, image, 
     if wanted:
         (units / "local-fs.target.wants" / wanted).symlink_to(f"../{wanted}")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    said = "".join(made.dangers())
+    said = "".join(alarms_of(made))
     assert (f"{units}/m.mount:2 " in said) is bool(wanted)
     assert said.endswith(f"systemctl disable {wanted}" if wanted else "")
 
@@ -849,7 +849,7 @@ def test_fstab_entry_is_accepted_for_single_node_service(machine, image):
     (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
     made.context = made.context._replace(nodes=("deb1",))
-    assert made.dangers() == ()
+    assert alarms_of(made) == ()
 
 
 def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_path):
@@ -861,7 +861,7 @@ def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_pa
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="UUID=1-2", mnt="/m")
     with pytest.raises(ActionError, match=rf"^{tmp_path}/a and {tmp_path}/b both answer to UUID=1-2, as "):
         made.start()
-    assert [danger.partition(", ")[0] for danger in made.dangers()] == [
+    assert [danger.partition(", ")[0] for danger in alarms_of(made)] == [
         f"{tmp_path}/a and {tmp_path}/b both answer to UUID=1-2"
     ]
 
@@ -897,7 +897,7 @@ def test_files_hidden_below_mount_point_are_reported(machine, image, tmp_path):
     recorder = Recorder([(f"mount -t xfs -o loop {image} {mnt}", (0, "", ""))])
     made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=str(mnt))
     told = f"{mnt} hides what lies in the directory itself (backup.tar and 1 more): "
-    assert any(str(line).startswith(told) for line in made.concerns())
+    assert any(str(line).startswith(told) for line in checked(made))
     made.start()
     assert recorder.texts("WARNING")[0].startswith(told)
 
@@ -938,7 +938,7 @@ def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
     """With the command that does it at a better moment."""
     write_ext(image, mounts=9, mounts_max=9)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    assert made.concerns()[-1].endswith(f"on one node alone: e2fsck -f {image}")
+    assert checked(made)[-1].endswith(f"on one node alone: e2fsck -f {image}")
 
 
 @pytest.mark.parametrize(
@@ -991,7 +991,7 @@ def test_xfs_mount_failing_on_duplicate_uuid_reports_the_conflicting_mount(machi
     mount = (f"mount -t xfs -o loop {image} {machine.tmp_path}/m", (32, "", "wrong fs type, bad option\n"))
     recorder = Recorder([*of_all, mount, *of_all])
     made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=f"{machine.tmp_path}/m")
-    [found] = made.concerns()
+    [found] = checked(made)
     assert found.prevents
     with pytest.raises(ActionError, match=rf"^/dev/snap, a copy of {image}, is mounted on /backup, and the "):
         made.start()

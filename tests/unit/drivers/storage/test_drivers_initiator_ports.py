@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from disk_of_two_nodes import Node, SharedDisk, start, stop
+from driver_loader import checked
 
 from opensvc_hb.agent.resource import ActionError, Status
 
@@ -196,10 +197,10 @@ def test_manual_start_on_node_with_duplicate_key_does_not_take_reservation_from_
 def test_check_predicts_reservation_failures_before_start(tmp_path, multipath):
     """A disk that knows another kind only, and a multipath.conf without a key, before anybody starts."""
     node = Node(multipath, "deb1")
-    assert node.resources()[0].concerns() == ()
+    assert checked(node.resources()[0]) == ()
     node.multipath_settings = ""
     multipath.knows_our_type = False
-    assert node.resources()[0].concerns() == (
+    assert checked(node.resources()[0]) == (
         "mpathpersist needs a key: write reservation_key file into the defaults of multipath.conf",
         "/dev/mapper/mpatha does not know reservations of the kind write exclusive, registrants only",
     )

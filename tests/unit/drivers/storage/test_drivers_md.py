@@ -1,7 +1,7 @@
 """md RAID arrays: their state in the kernel, udev's names, and mdadm's output."""
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
+from driver_loader import Recorder, checked, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -111,7 +111,7 @@ def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, mo
     monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, FOUND, ""))])
     (tmp_path / "mdadm.conf").write_text(text)
-    told = node.resource.concerns()
+    told = checked(node.resource)
     assert [line.partition(",")[0] for line in told] == (
         ["a boot assembles it on this node"] if is_told else []
     )
@@ -123,6 +123,6 @@ def test_missing_array_disks_are_reported_before_takeover(tmp_path, monkeypatch)
     monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, "", ""))])
     (tmp_path / "mdadm.conf").write_text("AUTO -all\n")
-    (concern,) = node.resource.concerns()
+    (concern,) = checked(node.resource)
     assert concern.prevents
     assert concern == f"no disk here belongs to array {UUID}"

@@ -6,7 +6,7 @@ import re
 
 import pytest
 from disk_of_two_nodes import DATA, Node, SharedDisk, start, stop
-from driver_loader import Recorder, context, driver, module
+from driver_loader import Recorder, checked, context, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -178,7 +178,7 @@ def test_start_is_refused_when_sg_persist_tool_is_missing(tmp_path, sysfs):
         Status.NA,
         ["sg_persist is not installed: apt install sg3-utils"],
     )
-    assert made.concerns() == ("sg_persist is not installed: apt install sg3-utils",)
+    assert checked(made) == ("sg_persist is not installed: apt install sg3-utils",)
     with pytest.raises(ActionError, match="sg_persist is not installed"):
         made.start()
 
@@ -307,6 +307,6 @@ def test_unreachable_disk_does_not_block_service_move(disk):
 
 def test_check_reports_disk_without_reservation_support(tmp_path, sysfs):
     """A disk of another bus is named, with the way out."""
-    assert reserving(tmp_path, ["/x/vda"]).concerns() == (
+    assert checked(reserving(tmp_path, ["/x/vda"])) == (
         "/dev/vda (virtio) takes no reservations: set scsireserv = false",
     )

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from disk_of_two_nodes import Node, SharedDisk, recording, start, stop, without_settings
-from driver_loader import Recorder, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -74,7 +74,7 @@ def test_missing_lvm_tools_give_one_line_error(tmp_path):
 
     made = vg(tmp_path, absent)
     assert (made.status(), made.messages) == (Status.WARN, ["vgs: command not found"])
-    assert made.concerns() == ("vgs: command not found: apt install lvm2",)
+    assert checked(made) == ("vgs: command not found: apt install lvm2",)
     with pytest.raises(ActionError, match=r"^vgs: command not found$"):
         made.start()
 
@@ -203,7 +203,7 @@ def test_disks_excluded_by_lvm_devices_file_are_reported(tmp_path):
         "run lvmdevices --adddev /dev/loop0; lvmdevices --adddev /dev/vmlab-shared0"
     )
     assert (made.status(), made.messages) == (Status.DOWN, [text])
-    assert made.concerns() == (text,)
+    assert checked(made) == (text,)
     with pytest.raises(ActionError, match="lvmdevices --adddev"):
         made.start()
 
@@ -231,7 +231,7 @@ DEB1 = ["deb1.opensvc.com"]
             "active",
             ["deb2.opensvc.com"],
             [
-                "active here, though it has the tag of deb1.opensvc.com: run vgchange -a n vg-data",
+                "active here, though it has the tag of deb1.opensvc.com: vgchange -a n vg-data",
                 "vg-data has the tag deb1.opensvc.com, which is no node of the service, and hinders a start "
                 "by hand: run vgchange --deltag @deb1.opensvc.com vg-data",
             ],
@@ -241,7 +241,7 @@ DEB1 = ["deb1.opensvc.com"]
 def test_check_reports_volume_group_problems_that_would_fail_takeover(tmp_path, name, nodes, concerns):
     """One line each, with what to do about it."""
     made = vg(tmp_path, answering(name), node=nodes[0], nodes=tuple(nodes))
-    assert list(made.concerns()) == concerns
+    assert list(checked(made)) == concerns
 
 
 def test_recorded_lvmconfig_output_is_parsed():

@@ -1,0 +1,92 @@
+"""What is wrong on this node for a resource of the embedded agent?
+
+Joins what its driver finds with the checks of what its keywords name. Changes nothing. Called by the
+background status, the resource monitor and `adapters/preflight`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import traceback
+from typing import Iterator, Sequence
+
+from opensvc_hb.agent.config.named import named_in
+from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault, is_builtin
+from opensvc_hb.agent.resource import Finding, HoldingKind, Occasion, Resource, Severity
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.presence import Presence, Provided
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.ownership import names_of
+
+
+def provided_by(resources: Sequence[Resource]) -> Provided:
+    disks = [it for it in resources if it.group == "disk" and it.type_name != SCSIRESERV_TYPE]
+    file_systems = [resource.options for resource in resources if resource.group == "fs"]
+    mount_points = [str(options["mnt"]) for options in file_systems if options.get("mnt")]
+    for resource in resources:
+        if not is_builtin(resource) and not resource.options.get("mnt"):
+            mount_points += names_of(resource.holds(), HoldingKind.MOUNT_POINT)
+    return Provided(
+        mount_points=tuple(mount_points),
+        directories=tuple(str(options["path"]) for options in file_systems if options.get("path")),
+        has_volumes=bool(disks),
+        has_own_disks=not all(map(is_builtin, disks)),
+        has_pool=any(disk.type_name == "disk.zpool" for disk in disks),
+    )
+
+
+def resource_findings(resource: Resource, presence: Presence, occasion: Occasion) -> Iterator[Finding]:
+    for keyword in resource.keywords:
+        yield from presence.findings(resource.named_by(keyword), occasion)
+    yield from resource.findings(occasion)
+
+
+class Prerequisites:
+    """The checks of one service on this node."""
+
+    def __init__(self, loader: Loader, service: Service) -> None:
+        self._loader = loader
+        self._service = service
+        self.presence = Presence(loader.run, lambda: self.provided)
+
+    @functools.cached_property
+    def provided(self) -> Provided:
+        """What the service brings along; so do the services that are started on its node before it."""
+        services = [self._service]
+        for service in services:  # the list grows during the loop
+            for name in set(service.defaults["hard_affinity"]) - {known.name for known in services}:
+                with contextlib.suppress(HbError):  # the daemon reports a relation that it cannot obey
+                    services.append(self._loader.service(name))
+        return provided_by([member.resource for service in services for member in service.enabled])
+
+    def findings(self, member: ServiceResource, occasion: Occasion) -> list[Finding]:
+        """Return each finding of a resource once; if its driver fails, the rest is unknown."""
+        findings: list[Finding] = []
+        try:
+            for name, argv in member.triggers.items():
+                findings += self.presence.findings(named_in(KEYWORD_BY_NAME[name], argv), occasion)
+            findings += resource_findings(member.resource, self.presence, occasion)
+        except HbError as error:
+            findings.append(Finding(f"it was not checked: {error}", severity=Severity.UNKNOWN))
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            self._loader.log(self._service.name).trace(traceback.format_exc())
+            findings.append(Finding(f"its driver fails: {format_fault(error)}", severity=Severity.UNKNOWN))
+        return list(dict.fromkeys(findings))
+
+    def obstacle(self, member: ServiceResource) -> str:
+        """Return why the start of a resource would fail, as far as that is cheap to know; else ""."""
+        findings = self.findings(member, Occasion.STANDBY)
+        return next((finding.text for finding in findings if finding.severity is Severity.ERROR), "")
+
+    def first_obstacle(self) -> str:
+        """Return the first obstacle of a resource that the service needs, after that resource's ID."""
+        for member in self._service.enabled:
+            if member.optional or member.group in ("hb", "sync"):
+                continue
+            obstacle = self.obstacle(member)
+            if obstacle:
+                return f"{member.rid}: {obstacle}"
+        return ""

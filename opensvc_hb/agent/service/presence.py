@@ -1,0 +1,208 @@
+"""Does this node have an object that a keyword names? One check for each kind of object, for every agent.
+
+An object that the service's start brings along is never missing. Nodes and services are checked with the
+file (`builder`, `relations`), and `Names.OTHER` by its driver. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import pwd
+import re
+import shlex
+import shutil
+import socket
+from pathlib import Path
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
+
+from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Named, Names, Occasion, Severity
+from opensvc_hb.agent.run_tool import tool_environment
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.managers import systemd_unit
+from opensvc_hb.linux.storage.disk_names import disk_name, disks_with
+from opensvc_hb.linux.storage.mounts import read_mounts, real_path
+from opensvc_hb.linux.tracking.data_paths import is_below
+
+QUERY_LIMIT_S = 10.0
+_SLOW_KINDS = (Names.IMAGE, Names.HOST, Names.USER, Names.GROUP)  # these ask a program, or perhaps a server
+_HARDWARE_DISK = re.compile(r"/dev/((sd|vd|xvd)[a-z]+\d*|nvme\d\w+|disk/by-id/(wwn|scsi|ata|nvme|virtio)-.*)")
+
+
+class Provided(NamedTuple):
+    """What the start of a service, and of those that it follows, brings to a node."""
+
+    mount_points: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()
+    has_volumes: bool = False  # True if a volume group, an array or their like brings devices
+    has_own_disks: bool = False  # True if a driver that we do not know may attach any disk
+    has_pool: bool = False  # True if file systems are mounted at places that the file does not name
+
+    def covers(self, kind: Names, name: str) -> bool:
+        """Tell whether an object that is missing now may be there when it is needed."""
+        is_volume = self.has_volumes and not _HARDWARE_DISK.fullmatch(name)
+        if kind is Names.DEVICE and (is_volume or self.has_own_disks):
+            return True
+        if not name.startswith("/"):
+            return False
+        mounted = frozenset(mount.mount_point for mount in read_mounts())
+        path = real_path(name, mounted)
+        unmounted = {real_path(mount_point, mounted) for mount_point in self.mount_points} - mounted
+        if is_below(path, unmounted) or any(is_below(created, [name]) for created in self.directories):
+            return True
+        return self.has_pool and (kind is Names.DIRECTORY or not names_in(Path(path).parent))
+
+
+def find_program(program: str) -> Optional[str]:
+    """Return the path that a command of a service would run; None if PATH has no such name."""
+    return program if "/" in program else shutil.which(program, path=tool_environment(os.environ)["PATH"])
+
+
+def program_finding(program: str) -> Optional[Finding]:
+    """Return why a program cannot be called, whatever its content."""
+    path = find_program(program)
+    if path is None:
+        return Finding(f"{program} is not installed here, or not in PATH")
+    if not Path(path).exists():
+        return Finding(f"{program} does not exist on this node")
+    if Path(path).is_dir():
+        return Finding(f"{program} is a directory")
+    if os.statvfs(path).f_flag & os.ST_NOEXEC:
+        return Finding(f"{program} is on a file system that is mounted with noexec")
+    if not os.access(path, os.X_OK):
+        return Finding(f"{program} is not executable", shlex.join(["chmod", "+x", path]))
+    return None
+
+
+class Presence:
+    """Looks for the objects of one service; `provided` is called only if one is missing."""
+
+    def __init__(self, run: Callable[..., CommandResult], provided: Callable[[], Provided]) -> None:
+        self._run = run
+        self._provided = provided
+        self._checks: Mapping[Names, Callable[[Named], Optional[Finding]]] = {
+            Names.PROGRAM: self._program,
+            Names.FILE: _path,
+            Names.DIRECTORY: _path,
+            Names.DEVICE: self._device,
+            Names.IMAGE: self._image,
+            Names.USER: _account,
+            Names.GROUP: _account,
+            Names.INTERFACE: _interface,
+            Names.HOST: _host,
+            Names.UNIT: _unit,
+        }
+
+    def findings(self, objects: Iterable[Named], occasion: Occasion) -> Iterator[Finding]:
+        for named in objects:
+            is_urgent = named.is_needed and named.kind not in _SLOW_KINDS
+            if named.kind not in self._checks or not (is_urgent or occasion.is_thorough):
+                continue
+            finding = self._check(named)
+            if finding is None or self._provided().covers(named.kind, named.name):
+                continue
+            if named.name.startswith("/") and self._check(named) is None:
+                continue  # a start has mounted its file system meanwhile
+            severity = finding.severity if named.is_needed else Severity.WARNING
+            yield finding._replace(severity=severity, keyword=named.keyword)
+
+    def _check(self, named: Named) -> Optional[Finding]:
+        try:
+            return self._checks[named.kind](named)
+        except ActionError as error:
+            reason = str(error)
+        except OSError as error:
+            reason = str(error.strerror)
+        return Finding(f"{named.kind.value} {named.name} was not checked: {reason}", "", Severity.UNKNOWN)
+
+    def _program(self, named: Named) -> Optional[Finding]:
+        finding = program_finding(named.name) or self._interpreter(str(find_program(named.name)))
+        if finding is None or named.keyword != "script":
+            return finding
+        advice = "" if Path(named.name).exists() else ": copy it here, or correct 'script'"
+        return finding._replace(cause=f"script {finding.cause}{advice}")
+
+    def _interpreter(self, path: str) -> Optional[Finding]:
+        """Return why the kernel would refuse an executable file."""
+        with Path(path).open("rb") as file:
+            line = file.readline(256).rstrip(b"\n")
+        if line.startswith(b"\x7fELF"):
+            return None
+        words = os.fsdecode(line[2:]).split()
+        if not line.startswith(b"#!") or not words:
+            return Finding(f"{path} lacks a #! line: write #!/bin/sh, or its like, at its top")
+        if line.endswith(b"\r"):
+            return Finding(
+                f"{path} has the line ends of Windows", shlex.join(["sed", "-i", r"s/\r$//", path])
+            )
+        uses_env = words[0].endswith("/env") and len(words) == 2 and not words[1].startswith("-")
+        interpreter = words[1] if uses_env else words[0]
+        if program_finding(interpreter) is None or self._provided().covers(Names.PROGRAM, interpreter):
+            return None
+        return Finding(f"{path} needs {interpreter}, which does not exist on this node: install it")
+
+    def _device(self, named: Named) -> Optional[Finding]:
+        tag = disk_name(named.name)
+        if Path(named.name if tag is None else tag.link).exists():
+            return None
+        # A search reads every disk, so it is left out for a device that is not expected yet.
+        may_search = not self._provided().covers(named.kind, named.name)
+        if tag is not None and may_search and disks_with(self._run, tag, Path("/sys")):
+            return None
+        advice = f"connect the disk, or correct '{named.keyword}'"
+        return Finding(f"device {named.name} does not exist on this node: {advice}")
+
+    def _image(self, named: Named) -> Optional[Finding]:
+        """A start fetches a missing image, and nobody knows whether its registry answers then."""
+        result = self._run([named.engine, "image", "inspect", "--format={{.Id}}", named.name], QUERY_LIMIT_S)
+        if result.status == 0:
+            return None
+        if not re.search("no such|not known", result.stderr, re.IGNORECASE):
+            raise ActionError(result.error_text)
+        fix = shlex.join([named.engine, "pull", named.name])
+        return Finding(f"image {named.name} is not on this node", fix, Severity.UNKNOWN)
+
+
+def _path(named: Named) -> Optional[Finding]:
+    if Path(named.name).exists():
+        return None
+    advice = f"create it, or correct '{named.keyword}'"
+    return Finding(f"{named.kind.value} {named.name} does not exist on this node: {advice}")
+
+
+def _account(named: Named) -> Optional[Finding]:
+    if named.name.isdigit():
+        return None
+    try:
+        if named.kind is Names.USER:
+            pwd.getpwnam(named.name)
+        else:
+            grp.getgrnam(named.name)
+    except KeyError:
+        command = ["useradd", "--no-user-group"] if named.kind is Names.USER else ["groupadd"]
+        fix = shlex.join([*command, "--system", named.name])
+        return Finding(f"there is no {named.kind.value} {named.name} on this node", fix)
+    return None
+
+
+def _interface(named: Named) -> Optional[Finding]:
+    present = [name for _, name in socket.if_nameindex()]
+    if named.name.partition(":")[0] in present:  # a label may follow the name
+        return None
+    advice = "set ipdev to one" if named.keyword == "ipdev" else "create it, or use one"
+    return Finding(f"interface {named.name} not found: {advice} that this node has ({', '.join(present)})")
+
+
+def _host(named: Named) -> Optional[Finding]:
+    try:
+        socket.getaddrinfo(named.name, None)
+    except (OSError, UnicodeError):
+        return Finding(f"{named.name} has no address on this node: write it into /etc/hosts")
+    return None
+
+
+def _unit(named: Named) -> Optional[Finding]:
+    if not named.name.endswith((".service", ".socket", ".timer", ".path", ".target")):
+        return None  # a mount or a device needs no file
+    problem = systemd_unit.file_error(named.name)
+    return Finding.from_message(problem) if problem else None
