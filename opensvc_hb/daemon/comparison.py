@@ -107,6 +107,10 @@ class NodeComparer:
                 no_result = {"unknown": f"{node} was not compared with the running node: {remedy}"}
                 for kind, text in documents[node].get("results", {}).get(service.svcname, no_result).items():
                     findings.setdefault(kind, []).append((service.svcname, node, text))
+                for row in documents[node].get("checked", {}).get(service.svcname, ()):
+                    if row["severity"] == "error" and not _is_ruled_out(state, name, node):
+                        error = (service.svcname, node, f"a start on {node} would fail: {row['cause']}")
+                        findings.setdefault("errors", []).append(error)
         return findings
 
     def _live_node_documents(self, state: NodeState) -> dict[str, Any]:
@@ -212,6 +216,13 @@ class NodeComparer:
         self._own_document = document
         if not self.documents.publish(document):  # the document is too large
             self.documents.publish({**document, "descriptions": {}})
+
+
+def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
+    """Tell whether the core already knows that a node cannot start a service, and so chooses another one."""
+    if node == state.config.node:
+        return bool(state.instances[name].health.missing_prerequisite)
+    return bool(state.peers[node].table[name].problem)
 
 
 def _results_of(document: Mapping[str, Any]) -> dict[str, Any]:

@@ -27,6 +27,7 @@ class Node:
         self.peer = Record(
             node=other, incarnation=7, liveness=Liveness.ALIVE, state_of=lambda _name: STATES[other]
         )
+        self.peer.table = {"db": Record(problem="")}
         config = replace(make_config(), node=name, services={"db": Service("db", "db", nodes)})
         instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
@@ -142,6 +143,7 @@ def test_check_of_one_node_becomes_evidence_on_both(pair):
     evidence = n1.comparisons.evidence(n1.state)
     assert evidence == n2.comparisons.evidence(n2.state)
     assert [finding.id for finding in evidence.checked["n2", "db"]] == ["cannot-start"]
+    assert n1.findings == {"errors": [("db", "n2", "a start on n2 would fail: no disk")]}
     n2.comparisons._run_round = lambda reply: reply(None)
     n1.comparisons.refresh(lambda _reply: None)
     exchange(n1, n2)

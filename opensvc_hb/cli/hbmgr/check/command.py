@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import time
 from dataclasses import dataclass, field, replace
 from typing import Iterable, Iterator, Mapping, Optional, Sequence
 
@@ -15,7 +15,6 @@ from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
-from opensvc_hb.cli.hbmgr.drop_in import has_systemd
 from opensvc_hb.cli.hbmgr.installation import incomplete_units, outdated_installation
 from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
 from opensvc_hb.client import is_locked
@@ -32,22 +31,21 @@ from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
-from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
+from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.node.findings import finding_lines, findings_of, verdict_of
+from opensvc_hb.node.findings import WELL, finding_lines, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
-from opensvc_hb.node.ownership import WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import ServiceLine, services_path
 from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
 from opensvc_hb.parsing.printable import limit_per_file
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
 ERRORS_PER_FILE = 10
+REPORTS_WITHIN_S = 3.0  # three heartbeats at their longest interval
 
 
 @dataclass(frozen=True)
@@ -154,7 +152,6 @@ class _ConfigChecker:
             return
         self._notes += machine_pause_notes(config)
         self._notes += slow_stops(self._root, config, {svc.svcname: svc.holds for svc in services})
-        self._obstacles += undeclared_work_alarms(self._root, self._node, services)
         self._notes += timeout_notes(self._root, config)
         self._notes += last_moves(self._root, config.services)
         watchdog_device = watchdog_device_in_use(files.settings)
@@ -163,8 +160,6 @@ class _ConfigChecker:
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
         self._failure_forecast = forecast(config, resets_in_time(*watchdog_args), can_query)
         self._notes += permission_warnings(self._root, files.settings, files.service_lines)
-        svcnames = {name: service.svcname for name, service in config.services.items()}
-        self._obstacles += missing_scripts(self._root, files.service_lines, svcnames)
         self._obstacles += notification_problems(files.settings)
         self._check_etcd(files)
         self._obstacles += disk_obstacles(self._root, files, self._node)
@@ -206,18 +201,23 @@ class _ConfigChecker:
 
     def _check_node(self, disabled_services: Iterable[str]) -> None:
         """Report missing prerequisites, and programs that interfere."""
-        if self._agent_choice.driver is Driver.EMBEDDED:
-            from opensvc_hb.agent.adapters.preflight import node_findings
-            from opensvc_hb.agent.service.loader import Loader
+        from opensvc_hb.agent.adapters.preflight import NODE_ITSELF, node_findings
+        from opensvc_hb.agent.resource import Severity
+        from opensvc_hb.agent.service.loader import Loader
 
-            for finding in node_findings(Loader(self._root, self._node)):
-                (self._obstacles if finding.prevents else self._notes).append(finding.text)
+        for finding in node_findings(Loader(self._root, self._node)):
+            would_miss_boot = finding.svcname == NODE_ITSELF and finding.severity is Severity.WARNING
+            if finding.prevents or would_miss_boot:
+                self._obstacles.append(finding.text)
+            elif finding.severity is Severity.ADVICE:
+                self._notes.append(finding.text)
                 self._resource_hints += [finding.text] if finding.is_hint else []
+            else:
+                self._warnings.append(finding.text)
         reason = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
         self._obstacles += [warn.line for warn in openha_warnings(self._root, running_daemons(), has_daemon)]
-        self._obstacles += boot_problems(self._root)
         for name in (path.stem for path in self._root.var.glob("hb/adding/*.plan")):
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
 
@@ -226,7 +226,7 @@ class _ConfigChecker:
         comparison = compare_nodes(self._root)
         if comparison.get("running"):
             self._warnings.append(f"the nodes were not compared: {comparison['error']}")
-        status = ask_daemon(self._root, {"request": "status"}).get("status", {})
+        status = _settled_status(self._root)
         self._obstacles += degraded_nodes(self._root, status)
         if not status:
             self._verdict = {
@@ -238,7 +238,7 @@ class _ConfigChecker:
             )
             return
         self._verdict = verdict_of(status)
-        said = "\n".join([*self._errors, *self._obstacles])
+        said = "\n".join([*self._errors, *self._obstacles, *self._warnings])
         findings = [
             each for each in findings_of(status) if each["node"] != self._node or _cause(each) not in said
         ]
@@ -303,54 +303,10 @@ def unguarded_replicas(config: Config) -> list[str]:
     return [f"{names}: {risk}: let an etcd decide (docs/vote.md), or have it powered off (docs/fencing.md)"]
 
 
-def boot_problems(root: Root) -> list[str]:
-    """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
-    if not has_systemd(root):
-        return []
-    from opensvc_hb.agent.run_tool import run
-    from opensvc_hb.linux.managers.unit_order import ordering_cycle
-
-    try:
-        props = run(("systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb")).stdout.split()
-        is_unit_disabled = "ActiveState=active" in props and "UnitFileState=disabled" in props
-        disabled_text = "the daemon would not start at the next boot: systemctl enable opensvc-hb"
-        return [text for text in (disabled_text if is_unit_disabled else "", ordering_cycle(run)) if text]
-    except HbError:
-        return []  # other checks report a systemd that does not answer
-
-
 def watchdog_device_in_use(settings: Settings) -> str:
     """Return the watchdog device that the guardian feeds, "" for none."""
     uses_watchdog = settings.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
     return settings.watchdog if uses_watchdog else ""
-
-
-def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[str, str]) -> list[str]:
-    """Report scripts of the services file that cannot be run; `svcnames` maps hb names to the agent's."""
-    from opensvc_hb.agent.adapters.preflight import program_problem
-    from opensvc_hb.agent.adapters.script_services import find_script_service
-
-    problems = []
-    for line in lines:
-        script_by_column = {"script": line.script, "check_script": line.check_script}
-        if find_script_service(root, svcnames.get(line.name, line.name)) is None:
-            del script_by_column["script"]  # the agent starts this service, so the script is unused
-        for column, script in script_by_column.items():
-            problem = program_problem(script)
-            if problem:
-                message = f"{script} {problem}"
-                problems.append(str(ConfigurationError(str(services_path(root)), line.line, column, message)))
-    return problems
-
-
-def undeclared_work_alarms(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
-    """Yield the alarms of the start scripts and units that the embedded agent does not run."""
-    from opensvc_hb.agent.adapters.node import NodeAdapter
-
-    for svc in (svc for svc in services if WHOLE_SCRIPT in svc.holds):
-        with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
-            outside_sections = NodeAdapter(root, node).external_use(svc.svcname)
-            yield from (f"{svc.svcname}: {rid}: {text}" for rid, text in outside_sections.dangers())
 
 
 def stop_obstacle_warnings(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
@@ -379,6 +335,16 @@ def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
     own_lines = [f"services may fail to start here: {reason}"] if reason else []
     bad_peers = [node for node, peer in status.get("peers", {}).items() if peer["ails"]]
     return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in bad_peers]
+
+
+def _settled_status(root: Root) -> NodeStatus:
+    """Return the daemon's status; {} without one. After a repair, the nodes need a moment to report it."""
+    deadline = time.monotonic() + REPORTS_WITHIN_S
+    while True:
+        status: NodeStatus = ask_daemon(root, {"request": "status"}).get("status", {})
+        if not status or verdict_of(status)["level"] in (WELL, "chosen") or time.monotonic() >= deadline:
+            return status
+        time.sleep(REPORTS_WITHIN_S / 8)
 
 
 def fails_check(finding: FindingStatus) -> bool:
