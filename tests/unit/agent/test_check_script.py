@@ -7,8 +7,9 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.check_script import FENCE_S, find_check_script
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.cli.hbmgr.check.command import missing_scripts
-from opensvc_hb.node.services_table import find_agent_service, read_services, services_path
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.services_table import find_agent_service, services_path
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\nname = web\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -118,13 +119,18 @@ def test_start_reads_only_its_own_line_of_services_file(site, check_script, read
     assert (line and line.name, len(read)) == ("web" if reads else None, reads)
 
 
+def script_findings(site):
+    findings = node_findings(Loader(site.root, "n1"))
+    return [finding.text for finding in findings if finding.subject in ("script", "check_script")]
+
+
 def test_check_command_reports_scripts_that_cannot_be_executed(site):
     """`hbmgr check`: the file, the line and the column."""
     path = services_path(site.root)
     services(site, "/nonexistent/check")
     with path.open("a") as file:
         file.write("old /nonexistent/script n1 n2 /bin/true\n")
-    assert missing_scripts(site.root, read_services(path), {}) == [
+    assert script_findings(site) == [
         f"{path}:1: check_script: /nonexistent/check does not exist on this node",
         f"{path}:2: script: /nonexistent/script does not exist on this node",
     ]
@@ -133,6 +139,4 @@ def test_check_command_reports_scripts_that_cannot_be_executed(site):
 def test_missing_cluster_symlink_of_agent_service_is_not_an_error(site):
     """The upgrade to agent 2.1 removes SVC.cluster; the service is still known by its hb name."""
     services(site, "/bin/true", "gone.cluster")
-    lines = read_services(services_path(site.root))
-    assert missing_scripts(site.root, lines, {"web": "web.example.com"}) == []
-    assert len(missing_scripts(site.root, lines, {})) == 1
+    assert script_findings(site) == []

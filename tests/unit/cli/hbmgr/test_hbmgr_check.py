@@ -10,7 +10,9 @@ from agent_site import BASE, Site
 from alarm_builders import pair
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
+from opensvc_hb.agent.adapters import preflight
 from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import CheckFindings, check_files, fails_check
 from opensvc_hb.cli.hbmgr.command import _show_check
@@ -183,15 +185,9 @@ def test_long_line_is_wrapped_with_indent_on_terminal():
 
 
 @pytest.mark.parametrize(("state", "count"), [("active", 1), ("inactive", 0)])
-def test_check_reports_running_daemon_whose_systemd_unit_is_disabled(tmp_path, monkeypatch, state, count):
+def test_check_reports_running_daemon_whose_systemd_unit_is_disabled(monkeypatch, state, count):
     """After its next boot the node would be no standby."""
-    from opensvc_hb.agent import run_tool
-    from opensvc_hb.agent.resource import CommandResult
-    from opensvc_hb.cli.hbmgr.check import command
-    from opensvc_hb.linux.managers import unit_order
-
     shown = f"ActiveState={state}\nUnitFileState=disabled\n"
-    monkeypatch.setattr(command, "has_systemd", lambda _root: True)
-    monkeypatch.setattr(run_tool, "run", lambda argv: CommandResult(argv, 0, shown, ""))
-    monkeypatch.setattr(unit_order, "ordering_cycle", lambda _run: "")
-    assert sum("systemctl enable opensvc-hb" in text for text in command.boot_problems(tmp_path)) == count
+    monkeypatch.setattr(preflight, "ordering_cycle", lambda _run: "")
+    findings = preflight.boot_findings(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""))
+    assert sum(finding.fix == "systemctl enable opensvc-hb" for finding in findings) == count
