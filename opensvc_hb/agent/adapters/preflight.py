@@ -248,6 +248,7 @@ class _EmbeddedChecker:
     def findings(self) -> Iterator[NodeFinding]:
         for member in self._service.enabled:
             yield from self._of_member(member)
+        yield from self._left_out_here()
         for keyword in DEFAULT_KEYWORDS:
             value = self._service.defaults[keyword.name]
             if value != keyword.default:
@@ -277,6 +278,25 @@ class _EmbeddedChecker:
                 yield replace(located, severity=Severity.ADVICE if is_alarm else Severity.WARNING)
             else:
                 yield located
+
+    def _left_out_here(self) -> Iterator[NodeFinding]:
+        """Report what only other nodes would start, unless this node has as many resources of that group."""
+        service = self._service
+        disabled = [it for it in service.members if it.disable and it.group not in ("hb", "sync")]
+        if not disabled or not service.enabled:
+            return
+        versions = []
+        for node in service.nodes:
+            with contextlib.suppress(HbError):  # that node reports its own errors
+                versions.append(Loader(self._loader.root, node).service(service.name))
+        for member in disabled:
+            own_count = len(_needed_rids(service, member.group))
+            for version in versions:
+                rids = _needed_rids(version, member.group)
+                if member.rid in rids and len(rids) > own_count:
+                    cause = f"{version.node} runs the service with this resource, and this node without it"
+                    yield _located(self._config, member.rid, Finding(cause, "", Severity.UNKNOWN, "disable"))
+                    break
 
     def _unwatched_dangers(self, member: ServiceResource) -> Iterator[Finding]:
         """Yield the dangers of a start script on a spare node, where no status asks for them."""
@@ -318,6 +338,10 @@ class _EmbeddedChecker:
             cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
             located = _located(self._config, rid, Finding(cause, "", severity, "check"))
             yield replace(located, is_hint=status == "down")
+
+
+def _needed_rids(service: Service, group: str) -> list[str]:
+    return [member.rid for member in service.of_group(group) if not (member.disable or member.optional)]
 
 
 def _undeclared_work(svcname: str, use: ExternalUse) -> Iterator[NodeFinding]:

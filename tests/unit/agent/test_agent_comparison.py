@@ -229,7 +229,7 @@ def test_custom_driver_can_add_values_to_config_comparison_between_nodes(nodes):
     licence.unlink()
     nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
     licence.touch()
-    assert "were not compared: n1: FileNotFoundError" in nodes.compare()["unknown"]
+    assert f"were not compared: n1: {nodes.top}/licence: No such file" in nodes.compare()["unknown"]
 
 
 @pytest.mark.parametrize(

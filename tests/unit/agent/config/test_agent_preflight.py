@@ -86,6 +86,14 @@ def test_what_an_earlier_resource_or_a_followed_service_brings_is_not_missing(si
     assert found(site, f"{disk}/dev/sdzz") == ["error fs#1.dev"]
 
 
+def test_resource_that_only_the_other_node_starts_is_unknown(site):
+    """Nodes that each have their own section for the same purpose are fine."""
+    only_there = f"{MEMORY}disable_on = n1\n"
+    assert found(site, only_there) == ["unknown fs#1.disable"]
+    assert found(site, f"{only_there}{MEMORY.replace('#1', '#2')}disable_on = n2") == []
+    assert found(site, f"{MEMORY}disable = true") == []
+
+
 def test_only_warnings_can_be_accepted(site):
     """The warning gives the line that accepts it."""
     triggers = f"{MEMORY}post_stop = /nowhere/a\nblocking_pre_start = /nowhere/b"
