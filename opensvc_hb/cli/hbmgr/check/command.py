@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import time
 from dataclasses import dataclass, field, replace
 from typing import Iterable, Iterator, Mapping, Optional, Sequence
 
@@ -15,10 +15,8 @@ from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
-from opensvc_hb.cli.hbmgr.drop_in import has_systemd
 from opensvc_hb.cli.hbmgr.installation import incomplete_units, outdated_installation
 from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
-from opensvc_hb.cli.hbmgr.text import standby_notes, takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.core.model.relations import RelationKind
@@ -33,21 +31,21 @@ from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
-from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
+from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.node.findings import WELL, finding_lines, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
-from opensvc_hb.node.ownership import WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import ServiceLine, services_path
-from opensvc_hb.node.status_types import NodeStatus, runs_on
+from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
 from opensvc_hb.parsing.printable import limit_per_file
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
 ERRORS_PER_FILE = 10
+REPORTS_WITHIN_S = 3.0  # three heartbeats at their longest interval
 
 
 @dataclass(frozen=True)
@@ -63,7 +61,7 @@ class CheckFindings:
     services: Mapping[str, str] = field(default_factory=dict)  # service names by their cluster name
     hints: tuple[str, ...] = ()  # the subset of `notes` that names a line to change
     warnings: tuple[str, ...] = ()  # the subset of `notes` on unshared data and differing nodes
-    caveats: tuple[str, ...] = ()  # the subset of `notes` on why a takeover may not happen now
+    verdict: Optional[VerdictStatus] = None  # the cluster's verdict; None if only files were checked
 
 
 def check_files(root: Root, node: str, check_machine: bool) -> CheckFindings:
@@ -84,7 +82,9 @@ class _ConfigChecker:
         self._resource_hints: list[str] = []  # notes from resources that suggest a change
         # The `PATH:` prefixes of cluster files whose errors are already listed, to avoid duplicates.
         self._reported_prefixes: tuple[str, ...] = ()
-        self._caveats: list[str] = []
+        self._caveats: list[str] = []  # the daemon's findings that leave the exit status alone
+        self._warnings: list[str] = []
+        self._verdict: Optional[VerdictStatus] = None
         self._failure_forecast: Optional[Forecast] = None
         self._agent_choice = choose_agent(root)
 
@@ -101,16 +101,13 @@ class _ConfigChecker:
             self._check_configuration(cluster_files, declarations.services)
         if self._check_machine:
             self._check_node(declarations.disabled)
-        hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
-        node_comparison = compare_nodes(self._root) if self._check_machine else {}
-        self._obstacles += [f"{name}: {text}" for name, _node, text in node_comparison.get("errors", ())]
-        warnings = tuple(f"{name}: {text}" for name, _node, text in node_comparison.get("warnings", ()))
-        if self._check_machine:
-            warnings += tuple(stop_obstacle_warnings(self._root, self._node, declarations.services))
+            self._add_daemon_findings()
+            self._warnings += stop_obstacle_warnings(self._root, self._node, declarations.services)
             outdated = list(outdated_installation(self._root))
             self._obstacles += outdated
-            warnings += () if outdated else tuple(incomplete_units(self._root))
-        self._notes += [*warnings, *self._caveats]
+            self._warnings += () if outdated else incomplete_units(self._root)
+        hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
+        self._notes += [*self._warnings, *self._caveats]
         links, svc_count = len(cluster_files.links) if cluster_files else 0, len(declarations.services)
         return CheckFindings(
             errors=tuple(self._errors),
@@ -120,8 +117,8 @@ class _ConfigChecker:
             forecast=self._failure_forecast,
             services={declaration.name: declaration.svcname for declaration in declarations.services},
             hints=hints,
-            warnings=warnings,
-            caveats=tuple(self._caveats),
+            warnings=tuple(self._warnings),
+            verdict=self._verdict,
         )
 
     def _read_files(self) -> Optional[ClusterFiles]:
@@ -155,7 +152,6 @@ class _ConfigChecker:
             return
         self._notes += machine_pause_notes(config)
         self._notes += slow_stops(self._root, config, {svc.svcname: svc.holds for svc in services})
-        self._obstacles += undeclared_work_alarms(self._root, self._node, services)
         self._notes += timeout_notes(self._root, config)
         self._notes += last_moves(self._root, config.services)
         watchdog_device = watchdog_device_in_use(files.settings)
@@ -164,8 +160,6 @@ class _ConfigChecker:
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
         self._failure_forecast = forecast(config, resets_in_time(*watchdog_args), can_query)
         self._notes += permission_warnings(self._root, files.settings, files.service_lines)
-        svcnames = {name: service.svcname for name, service in config.services.items()}
-        self._obstacles += missing_scripts(self._root, files.service_lines, svcnames)
         self._obstacles += notification_problems(files.settings)
         self._check_etcd(files)
         self._obstacles += disk_obstacles(self._root, files, self._node)
@@ -206,25 +200,52 @@ class _ConfigChecker:
                 self._resource_hints += [report_lines[-1]] if test.is_hint else []
 
     def _check_node(self, disabled_services: Iterable[str]) -> None:
-        """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
-        if self._agent_choice.driver is Driver.EMBEDDED:
-            from opensvc_hb.agent.adapters.preflight import node_findings
-            from opensvc_hb.agent.service.loader import Loader
+        """Report missing prerequisites, and programs that interfere."""
+        from opensvc_hb.agent.adapters.preflight import NODE_ITSELF, node_findings
+        from opensvc_hb.agent.resource import Severity
+        from opensvc_hb.agent.service.loader import Loader
 
-            for finding in node_findings(Loader(self._root, self._node)):
-                (self._obstacles if finding.prevents else self._notes).append(finding.text)
+        for finding in node_findings(Loader(self._root, self._node)):
+            would_miss_boot = finding.svcname == NODE_ITSELF and finding.severity is Severity.WARNING
+            if finding.prevents or would_miss_boot:
+                self._obstacles.append(finding.text)
+            elif finding.severity is Severity.ADVICE:
+                self._notes.append(finding.text)
                 self._resource_hints += [finding.text] if finding.is_hint else []
-        status = ask_daemon(self._root, {"request": "status"}).get("status", {})
-        self._obstacles += degraded_nodes(self._root, status)
-        self._obstacles += takeover_obstacles(status)
-        self._caveats = caveats(status)
+            else:
+                self._warnings.append(finding.text)
         reason = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
         self._obstacles += [warn.line for warn in openha_warnings(self._root, running_daemons(), has_daemon)]
-        self._obstacles += boot_problems(self._root)
         for name in (path.stem for path in self._root.var.glob("hb/adding/*.plan")):
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
+
+    def _add_daemon_findings(self) -> None:
+        """Have all nodes checked now, and report the findings that this command has not made itself."""
+        comparison = compare_nodes(self._root)
+        if comparison.get("running"):
+            self._warnings.append(f"the nodes were not compared: {comparison['error']}")
+        status = _settled_status(self._root)
+        self._obstacles += degraded_nodes(self._root, status)
+        if not status:
+            self._verdict = {
+                "level": "unknown",
+                "text": "no daemon answers, so no service is known to be protected",
+            }
+            self._caveats.append(
+                "no daemon answers here, so nothing shows that a takeover would work: hbmgr status"
+            )
+            return
+        self._verdict = verdict_of(status)
+        said = "\n".join([*self._errors, *self._obstacles, *self._warnings])
+        findings = [
+            each for each in findings_of(status) if each["node"] != self._node or _cause(each) not in said
+        ]
+        others = [finding for finding in findings if not fails_check(finding)]
+        self._obstacles += finding_lines(status, filter(fails_check, findings))
+        self._warnings += finding_lines(status, [finding for finding in others if finding["node"]])
+        self._caveats += finding_lines(status, [finding for finding in others if not finding["node"]])
 
     def _ignored_lines(self) -> list[str]:
         """Return the lines of services' files that are not obeyed, unless they are errors already."""
@@ -282,54 +303,10 @@ def unguarded_replicas(config: Config) -> list[str]:
     return [f"{names}: {risk}: let an etcd decide (docs/vote.md), or have it powered off (docs/fencing.md)"]
 
 
-def boot_problems(root: Root) -> list[str]:
-    """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
-    if not has_systemd(root):
-        return []
-    from opensvc_hb.agent.run_tool import run
-    from opensvc_hb.linux.managers.unit_order import ordering_cycle
-
-    try:
-        props = run(("systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb")).stdout.split()
-        is_unit_disabled = "ActiveState=active" in props and "UnitFileState=disabled" in props
-        disabled_text = "the daemon would not start at the next boot: systemctl enable opensvc-hb"
-        return [text for text in (disabled_text if is_unit_disabled else "", ordering_cycle(run)) if text]
-    except HbError:
-        return []  # other checks report a systemd that does not answer
-
-
 def watchdog_device_in_use(settings: Settings) -> str:
     """Return the watchdog device that the guardian feeds, "" for none."""
     uses_watchdog = settings.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
     return settings.watchdog if uses_watchdog else ""
-
-
-def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[str, str]) -> list[str]:
-    """Report scripts of the services file that cannot be run; `svcnames` maps hb names to the agent's."""
-    from opensvc_hb.agent.adapters.preflight import program_problem
-    from opensvc_hb.agent.adapters.script_services import find_script_service
-
-    problems = []
-    for line in lines:
-        script_by_column = {"script": line.script, "check_script": line.check_script}
-        if find_script_service(root, svcnames.get(line.name, line.name)) is None:
-            del script_by_column["script"]  # the agent starts this service, so the script is unused
-        for column, script in script_by_column.items():
-            problem = program_problem(script)
-            if problem:
-                message = f"{script} {problem}"
-                problems.append(str(ConfigurationError(str(services_path(root)), line.line, column, message)))
-    return problems
-
-
-def undeclared_work_alarms(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
-    """Yield the alarms of the start scripts and units that the embedded agent does not run."""
-    from opensvc_hb.agent.adapters.node import NodeAdapter
-
-    for svc in (svc for svc in services if WHOLE_SCRIPT in svc.holds):
-        with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
-            outside_sections = NodeAdapter(root, node).external_use(svc.svcname)
-            yield from (f"{svc.svcname}: {rid}: {text}" for rid, text in outside_sections.dangers())
 
 
 def stop_obstacle_warnings(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
@@ -360,26 +337,21 @@ def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
     return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in bad_peers]
 
 
-def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
-    """Report the services that the daemon knows would not be taken over, unless that is intended."""
-    for alarm in status.get("alarms", ()):
-        if alarm.get("id") in ("peer-lacks-service", "node-not-listed", "relation-ignored"):
-            yield f"{alarm['service']}: {alarm['text']}"
-    for name, service in status.get("services", {}).items():
-        for node, instance in service["instances"].items():
-            reason, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
-            is_online = peer and peer["liveness"] == "alive" and node not in status.get("standby", ())
-            is_excluded = (reason or "").startswith(f"not on {node}: hard_")  # barred by hard (anti-)affinity
-            can_take_over = is_online and not is_excluded and status["node"] in runs_on(service)
-            if instance["state"] == "STOP_FAILED":
-                yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
-            elif can_take_over and reason and instance["last_heard_state"] not in (None, "FROZEN_STOP"):
-                yield f"{name}: nobody could take it now: {reason}"
+def _settled_status(root: Root) -> NodeStatus:
+    """Return the daemon's status; {} without one. After a repair, the nodes need a moment to report it."""
+    deadline = time.monotonic() + REPORTS_WITHIN_S
+    while True:
+        status: NodeStatus = ask_daemon(root, {"request": "status"}).get("status", {})
+        if not status or verdict_of(status)["level"] in (WELL, "chosen") or time.monotonic() >= deadline:
+            return status
+        time.sleep(REPORTS_WITHIN_S / 8)
 
 
-def caveats(status: NodeStatus) -> list[str]:
-    """Return why not all is well although a check finds no error; these notes keep the exit status."""
-    if not status:
-        return ["no daemon answers here, so nothing shows that a takeover would work: hbmgr status"]
-    alarms = [f"the daemon reports {verdict(status)[0]}: hbmgr status"] if status["alarms"] else []
-    return [*alarms, *standby_notes(status), *takeover_notes(status)]
+def fails_check(finding: FindingStatus) -> bool:
+    """Tell whether a finding is a fault because of which a takeover would fail."""
+    is_service_error = finding["severity"] == "error" and bool(finding["service"])
+    return is_service_error or finding["id"] == "not-protected"
+
+
+def _cause(finding: FindingStatus) -> str:
+    return finding["text"].removesuffix(finding["command"]).rstrip(": ")
