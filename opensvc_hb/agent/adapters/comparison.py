@@ -350,8 +350,8 @@ class _NodeComparison:
             except ActionError as error:  # the probe's tool fails, so a start would fail too
                 yield fact.must_exist, name, f"{kind} {name}: {error}"
                 continue
-            if mine == remote or (kind == "permissions of" and not (mine and remote)):
-                continue  # another fact reports a missing file
+            if mine == remote or (kind in ("permissions of", "address of") and not (mine and remote)):
+                continue  # a missing file or name is reported elsewhere
             fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=remote, owner=owner_node)
             theirs, ours = ("present" if val.startswith("#") else val or "missing" for val in (remote, mine))
             difference = "differs" if theirs == ours else f"is {ours} ({owner_node}: {theirs})"
