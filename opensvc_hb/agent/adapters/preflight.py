@@ -151,7 +151,16 @@ class _NodeChecker:
         agent = self._choice.active
         with_file = list_services(self._root) if agent is None else installed_svcnames(self._root, agent)
         with_script = [line.name for line in self._lines if find_script_service(self._root, line.name)]
-        return list(dict.fromkeys((*with_file, *with_script)))
+        # A line that has the hb name of a file's service belongs to that service, and its script is unused.
+        hb_names = {self._hb_name(svcname) for svcname in with_file} if with_script else set()
+        return list(dict.fromkeys((*with_file, *(name for name in with_script if name not in hb_names))))
+
+    def _hb_name(self, svcname: str) -> str:
+        try:
+            declaration = read_declaration(self._config(svcname))
+        except HbError:  # an invalid file is reported elsewhere
+            return ""
+        return "" if declaration is None else declaration.name
 
     def findings(self, svcname: str) -> list[NodeFinding]:
         """Return the findings of a service or of the node; raises HbError if its file cannot be used."""
