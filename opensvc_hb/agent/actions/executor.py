@@ -133,6 +133,7 @@ class ActionExecutor:
         if verb == START and self._was_started():  # a takeover skips this check
             rscs = [res for group in self._groups(groups) for res in self._members_of(action, verb, group)]
             refusal = early_processes.hidden_files_error(rscs, self.loader.started_version(svcname))
+            refusal = refusal or early_processes.remount_error(rscs, self.service)
             if refusal:
                 self.log.error(refusal)
                 return False

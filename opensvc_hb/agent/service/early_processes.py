@@ -84,6 +84,45 @@ def hidden_files_error(resources: Sequence[ServiceResource], started_service: Op
     return ""
 
 
+def remount_error(resources: Sequence[ServiceResource], service: Service) -> str:
+    """Return why a running service must not start these resources; "" if no start would unmount anything.
+
+    The start of a file system that has failed unmounts it first. An application that still runs would then
+    write to the node's own disk.
+    """
+    failed = [member.rid for member in resources if member.group == "fs" and _is_failed_mount(member)]
+    if not failed:
+        return ""
+    users = [member for member in service.enabled if member.group in (*WORKLOAD_GROUPS, "share")]
+    running = [member.rid for member in users if _may_run(member)]
+    if not running:
+        return ""
+    name = service.name
+    return (
+        f"{failed[0]} has failed, and {running[0]} still runs on it: nothing was unmounted; move the service "
+        f"(hbmgr switch {name}), or repair the disk and restart it (svcmgr -s {name} restart)"
+    )
+
+
+def _is_failed_mount(member: ServiceResource) -> bool:
+    mount_points = _real_mount_points((member,))
+    try:
+        return bool(mount_points) and not unmounted(mount_points) and member.resource.status() is Status.DOWN
+    except DRIVER_ERRORS:  # the start asks for this status again, and fails before it unmounts
+        return False
+    finally:
+        member.resource.messages.clear()
+
+
+def _may_run(member: ServiceResource) -> bool:
+    set_resource_tag(member.rid)
+    member.resource.is_unstopped = True
+    try:
+        return bool(member.resource.held())
+    except DRIVER_ERRORS:  # a driver may raise anything
+        return True
+
+
 def _real_mount_points(rscs: Sequence[ServiceResource]) -> tuple[str, ...]:
     holds = (holding for m in rscs if m.group == "fs" and not m.disable for holding in m.resource.holds())
     return tuple(os.path.realpath(h.name) for h in holds if h.kind is HoldingKind.MOUNT_POINT)

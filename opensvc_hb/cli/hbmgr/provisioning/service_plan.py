@@ -70,7 +70,9 @@ def file_text(spec: ServiceSpec) -> str:
     for number, (address, nic_by_node) in enumerate(spec.interfaces.items(), 1):
         blocks.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(nic_by_node)}\n{monitor_lines}")
     if spec.disk:
-        blocks.append(f"[fs#1]\ntype = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}")
+        mount_lines = f"type = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}"
+        # No `restart`: a failed file system cannot be mounted again under its application.
+        blocks.append(f"[fs#1]\n{mount_lines}\nmonitor = true")
     for number, folder in enumerate(spec.extra_dirs, 2):
         bind_source = quoted(f"{spec.mount}/{META_DIR}{folder}")
         blocks.append(f"[fs#{number}]\ntype = bind\ndev = {bind_source}\nmnt = {quoted(folder)}")
