@@ -14,7 +14,6 @@ from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.findings import (
     WELL,
-    finding_lines,
     findings_of,
     group_findings,
     is_alarm,
@@ -83,18 +82,18 @@ def verdict_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     return [_colourize(line, colour, colours) for line in wrap_lines("", 0, verdict["text"])]
 
 
-def finding_notes(document: st.NodeStatus) -> list[str]:
+def grouped_notes(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
     """Return the findings that are no alarms, except a doubt that the note about its service quotes."""
     notes = [finding for finding in findings_of(document) if not is_alarm(finding)]
     conclusions = {note["service"]: note["text"] for note in notes if not note["node"]}
     shown = [
         note for note in notes if not (note["node"] and note["text"] in conclusions.get(note["service"], ""))
     ]
-    return finding_lines(document, shown)
+    return _grouped(document, shown)
 
 
 def note_lines(document: st.NodeStatus) -> list[str]:
-    return [line for note in finding_notes(document) for line in wrap_lines("note  ", 6, note)]
+    return _group_lines("note  ", grouped_notes(document), colours=False)
 
 
 def remarks(document: st.NodeStatus) -> list[str]:
@@ -108,17 +107,25 @@ def remarks(document: st.NodeStatus) -> list[str]:
 
 
 def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
-    """Return the alarms; each command has its own line, to be copied."""
+    return _group_lines(_colourize("ALARM ", _RED, colours), grouped_alarms(document), colours)
+
+
+def _group_lines(label: str, groups: Sequence[tuple[str, list[str]]], colours: bool) -> list[str]:
+    """Return findings after a label; each command has its own line, to be copied."""
     lines: list[str] = []
-    for text, fix_commands in grouped_alarms(document):
-        lines += wrap_lines(_colourize("ALARM ", _RED, colours), 6, text)
+    for text, fix_commands in groups:
+        lines += wrap_lines(label, 6, text)
         lines += [f"          {_colourize(command, _BOLD, colours)}" for command in fix_commands]
     return lines
 
 
 def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
     """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
-    groups = group_findings(filter(is_alarm, findings_of(document)), document["services"])
+    return _grouped(document, [finding for finding in findings_of(document) if is_alarm(finding)])
+
+
+def _grouped(document: st.NodeStatus, findings: Sequence[st.FindingStatus]) -> list[tuple[str, list[str]]]:
+    groups = group_findings(findings, document["services"])
     return [(group.text_for(document["node"]), group.commands) for group in groups]
 
 

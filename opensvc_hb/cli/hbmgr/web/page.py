@@ -13,7 +13,7 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.text import finding_notes, grouped_alarms, remarks
+from opensvc_hb.cli.hbmgr.text import grouped_alarms, grouped_notes, remarks
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
 from opensvc_hb.node.findings import WELL, verdict_of
@@ -109,10 +109,11 @@ def _node_heading(document: NodeStatus, node: str) -> str:
 
 
 def _alarms_html(document: NodeStatus) -> Iterator[str]:
-    for text, commands in grouped_alarms(document):
-        commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
-        yield f'<li class="bad">{escape(text)}{commands_html}</li>'
-    for note in (*finding_notes(document), *remarks(document)):
+    for css_class, groups in (("bad", grouped_alarms(document)), ("warn", grouped_notes(document))):
+        for text, commands in groups:
+            commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
+            yield f'<li class="{css_class}">{escape(text)}{commands_html}</li>'
+    for note in remarks(document):
         if note not in document.get("guards", ()):
             yield f'<li class="warn">{escape(note)}</li>'
 
