@@ -52,7 +52,7 @@ def status_page(
     )
     return _LAYOUT.substitute(
         _template_fields(document["node"], nodes, now_s),
-        level={WELL: "good", "error": "bad"}.get(verdict["level"], "warn"),
+        level=_colour(verdict["level"], conditions),
         headline=escape(_headline(document, conditions)),
         summary=f"{running_count} of {len(services)} services run, {verdict_html}",
         nodes="".join(_node_heading(document, node) for node in nodes),
@@ -80,6 +80,13 @@ def _short_name(document: NodeStatus, node: str) -> str:
     """Return a node's name without its domain, unless only the domain tells it from another node."""
     short_names = [name.partition(".")[0] for name in (document["node"], *document["peers"])]
     return node.partition(".")[0] if len(set(short_names)) == len(short_names) else node
+
+
+def _colour(level: str, conditions: Mapping[str, str]) -> str:
+    """Return the verdict's CSS class. Red is kept for a service that its users miss, or that is in danger."""
+    if level == WELL:
+        return "good"
+    return "bad" if level == "error" and any(map(is_problem, conditions.values())) else "warn"
 
 
 def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:

@@ -41,7 +41,8 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
         state = told(state, ProbeStatus.DOWN)
     page = page_of(state)
     assert page.startswith(
-        "1 alarm ALARM svc1: app#1 is down (it does not answer): the monitored resource is down"
+        "1 alarm; 1 service is not protected by choice "
+        "ALARM svc1: app#1 is down (it does not answer): the monitored resource is down"
     )
     assert (
         "app#1 down: M9 the monitored resource is down, and the service is frozen where it could go" in page

@@ -172,6 +172,7 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
     assert said.out.startswith("all is well: n1\n") is (code == 0)
     assert _show_check(document, findings, "hbmgr check") == code
     told = json.loads(capsys.readouterr().out)
+    assert told.pop("verdict") == findings.verdict
     assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
 
 

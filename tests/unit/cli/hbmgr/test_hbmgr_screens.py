@@ -174,7 +174,11 @@ def test_following_journal_continues_across_log_rotation(tmp_path):
 def alarms_of(matter, command, *services):
     """Return a document with the same alarm for each service."""
     alarm = {"service": "SVC", "text": f"{matter} {command}", "command": command}
-    return {"alarms": [{k: v.replace("SVC", name) for k, v in alarm.items()} for name in services]}
+    return {
+        "node": "n1",
+        "services": {},
+        "alarms": [{k: v.replace("SVC", name) for k, v in alarm.items()} for name in services],
+    }
 
 
 def test_alarm_shared_by_many_services_is_shown_once():
@@ -201,7 +205,7 @@ def test_missing_service_files_are_merged_into_one_alarm():
         }
         for name in ("web", "db")
     ]
-    told = alarm_lines({"alarms": alarms, "services": {"db": {}, "web": {}}})
+    told = alarm_lines({"node": "n1", "alarms": alarms, "services": {"db": {}, "web": {}}})
     assert told == ["ALARM web, db: its file is gone: put it back"]
 
 
@@ -213,7 +217,7 @@ def test_alarms_with_different_reasons_are_not_merged():
         {"service": "", "text": "n1 is silent: web-old"},
         {"service": "old", "text": "n1 is silent: web-old"},
     ]
-    assert alarm_lines({"alarms": alarms}) == [
+    assert alarm_lines({"node": "n1", "services": {}, "alarms": alarms}) == [
         "ALARM web: /srv/web is full; look:",
         "          df -h /srv/web",
         "ALARM db: /srv/data is full; look:",

@@ -52,9 +52,9 @@ def at(at_s):
     [
         (document(db=service()), "good", "All is well"),
         (document(db=service("FROZEN_STOP", "FROZEN_STOP", "off")), "good", "All is well"),
-        (document(db=service(n2="FROZEN_STOP")), "warn", "Not every service is protected"),
+        (document(db=service(n2="FROZEN_STOP")), "warn", "1 service is not protected"),
         (document(db=service("STARTING")), "warn", "db is starting or stopping"),
-        (document(alarm("link-down", ""), db=service()), "warn", "The cluster needs attention"),
+        (document(alarm("link-down", ""), db=service()), "warn", "1 service is not protected"),
         (document(db=service(n2="UNKNOWN"), liveness="unknown"), "warn", "n2 is silent on every path"),
         (document(db=service("START_FAILED")), "bad", "db is running nowhere"),
         (document(db=service("FROZEN_STOP", "FROZEN_STOP")), "bad", "db is running nowhere"),
@@ -69,6 +69,12 @@ def at(at_s):
 )
 def test_page_shows_overall_cluster_health_as_colour_and_text(status, level, headline):
     """Red is for a service that its users miss, or that is in danger now."""
+    verdicts = {
+        "good": {"level": "well", "text": "all is well"},
+        "warn": {"level": "error", "text": "no alarm, but 1 service is not protected"},
+        "bad": {"level": "error", "text": "1 alarm"},
+    }
+    status = {**status, "verdict": verdicts[level]}
     assert f'class="{level}" role="status">\n  <h1>{headline}</h1>' in status_page(status, {}, {}, NOW)
 
 
@@ -125,3 +131,10 @@ def test_service_names_and_reasons_are_html_escaped():
     status = document(alarm("", "", evil), liveness=evil, **{evil: service(evil, cannot_start={"n2": evil})})
     pages = status_page(status, evaluations, histories, NOW) + failure_page(evil, [evil * 2], evil, NOW)
     assert "<evil" not in pages
+
+
+def test_service_row_shows_where_the_service_could_go_and_why_not():
+    """The cell has the answer, and the open row its cause and its fix."""
+    readiness = {"n2": {"answer": "not ready", "cause": "no image", "fix": "docker pull db"}}
+    text = words(document(db=service(readiness=readiness)))
+    assert "running not ready n2: not ready: no image; there: docker pull db" in text
