@@ -13,7 +13,7 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.text import finding_notes, grouped_alarms, remarks
+from opensvc_hb.cli.hbmgr.text import grouped_alarms, grouped_notes, remarks
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
 from opensvc_hb.node.findings import WELL, verdict_of
@@ -52,7 +52,7 @@ def status_page(
     )
     return _LAYOUT.substitute(
         _template_fields(document["node"], nodes, now_s),
-        level={WELL: "good", "error": "bad"}.get(verdict["level"], "warn"),
+        level=_colour(verdict["level"], conditions),
         headline=escape(_headline(document, conditions)),
         summary=f"{running_count} of {len(services)} services run, {verdict_html}",
         nodes="".join(_node_heading(document, node) for node in nodes),
@@ -82,6 +82,13 @@ def _short_name(document: NodeStatus, node: str) -> str:
     return node.partition(".")[0] if len(set(short_names)) == len(short_names) else node
 
 
+def _colour(level: str, conditions: Mapping[str, str]) -> str:
+    """Return the verdict's CSS class. Red is kept for a service that its users miss, or that is in danger."""
+    if level == WELL:
+        return "good"
+    return "bad" if level == "error" and any(map(is_problem, conditions.values())) else "warn"
+
+
 def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
     """Return the verdict in a few words, which name the worst fact."""
     verdict = verdict_of(document)
@@ -109,10 +116,11 @@ def _node_heading(document: NodeStatus, node: str) -> str:
 
 
 def _alarms_html(document: NodeStatus) -> Iterator[str]:
-    for text, commands in grouped_alarms(document):
-        commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
-        yield f'<li class="bad">{escape(text)}{commands_html}</li>'
-    for note in (*finding_notes(document), *remarks(document)):
+    for css_class, groups in (("bad", grouped_alarms(document)), ("warn", grouped_notes(document))):
+        for text, commands in groups:
+            commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
+            yield f'<li class="{css_class}">{escape(text)}{commands_html}</li>'
+    for note in remarks(document):
         if note not in document.get("guards", ()):
             yield f'<li class="warn">{escape(note)}</li>'
 
