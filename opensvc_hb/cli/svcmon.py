@@ -124,8 +124,11 @@ class _StatusDisplay:
         return int(ExitCode.FAILED if self.failed else ExitCode.DONE)
 
     def _print_verdict(self) -> None:
-        verdict = ask_daemon(self.root, {"request": "status"}).get("status", {}).get("verdict")
-        if verdict is not None and verdict["level"] != "well":
+        answer = ask_daemon(self.root, {"request": "status"})
+        verdict = answer.get("status", {}).get("verdict")
+        if "status" not in answer and os.path.exists(self.root.hb / "monitor"):  # noqa: PTH110 - never raises
+            sys.stdout.write("\nhb: no daemon answers, so no service is known to be protected\n")
+        elif verdict is not None and verdict["level"] != "well":
             sys.stdout.write(f"\nhb: {verdict['text']}: see hbmgr status\n")
 
     def _report_error(self, text: str) -> None:
