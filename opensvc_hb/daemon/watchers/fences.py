@@ -26,6 +26,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import FenceLimitFound, FenceResult
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
+from opensvc_hb.errors import plain_text
 from opensvc_hb.fencing.device import Device, device_of_service, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, CancelToken, run, terminate
@@ -184,7 +185,7 @@ class FenceManager:
                 self._status_by_node = {**self._status_by_node, effect.node: status}
         except Exception as error:  # the event loop must get a result, even after an unexpected error
             log.exception("%s", effect.node)
-            power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
+            power = PowerState(False, plain_text(error), is_known=False)
         finally:
             self._cancel_tokens.pop(effect.token, None)
             result_fields = (power.is_off, power.detail, power.is_on, power.taken_by, power.is_able)
@@ -217,7 +218,7 @@ class FenceManager:
                     power = self._run_operation("check", node)
                     self.history.record(self._devices_for(node), power, partial(self._is_node_heard, node))
                 except Exception as error:  # an unexpected error must not skip the other nodes
-                    power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
+                    power = PowerState(False, plain_text(error), is_known=False)
                 statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
             self._status_by_node = statuses
             self._report_limit()
