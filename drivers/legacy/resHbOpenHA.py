@@ -129,7 +129,7 @@ class Hb(resHb.Hb):
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 daemon.forget_old_status(cache_path, self.rid, self.cluster_name())
         except Exception as error:  # an error here must not hide the service
-            self.problem = "our driver does not fit this agent, so use hbmgr: %r" % error
+            self.problem = "our driver does not fit this agent, so use hbmgr: %s" % error
             self.svc.log.error(self.problem)
 
     def listen_to_people(self):

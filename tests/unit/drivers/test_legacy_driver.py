@@ -259,7 +259,8 @@ def test_driver_that_cannot_hook_into_agent_gives_warning_status(tmp_path):
     node.program.write_text(node.program.read_text().replace("    def action(self", fixed))
     status, output = node.svcmgr("print", "status")
     assert (status, "hb#0            .... warn" in output) == (0, True)
-    assert "warn: our driver does not fit this agent, so use hbmgr: AttributeError" in output
+    assert "warn: our driver does not fit this agent, so use hbmgr: " in output
+    assert "has no attribute" in output
 
 
 SCENE = """

@@ -107,7 +107,7 @@ def test_service_definition_lists_resources_for_guardian_to_watch(site):
     declared = EmbeddedAgent(site.root, "n1", site.loader).declare()
     groups = {d.svcname: [str(holding) for holding in d.holds] for d in declared.services}
     assert groups == {"a": ["volume group vg1", "volume group vg4"], "b": ["work of vg#1"], "c": []}
-    assert any("what is still active here is unknown: AttributeError" in line for line in site.said)
+    assert any("what is still active here is unknown: 'NoneType' object" in line for line in site.said)
 
 
 def resource(name, tmp_path, **written):

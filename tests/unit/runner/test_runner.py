@@ -717,7 +717,7 @@ def test_an_agent_that_cannot_be_loaded_fails_actions_with_the_reason(world):
     world.ask(world.runner(argv=argv), "svc1")
     finished = world.finished()
     assert finished.outcome is ActionResult.FAILED
-    assert "cannot load the agent: AttributeError" in finished.detail
+    assert "cannot load the agent: module 'runner_fake_adapter' has no" in finished.detail
 
 
 @pytest.mark.slow
