@@ -1,0 +1,83 @@
+"""Whatever is spoilt: if any output of any node says that all is well, a power cut is survived.
+
+The ways of a scene share one cluster, because a way that every output reports needs no power cut.
+`SABOTAGE=PATTERN` tries only the ways whose names match.
+"""
+
+import contextlib
+import os
+import re
+from dataclasses import replace
+
+import pytest
+from docker_node import FOREVER, DockerNodes, write_image
+from power_strip import PowerStrip
+from sabotage_bed import DOCUMENTED_S, Bed, ClientLab, comes_true
+from sabotage_ways import SCENES
+
+from opensvc_hb.agent.config.keywords import Names, names_of
+from opensvc_hb.agent.drivers import DriverFinder, group_of
+from opensvc_hb.cli.keywords_text import all_tables
+
+pytestmark = pytest.mark.lab
+
+
+@pytest.fixture(
+    params=[pytest.param(name, marks=[] if name == "short" else [pytest.mark.nightly]) for name in SCENES]
+)
+def bed(request, workdir, needs_root):
+    scene = SCENES[request.param]
+    settings = ""
+    with contextlib.ExitStack() as after_nodes, ClientLab(workdir) as lab, contextlib.ExitStack() as stack:
+        if scene.fenced_by:
+            strip = stack.enter_context(PowerStrip(lab))
+            settings = "lease = no\n" + (strip.sections() if scene.fenced_by == "agent" else "")
+        if scene.has_engines:
+            engines = DockerNodes(lab)
+            after_nodes.callback(engines.close)
+            write_image(workdir / "image.tar", {"work": f"#!/bin/sh\n{FOREVER}\n"})
+            for node in lab.nodes:
+                engines.prepare_podman(node)
+            scene = replace(scene, sections=scene.sections.replace("$GROUP", engines.group))
+        yield Bed(lab, scene, settings)
+
+
+def try_way(bed, way):
+    n1 = bed.lab.node("n1")
+    bed.spoil(way)
+    comes_true(lambda: bed.findings(n1, way.says) and bed.pages_are(is_green=False))
+    findings = bed.findings(n1, way.says)
+    green = [name for name, is_green in bed.outputs().items() if is_green]
+    if green:
+        outcome = "served" if bed.survives_power_cut() else "NOT served"
+        pytest.fail(f"{way.name}: after a power cut the client is {outcome}; green were {green}")
+    assert findings, f"{way.name}: the cause is not among {bed.findings(n1)}"
+    bed.repair(way, bed.findings(n1, way.says))  # after `check`, each has its fix as a command
+    bed.wait_until_well(f"after the repair of: {way.name}")
+
+
+@pytest.mark.timeout(1200)
+def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
+    """Each way shows everywhere and can be repaired. Then all outputs are green, and n1 loses its power."""
+    for way in bed.scene.ways:
+        if re.search(os.environ.get("SABOTAGE", ""), way.name):
+            try_way(bed, way)
+    if bed.scene.harmless:
+        bed.spoil(*bed.scene.harmless)
+        bed.lab.hold(bed.is_served, DOCUMENTED_S, "a harmless change stops nothing")
+        bed.wait_until_well("after the harmless changes")
+    not_green = [name for name, is_green in bed.outputs().items() if not is_green]
+    assert not_green == [], bed.lab.node("n2").hbmgr("check")
+    assert bed.survives_power_cut(), bed.lab.report()
+
+
+def test_each_keyword_that_names_something_has_a_way():
+    """A new keyword needs a line in sabotage_ways.py."""
+    declared = set()
+    for table in all_tables(DriverFinder())[0]:
+        for keyword in table.keywords:
+            if names_of(keyword) is not Names.NOTHING:
+                declared.add(f"{group_of(table.names[0])}.{keyword.name}:{names_of(keyword).value}")
+    ways = [way for scene in SCENES.values() for way in (*scene.ways, *scene.harmless)]
+    assert {way.covers for way in ways if way.covers} == declared
+    assert len([way for way in ways if way.says]) >= 60
