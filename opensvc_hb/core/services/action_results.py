@@ -201,8 +201,9 @@ def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) ->
         return
     if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
         # Pause longer if the store failed: a full or dead disk stays so, and retries would fill the journal.
-        never_ran = event.outcome is ActionResult.NOT_RUN
-        retry_pause_s = turn.config.beat_interval_s if never_ran else turn.config.longest_timeout_s
+        # On a degraded node, quick retries would also take the processor from a guardian that is starting.
+        may_pass_soon = event.outcome is ActionResult.NOT_RUN and not turn.state.degraded_reason
+        retry_pause_s = turn.config.beat_interval_s if may_pass_soon else turn.config.longest_timeout_s
         change_state(turn, next_start.pause(instance, turn.now + retry_pause_s), State.STOPPED, event.detail)
         return
     problem = _start_problem(event)

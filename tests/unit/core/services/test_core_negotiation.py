@@ -248,6 +248,16 @@ def test_service_whose_start_action_never_began_becomes_stopped_and_start_is_req
     assert state.instances["svc1"].next_start.offer.made_at == NOW + 2.0
 
 
+def test_degraded_node_waits_a_timeout_after_a_start_that_never_began():
+    """The daemon has real-time priority, so a retry at each beat would starve a slow guardian's start."""
+    state = replace(offering(), degraded_reason="the guardian is being started again")
+    state, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], acked=200))
+    (run,) = only(effects, fx.RunAction)
+    refused = ActionFinished("svc1", run.action_id, run.verb, ActionResult.NOT_RUN, Avail.UNKNOWN, 1, "")
+    state, _ = step(state, refused, NOW + 1.0)
+    assert state.instances["svc1"].next_start.paused_until == NOW + 1.0 + TIMEOUT_S
+
+
 def test_start_is_retried_and_not_counted_as_failed_if_state_cannot_be_stored():
     """A disk that was full for a moment must not keep a service down until somebody comes."""
     state = offering()
