@@ -232,3 +232,15 @@ def test_simulator_finds_a_false_ready(monkeypatch):
     monkeypatch.setattr(invariant, "forecast_takeovers", lambda *_: {"app": READY, "db": READY})
     with pytest.raises(Violation, match=invariant.READY_INVARIANT):
         invariant.check_power_cut(cluster.trial.checker, cluster.nodes, cluster.trial.do, 10.0)
+
+
+def test_planned_move_of_a_group_is_never_an_error():
+    """A follower is stopped on all nodes while its leader starts. That must wake nobody."""
+    cluster = Cluster(relations="app/hard_affinity/db")
+    cluster.do("switch db on deb1", run_s=0)
+    levels = set()
+    for _ in range(60):
+        cluster.world.run(0.05)
+        levels.update(cluster.status(node)["verdict"]["level"] for node in cluster.nodes)
+    assert cluster.world.nodes_running("app") == ["deb2"]
+    assert levels == {"unknown", "well"}

@@ -64,13 +64,17 @@ def container_findings(
         yield Finding(str(error))
     else:
         container = engine_state.find_container(spec.name)
+        client = "docker" if daemon is None else f"svcmgr -s {svcname} docker"
         if engine_state.find_image(spec.image) is None:
-            client = "docker" if daemon is None else f"svcmgr -s {svcname} docker"
             cause = f"image {spec.image} is not on this node"
             severity = Severity.ERROR if container is None else Severity.WARNING
             yield Finding(cause, f"{client} pull {spec.image}", severity, "run_image")
         if container is not None and container.is_alive:
             return  # skip the port check: the running container itself holds the ports
+        if container is not None and spec.is_unlike(container):
+            cause = f"a start would use the existing container {spec.name}, which has another command"
+            fix = f"{client} rename {spec.name} {spec.name}.{container.short_id}"
+            yield Finding(cause, fix, Severity.UNKNOWN, "run_command")
     address = daemon.option("--ip") if daemon is not None else ""
     busy_ports = port_conflicts(tuple(published_ports(spec.options.args, address)))
     yield from findings_of(Severity.ERROR, busy_ports, "run_args")

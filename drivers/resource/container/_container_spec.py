@@ -52,6 +52,10 @@ class ContainerSpec:
             change_texts.append("run_args or run_command have changed since the container was made")
         return ", and ".join(change_texts)
 
+    def is_unlike(self, container: Container) -> bool:
+        """Tell whether somebody else has made a container with another command; a start would keep it."""
+        return DIGEST_LABEL not in container.labels and self._command_differs(container)
+
     def create_args(self, engine_state: Snapshot, old_container: Optional[Container]) -> tuple[str, ...]:
         """Return the arguments of `docker create`; `old_container` is the container to replace, if any."""
         volumes = self._kept_volumes(old_container) if old_container is not None else ()

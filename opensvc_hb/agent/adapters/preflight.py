@@ -114,11 +114,12 @@ def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) ->
     return tuple(_EmbeddedChecker(loader, service, config, Occasion.CHECK).findings())
 
 
-def boot_findings(run: Run) -> Iterator[NodeFinding]:
+def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[NodeFinding]:
     """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
     try:
         shown = run(["systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb"], SYSTEMD_LIMIT_S)
-        cycle = ordering_cycle(run)
+        # The search asks systemd about every unit, which is too slow for each round.
+        cycle = ordering_cycle(run) if occasion is Occasion.CHECK else ""
     except HbError as error:
         yield NodeFinding(NODE_ITSELF, "boot", Severity.UNKNOWN, f"the next boot was not checked: {error}")
         return
@@ -166,7 +167,7 @@ class _NodeChecker:
         """Return the findings of a service or of the node; raises HbError if its file cannot be used."""
         if svcname == NODE_ITSELF:
             has_systemd = self._root.top == Path("/") and Path("/run/systemd/system").is_dir()
-            findings = list(boot_findings(self._loader.run)) if has_systemd else []
+            findings = list(boot_findings(self._loader.run, self._occasion)) if has_systemd else []
             return [self._unless_accepted(finding, self.svcnames()) for finding in findings]
         line = find_script_service(self._root, svcname)
         if line is not None:

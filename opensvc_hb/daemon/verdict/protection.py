@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import TRANSITIONAL, UP, State
+from opensvc_hb.core.model.states import PERMISSIVE, TRANSITIONAL, UP, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.relations import states_by_node
 from opensvc_hb.core.queries.remedy import command_for_peer
@@ -67,7 +67,19 @@ class ServiceJudge:
         if service.target is None and set(states.values()) == {State.FROZEN_STOP}:
             cause = "it runs on no node, because it is frozen on all; to start it:"
             return ServiceVerdict(Protection.CHOSEN, cause, f"hbmgr on {name}")
+        if self._is_between_nodes(name, states):
+            return ServiceVerdict(Protection.UNKNOWN, "it waits for its start")
         return ServiceVerdict(Protection.DOWN, "it runs nowhere")
+
+    def _is_between_nodes(self, name: str, states: Mapping[str, State]) -> bool:
+        """Tell whether a stopped service only waits for its turn; a wait that lasts raises an alarm."""
+        if State.STOPPED not in states.values() or not states.keys() <= self.reports.keys():
+            return False
+        for report in self.reports.values():
+            for finding in report.findings:
+                if finding.severity is Severity.ERROR and finding.service in ("", name):
+                    return False
+        return set(states.values()) <= PERMISSIVE
 
     def _is_about_to_report(self, name: str, node: str) -> bool:
         """Tell whether a node's state of a service is missing only because a daemon has just started."""

@@ -13,7 +13,7 @@ from driver_loader import alarms_of, checked, module
 from fake_engine import FakeContainer, SilentEngine, image_id, short_directory
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.resource import ActionError, Occasion, Status
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.kernel_files import command_line
@@ -573,3 +573,21 @@ def test_docker_that_cannot_read_the_image_store_gets_a_remedy(top):
     Path(daemon.paths.log).parent.mkdir(parents=True, exist_ok=True)
     Path(daemon.paths.log).write_text(f"{line}\n")
     assert daemon._exit_reason().startswith(f"{line}: if docker_data_dir has containerd's image store, ")
+
+
+def test_adopted_container_loses_its_restart_policy(top):
+    """It has run since before the service existed, so no start has removed the policy."""
+    service = Service(top)
+    container = named(1, policy="always")
+    with engine(service, container):
+        service.first.protect()
+    assert container.policy == "no"
+
+
+@pytest.mark.parametrize(("command", "is_reported"), [("/bin/serve", False), ("/bin/other", True)])
+def test_stopped_container_that_somebody_made_with_another_command_is_a_finding(top, command, is_reported):
+    """A takeover would start that container as it is."""
+    service = Service(top, run_command="/bin/serve")
+    with engine(service, named(1, state="created", command=[command])):
+        fixes = [finding.fix for finding in service.first.findings(Occasion.ROUND)]
+    assert any(fix.startswith("docker rename svc1.container.1 ") for fix in fixes) is is_reported
