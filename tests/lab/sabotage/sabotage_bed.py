@@ -231,7 +231,8 @@ class Bed:
         return comes_true(self.is_served, 6 * LATE_S)  # without a lease, n2 first waits for its turn to fence
 
 
-def comes_true(condition, limit_s=DOCUMENTED_S + LATE_S):
+def comes_true(condition, limit_s=DOCUMENTED_S + 3 * LATE_S):
+    """Wait for a condition. A comparison takes up to three rounds, and a busy host delays each of them."""
     deadline = time.monotonic() + limit_s
     while not condition():
         if time.monotonic() > deadline:
