@@ -260,7 +260,7 @@ def test_driver_that_cannot_hook_into_agent_gives_warning_status(tmp_path):
     status, output = node.svcmgr("print", "status")
     assert (status, "hb#0            .... warn" in output) == (0, True)
     assert "warn: our driver does not fit this agent, so use hbmgr: " in output
-    assert "has no attribute" in output
+    assert "AttributeError" not in output
 
 
 SCENE = """

@@ -139,7 +139,7 @@ def test_failed_stop_is_reported_with_its_exit_status(world):
     ("text", "detail"),
     [
         ("def start(): raise RuntimeError('no\\ndisk')", "no"),
-        ("def start(): raise SystemExit(4)", "SystemExit: 4"),
+        ("def start(): raise SystemExit(4)", "it exits with 4"),
         ("def start(): return 0\ndef avail(): return 'perhaps'", "'perhaps' is not"),
         ("def start(): import os; os._exit(7)", "ended with status 7 before it had reported"),
         ("def start(): import os; os.kill(os.getpid(), 9)", "was killed by SIGKILL"),
