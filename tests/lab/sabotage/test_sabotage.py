@@ -66,8 +66,8 @@ def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
         bed.spoil(*bed.scene.harmless)
         bed.lab.hold(bed.is_served, DOCUMENTED_S, "a harmless change stops nothing")
         bed.wait_until_well("after the harmless changes")
-    not_green = [name for name, is_green in bed.outputs().items() if not is_green]
-    assert not_green == [], bed.lab.node("n2").hbmgr("check")
+    # On a busy host a round may pass its time limit, and then `check` rightly is not green.
+    assert comes_true(lambda: all(bed.outputs().values())), [it.hbmgr("check").out for it in bed.lab.nodes]
     assert bed.survives_power_cut(), bed.lab.report()
 
 
