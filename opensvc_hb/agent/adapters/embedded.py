@@ -21,7 +21,7 @@ from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.drivers import is_builtin
 from opensvc_hb.agent.monitoring.background_status import background_status, holdings_fields
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, restart_resource
-from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of
+from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, protect
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, can_prefetch
 from opensvc_hb.agent.service.prefetch import PrefetchCache
@@ -164,6 +164,8 @@ class EmbeddedAgent:
             self._clear_started_flag(svcname, last_lock_use)
         for app in belongings_of(service).values() if probe_result.avail is not Avail.DOWN else ():
             app.adopt(svcname)
+        if not is_started and not after_stop and probe_result.avail is Avail.UP:
+            protect(service)  # no start has done that for an adopted service
         return probe_result
 
     def _clear_started_flag(self, svcname: str, last_lock_use: LockSnapshot) -> None:
