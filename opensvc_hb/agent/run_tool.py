@@ -33,7 +33,10 @@ def run(
 
 
 def start_tool(
-    argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
+    argv: Sequence[str],
+    timeout_s: float = 60.0,
+    environment: Optional[Mapping[str, str]] = None,
+    before_kill: Callable[[int], None] = lambda _pid: None,  # gets the pid of a tool that has timed out
 ) -> Callable[[], CommandResult]:
     """Start a command as `run` does; the caller must call the returned function, which waits for it."""
     import subprocess  # imported late for speed: a status usually runs no tool
@@ -53,7 +56,7 @@ def start_tool(
 
     def wait_for_result() -> CommandResult:
         try:
-            stdout, stderr = communicate(process, timeout_s)
+            stdout, stderr = communicate(process, timeout_s, before_kill=lambda: before_kill(process.pid))
         except subprocess.TimeoutExpired:
             raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
         return CommandResult(argv=tuple(argv), status=process.returncode, stdout=stdout, stderr=stderr)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
 
-from opensvc_hb.agent.run_tool import TimedOutError, run
+from opensvc_hb.agent.run_tool import TimedOutError, start_tool
 from opensvc_hb.agent.service.model import Check, Service
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux.process.terminate import kill_offspring
 
-EXIT_NOT_FOUND = 127  # a shell's exit status for a missing program
+# The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
+_STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}
+CALL_VARIABLE = "OPENSVC_HB_CHECK_CALL"  # marks the processes of one call, so that a timeout finds them all
 
 
 def run_checks(service: Service) -> list[tuple[str, str, str]]:
@@ -21,12 +25,14 @@ def run_checks(service: Service) -> list[tuple[str, str, str]]:
 
 def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
     """Call a check; a failure counts only if a second call fails too. Raises if the program is missing."""
+    call_id = os.urandom(8).hex()
+    kill_all = partial(kill_offspring, mark=f"{CALL_VARIABLE}={call_id}")
     try:
-        check_result = run(check.argv, check.timeout_s)
+        check_result = start_tool(check.argv, check.timeout_s, {CALL_VARIABLE: call_id}, kill_all)()
     except TimedOutError:
         check_status, detail = "down", f"no answer within {check.timeout_s:g} s"
     else:
-        check_status = {0: "up", EXIT_NOT_FOUND: "unknown"}.get(check_result.status, "down")
+        check_status = _STATUS_BY_EXIT.get(check_result.status, "down")
         last_line = (check_result.stderr.strip() or check_result.stdout.strip()).rpartition("\n")[2][:100]
         detail = f"exit {check_result.status}{last_line and f': {last_line}'}"
     return _run_check(check, True) if check_status == "down" and not is_retry else (check_status, detail)

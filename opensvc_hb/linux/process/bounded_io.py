@@ -112,6 +112,7 @@ def communicate(
     most_bytes: int = OUTPUT_BYTES_MAX,  # the size limit per output; its head and its tail are kept
     is_cut: bool = True,  # True truncates longer output; False raises TooLongError
     undecoded: str = "replace",  # the `stderr_bytes` argument of `bytes.decode`
+    before_kill: Callable[[], None] = lambda: None,  # called while its descendants can still be found
 ) -> tuple[str, str]:
     """Send `words` to a program's input, and return its stdout and stderr when it has ended.
 
@@ -123,6 +124,7 @@ def communicate(
     try:
         outputs = _pump_pipes(process, limit_s, words.encode(), most_bytes, is_cut)
     except BaseException:
+        before_kill()
         _kill_process(process)
         raise
     return outputs[0].decode("utf-8", undecoded), outputs[1].decode("utf-8", undecoded)

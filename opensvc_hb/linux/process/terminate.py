@@ -10,6 +10,7 @@ import contextlib
 import os
 import select
 import signal
+from pathlib import Path
 from typing import Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.linux.clock import boottime
@@ -18,6 +19,7 @@ from opensvc_hb.linux.process.table import Process, list_processes, read_pid, si
 
 LOGGED_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
 KILLED_WITHIN_S = 5.0
+OFFSPRING_KILLED_WITHIN_S = 1.0
 PROGRAM_CHARS = 100
 _OUR_COMMANDS = frozenset({"hbmgr", "svcmgr", "svcmon"})
 _INTERPRETERS = frozenset({"sh", "bash", "dash", "ksh", "python3", "perl"})
@@ -33,6 +35,29 @@ def terminate_tree(pid: int, grace_s: float) -> None:
         for signum in (signal.SIGTERM, signal.SIGKILL):
             signal_pidfds(live_pidfds, signum)
             live_pidfds = still_running(live_pidfds, grace_s)
+
+
+def kill_offspring(pid: int, mark: str) -> None:
+    """Kill a process and all that it started; orphans are known by `mark`, an entry of their environment."""
+    root = read_pid(pid)
+    if root is None:
+        return
+    since_ticks = root.started_ticks
+
+    def find() -> list[Process]:
+        processes = list_processes()
+        younger = [process.pid for process in processes.values() if process.started_ticks >= since_ticks]
+        roots = [other for other in younger if other == pid or _has_mark(other, mark)]
+        return [processes[other] for other in with_descendants(roots, processes) if processes[other].alive]
+
+    _signal_and_wait(find, signal.SIGKILL, OFFSPRING_KILLED_WITHIN_S)
+
+
+def _has_mark(pid: int, mark: str) -> bool:
+    try:
+        return mark.encode() in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+    except OSError:
+        return False
 
 
 def signal_pidfds(pidfds: Iterable[int], signum: int) -> None:

@@ -13,6 +13,7 @@ from opensvc_hb.agent.adapters.declare import declare
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
+from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.protocol.status_codec import service_report
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -39,6 +40,7 @@ def write(site, text, defaults=""):
         ("check = /bin/sleep 30\ntimeout = 0.05", "down", "no answer within 0.05 s"),
         ("check = /no/such/program", "unknown", "command not found"),
         ("check = /no/such/program || /no/such/program", "unknown", "exit 127"),
+        ("check = /etc/passwd >/dev/null", "unknown", "exit 126"),
     ],
 )
 def test_health_check_result_depends_only_on_exit_status(site, lines, status, detail):
@@ -49,6 +51,18 @@ def test_health_check_result_depends_only_on_exit_status(site, lines, status, de
     assert detail in text
     (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.text]
     assert finding.prevents is (status == "unknown")
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("form", ["{}", "env -i {}", "(setsid {} &); sleep 30", "timeout 30 {}"])
+def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, form):
+    """That includes children with another environment, process group or session."""
+    (tmp_path / "child").write_text(f"echo $$ >>{tmp_path}/pids\nexec /bin/sleep 30\n")
+    (tmp_path / "check").write_text(form.format(f"/bin/sh {tmp_path}/child") + "\nexit 0\n")
+    write(site, f"[check#a]\ncheck = /bin/sh {tmp_path}/check\ntimeout = 0.7\n")
+    assert run_checks(site.loader.service("svc"))[0][1] == "down"
+    children = [read_pid(int(pid)) for pid in (tmp_path / "pids").read_text().split()]
+    assert not [child for child in children if child is not None and child.alive]
 
 
 def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
