@@ -325,6 +325,19 @@ def begin_stop(
     verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
     is_planned = purpose in PLANNED_STOPS and rule != "M15"
+    order_stop(turn, instance, verb, purpose, end_state, is_planned, checks_first)
+
+
+def order_stop(
+    turn: Turn,
+    instance: Instance,
+    verb: ActionVerb,
+    purpose: Purpose,
+    end_state: State,
+    is_planned: bool,
+    checks_first: bool = False,
+) -> None:
+    """Order the action of an instance that is STOPPING, or queue it behind the stops of its children."""
     if is_planned and turn.config.relations.named(instance.service, RelationKind.CHILD):
         # Only queue the stop, because child services may begin to stop later in this turn and must go first.
         action = RunningAction(turn.new_id(), verb, purpose, end_state, turn.now, checks_first=checks_first)

@@ -204,7 +204,7 @@ class EffectExecutor:
         elif isinstance(effect, fx.WatchServices):
             self.statuses.watch(svcname for _name, svcname in effect.services)
         elif isinstance(effect, fx.ProbeService):
-            self.statuses.probe_next(effect.svcname, False)  # a status check that already runs counts too
+            self.statuses.probe_next(effect.svcname, effect.discards_running)
         elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
             self.fence(effect)
         elif isinstance(effect, fx.ResetNode):

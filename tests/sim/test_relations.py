@@ -13,7 +13,7 @@ from opensvc_hb.core.model import relations as model
 from opensvc_hb.core.model.states import Verb
 from opensvc_hb.core.queries import relations
 from opensvc_hb.core.rules import related
-from opensvc_hb.core.services import related_moves
+from opensvc_hb.core.services import related_moves, stop_order
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
@@ -247,7 +247,7 @@ def test_circular_anti_affinity_does_not_move_services_endlessly():
     assert cluster.at("-> STARTING") < cluster.world.now - 10
 
 
-@pytest.mark.parametrize("verb", ["switch", "stop", "freeze-stop", "off"])
+@pytest.mark.parametrize("verb", ["stop", "freeze-stop", "off"])
 def test_parent_service_stops_only_together_with_its_dependents_and_after_them(verb):
     """The refusal has the command that works."""
     cluster = Cluster("db/children/web,web/parents/db", "db,web")
@@ -261,7 +261,7 @@ def test_parent_service_stops_only_together_with_its_dependents_and_after_them(v
 def test_turning_parent_service_off_waits_for_dependent_on_another_node_unless_forced():
     """No other command can stop that child from here."""
     cluster = Cluster("db/children/web", "db,web@deb2+deb1")
-    assert cluster.command("switch db")[0].text.endswith("hbmgr switch db --force")
+    assert cluster.command("stop db")[0].text.endswith("hbmgr stop db --force")
     assert codes(cluster.command("off db,web")) == {ExitCode.DONE}
     assert cluster.at("db", "stop done") - cluster.at("web", "stop done") >= 0.5
     cluster.command("on db,web")
@@ -336,7 +336,7 @@ BROKEN = {
     ),
     "R8 chase": (
         test_circular_anti_affinity_does_not_move_services_endlessly,
-        Edit(related_moves._best_peer, "for svc in apart", "for svc in ()"),
+        Edit(related_moves._welcoming_peers, "for other in apart", "for other in ()"),
     ),
     "R9": (
         test_service_whose_parent_is_turned_off_raises_alarm_and_starts_only_if_forced,
@@ -344,7 +344,7 @@ BROKEN = {
     ),
     "R10": (
         lambda: test_parent_service_stops_only_together_with_its_dependents_and_after_them("stop"),
-        Edit(related_moves.running_children, "return children", "return []"),
+        Edit(stop_order.running_children, "return children", "return []"),
     ),
     "R10 off": (
         test_turning_parent_service_off_waits_for_dependent_on_another_node_unless_forced,
@@ -352,15 +352,15 @@ BROKEN = {
     ),
     "R11": (
         lambda: test_colocated_services_switch_together_to_a_node_that_can_run_all_of_them("db"),
-        Edit(related_moves.move_group, "in colocated_names", "in ()"),
+        Edit(related_moves.move_group, "in group[1:]", "in ()"),
     ),
     "R12": (
-        lambda: test_parent_service_stops_only_together_with_its_dependents_and_after_them("switch"),
-        Edit(turn.begin_stop, "if is_planned and", "if False and"),
+        lambda: test_parent_service_stops_only_together_with_its_dependents_and_after_them("stop"),
+        Edit(turn.order_stop, "if is_planned and", "if False and"),
     ),
     "R12 lease": (
         test_parent_service_stops_without_waiting_for_its_dependent_when_lease_expires,
-        Edit(related_moves._awaited_child, " or lost_lease", ""),
+        Edit(stop_order._may_wait, " or lost_lease", ""),
     ),
     "priority": (
         test_services_ready_to_start_at_the_same_time_start_in_priority_order,

@@ -286,7 +286,9 @@ def _add_check(add_command: AddCommandParser) -> None:
     _value(sim_parser, "--seed", "N", "same seed, same trace", type=_as_count, default=1)
     _value(sim_parser, "--steps", "N", "events given to a node (%(default)s)", type=_as_count, default=20_000)
     fault_profiles = "quiet lossy partition disk chaos resources reload"
-    fault_profiles += " wishes ears fences reserved silences suspended twins copies placement confirmed"
+    fault_profiles += (
+        " wishes ears fences reserved silences suspended twins copies placement groups confirmed"
+    )
     sim_parser.add_argument(
         "--faults", choices=fault_profiles.split(), default="chaos", help="what goes wrong (chaos)"
     )

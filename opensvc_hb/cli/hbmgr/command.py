@@ -33,7 +33,7 @@ from opensvc_hb.cli.hbmgr.asking import (
 from opensvc_hb.cli.hbmgr.history.events import show_events
 from opensvc_hb.cli.hbmgr.keygen import make_key
 from opensvc_hb.cli.hbmgr.status.command import show_links, show_metrics, show_status
-from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root, node_name, root
 
 # These commands fail at once on an unconfigured node, instead of complaining about each missing file.
@@ -154,24 +154,14 @@ def _confirm_dead(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return send_order(options, node_root, message)
 
 
-def _switch_risky_services(root: Root, risky_services: Sequence[str]) -> None:
-    """Switch the services whose start elsewhere may fail: they can come back only while this daemon runs."""
-    alarms = query_daemon(root, {"request": "status"}).get("status", {}).get("alarms", ())
-    failed_services = [alarm["service"] for alarm in alarms if alarm.get("id") == "peer-start-failed-earlier"]
-    reply = query_daemon(root, {"request": "instances", "services": [*risky_services, *failed_services]})
-    for name in (name for name, inst in reply.get("instances", {}).items() if inst["state"] == "STARTED"):
-        switch_request = {"request": "command", "verb": "switch", "services": [name], "reason": "hbmgr leave"}
-        answer = query_daemon(root, switch_request, COMMAND_LIMIT_S)
-        if answer.get("code") == ExitCode.FAILED:
-            raise HbError(f"{answer['text']}\nThis node has not left. Repair that, or: hbmgr leave --force")
-
-
 def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
-    if not options.force:
-        _switch_risky_services(node_root, _check_stop(options, node_root, None))
+    message: dict[str, Any] = {"request": "leave", "may_stay": not options.force}
+    doubtful = _check_stop(options, node_root, None)
+    if doubtful:
+        message["doubtful"] = doubtful
     _warn_of_downtime(options, node_root, None)
     with _show_progress(options, node_root, None):
-        return send_order(options, node_root, {"request": "leave", "may_stay": not options.force})
+        return send_order(options, node_root, message)
 
 
 def _run_standby(options: argparse.Namespace, node_root: Root) -> ExitCode:

@@ -89,7 +89,12 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     node_steps.must_be_root()
     status: NodeStatus = query(root, {"request": "status"})["status"]
     require_current_daemon(root, status)
-    source, peer = _choose_nodes(status, name)
+    source = _running_node(status, name)
+    trip = query(root, {"request": "round-trip", "service": name, "from": source})
+    peer = trip["node"]
+    if not peer:
+        raise SetupRefused(f"no other node can take {name}, so nothing was moved: {trip['why_not']}")
+    members = [member for member in trip["group"] if member in status["services"]]
     deadline = time.monotonic() + VERSION_LIMIT_S
     for node in (node for node in (source, peer) if node in status["peers"]):
         # An old peer reports no version. The daemon knows that only one timeout after it first hears it.
@@ -100,7 +105,11 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
             status = query(root, {"request": "status"})["status"]
         if status["peers"][node]["version"] == "":  # it would ignore the request to move the service
             raise SetupRefused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
-    ports = _check_target(root, status["node"], peer, service_status(status, name)["service"], proc)
+    ports: list[Sequence[str]] = []
+    for member in members:
+        ports += _check_target(root, status["node"], peer, status["services"][member]["service"], proc)
+    if trip["group"][1:]:
+        proc.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
 
     def switch_to(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
@@ -110,7 +119,7 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     def move_back() -> None:
         # Wait for the interrupted move to end, because the daemon carries on with it.
         deadline = time.monotonic() + COMMAND_LIMIT_S
-        while _UNDER_WAY.intersection(_instance_states(root, name).values()) and time.monotonic() < deadline:
+        while any(_is_under_way(root, member) for member in members) and time.monotonic() < deadline:
             time.sleep(0.2)
         switch_to(source)
 
@@ -164,8 +173,8 @@ def _check_target(root: Root, own_node: str, target: str, svcname: str, proc: Pr
     return ports
 
 
-def _choose_nodes(status: NodeStatus, name: str) -> tuple[str, str]:
-    """Return the node that runs a service, and the first one that could take it; raises SetupRefused."""
+def _running_node(status: NodeStatus, name: str) -> str:
+    """Return the node that runs a service; raises SetupRefused."""
     service = service_status(status, name)
     if not service:
         raise SetupRefused(f"{name}: no such service here (have {', '.join(status['services']) or 'none'})")
@@ -173,14 +182,11 @@ def _choose_nodes(status: NodeStatus, name: str) -> tuple[str, str]:
     up_nodes = [node for node, state in states.items() if state == "STARTED"]
     if len(up_nodes) != 1:
         raise SetupRefused(f"{name} must run on one node for this, and is {_states_text(states)}")
-    blockers = {node: service.get("cannot_start", {}).get(node) for node in states if node not in up_nodes}
-    ready_nodes = [node for node in blockers if states[node] == "STOPPED" and not blockers[node]]
-    if not ready_nodes:
-        why = "; ".join(problem or f"it is {states[node]} on {node}" for node, problem in blockers.items())
-        raise SetupRefused(f"no other node can take {name}, so nothing was moved: {why or 'it has one node'}")
-    # Prefer this node as the target, because its own journal then records the times and the reason of the
-    # move.
-    return up_nodes[0], status["node"] if status["node"] in ready_nodes else ready_nodes[0]
+    return up_nodes[0]
+
+
+def _is_under_way(root: Root, name: str) -> bool:
+    return not _UNDER_WAY.isdisjoint(_instance_states(root, name).values())
 
 
 def _instance_states(root: Root, name: str) -> dict[str, str]:

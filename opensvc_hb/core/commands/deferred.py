@@ -21,13 +21,16 @@ from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, ActionVerb, State, Verb
+from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.services import checks
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
 from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
 
 _ALL_STATES = frozenset(State)
 _NOT_STARTED = frozenset({State.STOPPED, State.UNKNOWN})
+_MOVE_VERBS = (Verb.SWITCH, Verb.GIVEBACK)
 
 # Verbs whose result depends on the peers' states, each with the local states in which it does.
 _DEPENDS_ON_PEERS: Mapping[Verb, frozenset[State]] = {
@@ -54,8 +57,7 @@ def enqueue_order(turn: Turn, command: Order) -> None:
 def run_ready_orders(turn: Turn) -> None:
     """Carry out the orders, except those that must wait."""
     queued_orders: list[Order] = []
-    rank = turn.config.relations.stop_order  # children first, so that their parents find them stopping
-    for order in sorted(turn.state.deferred_orders, key=lambda it: rank.get(getattr(it, "service", ""), -1)):
+    for order in sorted(turn.state.deferred_orders, key=lambda order: _order_rank(turn, order)):
         if turn.state.phase in UNDECIDED_PHASES or _order_must_wait(turn, order, queued_orders):
             queued_orders.append(order)
         elif isinstance(order, PeerConfirmedDead):
@@ -65,6 +67,26 @@ def run_ready_orders(turn: Turn) -> None:
             instance_commands.run_command(turn, order)
     if len(queued_orders) < len(turn.state.deferred_orders):
         turn.update(deferred_orders=tuple(queued_orders))
+
+
+def _order_rank(turn: Turn, order: Order) -> tuple[int, int]:
+    """Return a sort key: children stop before their parents; a move begins with those that others join."""
+    if isinstance(order, PeerConfirmedDead):
+        return -1, 0
+    graph = turn.config.relations
+    number = graph.stop_order.get(order.service, -1)
+    if order.verb in _MOVE_VERBS and order.service in graph.tied:
+        group = running_group(turn.current(), order.service, turn.config.node, with_leaders=False)
+        return len(graph.stop_order), -len(group)
+    return number, 0
+
+
+def _awaits_checks(turn: Turn, command: CommandGiven) -> bool:
+    """Ask for fresh checks before a move; tell whether the command must wait for them."""
+    if command.verb not in _MOVE_VERBS or command.force or turn.is_stopping:
+        return False
+    names = turn.config.relations.tied.get(command.service, (command.service,))
+    return not checks.ask_again(turn, names, command.at)
 
 
 def _drop_superseded(turn: Turn, queued_orders: list[Order], later: CommandGiven) -> list[Order]:
@@ -97,9 +119,9 @@ def _order_must_wait(turn: Turn, command: Order, deferred: list[Order]) -> bool:
     if instance is None:
         return False
     is_blocked = _cancel_restart(turn, instance, command.verb) or _awaits_child(turn, command, deferred)
-    return is_blocked or not (
-        instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, command)
-    )
+    if is_blocked or not instance.verified or not _lease_is_known(turn, instance):
+        return True
+    return not _peers_are_known(turn, instance, command) or _awaits_checks(turn, command)
 
 
 def _peers_are_known(turn: Turn, instance: Instance, command: CommandGiven) -> bool:

@@ -12,6 +12,7 @@ The target itself (`on`, `off`, `hold`, `retry`) is set by `target_commands`.
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import Callable, Mapping
 
 from opensvc_hb.core.commands import target_commands
@@ -36,21 +37,19 @@ from opensvc_hb.core.model.states import (
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.peers.fencing import declare_dead
 from opensvc_hb.core.peers.openha_peer import never_starts
+from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
-from opensvc_hb.core.queries.ranking import ranked_nodes
-from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
+from opensvc_hb.core.queries.ranking import choose_node, nodes_before
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import (
-    failed_check,
     refusal,
-    switch_error,
     thaw_hint,
-    why_no_candidate,
 )
 from opensvc_hb.core.rules.related import RULE_SENTENCES
 from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.core.services import related_moves, remote_switch
+from opensvc_hb.core.services import checks, related_moves, remote_switch, stop_order
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE, is_frozen_in_agent
 from opensvc_hb.core.services.negotiation import matching_rule, request_start, start
 from opensvc_hb.core.services.target_sync import freeze_of, frozen_by_target
@@ -120,11 +119,11 @@ def _blocking_children(turn: Turn, instance: Instance, event: CommandGiven) -> s
     state, name, is_off_verb = turn.current(), instance.service, event.verb is Verb.OFF
     if event.force or not (is_off_verb or event.verb in (Verb.STOP, Verb.FREEZE_STOP)):
         return ""
-    children = related_moves.running_children(state, [name])
+    children = stop_order.running_children(state, [name])
     if is_off_verb:
         children = [child for child in children if not target_commands.is_target_off(turn, child.other)]
     is_up = nodes_in(state, name) if is_off_verb else instance.state is State.STARTED
-    return related_moves.running_children_text(state, name, children, event.verb.value) if is_up else ""
+    return stop_order.running_children_text(state, name, children, event.verb.value) if is_up else ""
 
 
 def _target_conflict(instance: Instance, verb: Verb) -> str:
@@ -271,9 +270,11 @@ def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         turn.reply(event.command_id, ExitCode.DONE, f"{name}: already STARTED on {peer.node}")
         return
     else:
-        reason = remote_switch.switch_obstacle(turn, instance, event.to)
+        reason = remote_switch.switch_obstacle(turn, instance, peer.node, event.to)
         if not reason:
-            remote_switch.request_switch(turn, _add_waiter(turn, instance, event), peer, event)
+            remote_switch.request_switch(
+                turn, _add_waiter(turn, instance, event), peer, event.to, event.who or "operator"
+            )
             return
         reason = f"it stays on {peer.node}: {reason}"
     _reply_error(turn, event, ExitCode.REFUSED, reason)
@@ -284,8 +285,8 @@ def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.switchover.until is None:
         _switch_remote(turn, instance, event)
         return
-    if (instance.state, instance.since, instance.switchover.rule_id) == (State.STOPPING, turn.now, "R11"):
-        _add_waiter(turn, instance, event)  # this command has just moved the service along with its group
+    if _has_just_joined_move(turn, instance):
+        _add_waiter(turn, instance, event)
         return
     if instance.state is not State.STARTED or instance.action is not None:
         _refuse_for_state(turn, instance, event)
@@ -293,37 +294,49 @@ def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if event.to == turn.config.node:
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
         return
-    reason = switch_error(turn.current(), instance.service, event.to, event.force) if event.to else ""
-    no_taker = "" if event.to else why_no_candidate(turn.current(), instance.service, event.force)
-    to_node, tie_error = related_moves.pick_dest_node(turn.current(), instance.service, event.to, event.force)
-    if reason or no_taker or tie_error:
-        reason = reason or (f"since nobody could take it: {no_taker}" if no_taker else f"because {tie_error}")
+    state = turn.current()
+    name = instance.service
+    group = running_group(state, name, turn.config.node, with_children=not event.force)
+    choice = remote_switch.choose_for_switch(state, group, turn.config.node, event.to, event.force)
+    if not choice.node:
+        reason = choice.why_not if event.to else f"since nobody could take it: {choice.why_not}"
         _reply_error(turn, event, ExitCode.REFUSED, f"it stays here, {reason}")
         return
-    instance = _add_waiter(turn, instance, event)
-    related_moves.move_group(turn, instance, to_node, _command_text(event), force=event.force)
+    _add_waiter(turn, instance, event)
+    # For any other service, each node that can start it after the stop is a success.
+    is_bound = name in turn.config.relations.neighbours or checks.has_checks(state, name)
+    to_node = choice.node if is_bound else event.to
+    related_moves.move_group(turn, group, to_node, _command_text(event), force=event.force)
+
+
+def _has_just_joined_move(turn: Turn, instance: Instance) -> bool:
+    """Tell whether the same command has just moved a service along with its group."""
+    return (instance.state, instance.since, instance.switchover.rule_id) == (State.STOPPING, turn.now, "R11")
 
 
 def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    """Handle `giveback`: switch the service to the best node that can take it, wherever it runs."""
-    name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
+    """Handle `giveback`: switch the service's group to its best node, wherever it runs."""
+    name = instance.service
+    switch = replace(event, verb=Verb.SWITCH, reason=event.reason or "giveback")
+    if _has_just_joined_move(turn, instance):
+        _add_waiter(turn, instance, switch)
+        return
+    peer = remote_switch.running_peer(turn, name)
     owner = turn.config.node if instance.state in UP else "" if peer is None else peer.node
-    reason, obstacle_text = event.reason or "giveback", ""
-    for node in ranked_nodes(turn.current(), name) if owner else ():
-        if node == owner:
-            break
-        reason_text = remote_switch.switch_obstacle(turn, instance, node)
-        if relation := unmet(turn.current(), name, node):  # a relation rules this node out
-            reason_text = f"not on {node}: {describe(turn.current(), relation)}"
-        if not reason_text:
-            _handle_switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
-            return
-        obstacle_text += f"; {reason_text}"
-    for node in turn.config.services[name].nodes:
-        if node != owner and (failure := failed_check(turn.current(), name, node)):
-            obstacle_text += f"; on {node}, {failure}"
-    message = f"it stays on {owner}, its best node now" if owner else "it runs on no node that is heard"
-    turn.reply(event.command_id, ExitCode.DONE, f"{name}: {message}{obstacle_text}")
+    if not owner:
+        turn.reply(event.command_id, ExitCode.DONE, f"{name}: it runs on no node that is heard")
+        return
+    state = turn.current()
+    group = running_group(state, name, owner, with_leaders=False)
+    better_nodes = nodes_before(state, group, owner, ignores_checks=event.force)
+    node = choose_node(state, group, better_nodes, event.force).node
+    if node:
+        _handle_switch(turn, instance, replace(switch, to=node))
+        return
+    earlier_nodes = takewhile(lambda other: other != owner, turn.config.services[name].nodes)
+    reasons = [choose_node(state, group, [other]).why_not for other in earlier_nodes]
+    message = "; ".join([f"it stays on {owner}, its best node now", *filter(None, reasons)])
+    turn.reply(event.command_id, ExitCode.DONE, f"{name}: {message}")
 
 
 def _handle_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:

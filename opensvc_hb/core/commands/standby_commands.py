@@ -17,6 +17,7 @@ from opensvc_hb.core.model.target import one_line
 from opensvc_hb.core.queries.standby import no_peer_can_run
 from opensvc_hb.core.queries.takeover_candidates import refusal, why_no_candidate
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
+from opensvc_hb.core.services import checks
 from opensvc_hb.core.services.placement import wanted_move
 from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.core.writers import pending_stop
@@ -63,12 +64,14 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
 
 def process_orders(turn: Turn) -> None:
     """Give the operators' orders, advance this node's own standby, and answer the operators."""
+    _ask_for_checks(turn)
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
         return  # an unheard peer may know a newer order, or be able to take a service
     waiting = turn.state.standby_commands
     commands = [c if c.order.number else replace(c, order=_issue_order(turn, c.order)) for c in waiting]
     order = order_for(turn.state.standby, turn.config.node)
-    if order.is_entering and turn.state.phase is Phase.RUNNING:
+    _ask_for_checks(turn)
+    if order.is_entering and turn.state.phase is Phase.RUNNING and not turn.state.standby_awaits_checks:
         _evacuate(turn, order)
     turn.update(standby_commands=())
     for command in commands:
@@ -76,6 +79,17 @@ def process_orders(turn: Turn) -> None:
             turn.reply(command.command_id, *answer)
         else:
             on_standby_command(turn, command)
+
+
+def _ask_for_checks(turn: Turn) -> None:
+    """Hold all moves of a standby until the checks have run again, so that a refusal moves nothing."""
+    must_wait = False
+    if order_for(turn.state.standby, turn.config.node).is_entering:
+        running = [name for name, instance in turn.instances.items() if instance.state in UP]
+        must_wait = not checks.ask_again(turn, running, turn.state.standby_at)
+    if must_wait != turn.state.standby_awaits_checks:
+        turn.update(standby_awaits_checks=must_wait)
+        turn.mark_all_dirty()
 
 
 def _issue_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
@@ -119,6 +133,8 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
         if move is None:
             return refusal(state, name) or f"it is {instance.state.name} on {state.config.node}"
         return move.text if move.is_alarm else None
+    if instance.switchover.must_return and instance.since >= state.standby_at:
+        return instance.switchover.failure
     states = {peer.state_of(name) for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE}
     if states & UP or instance.state is State.FROZEN_STOP or obstacle(state.config.services[name], instance):
         return ""

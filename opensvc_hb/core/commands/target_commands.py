@@ -39,7 +39,7 @@ TARGET_BY_VERB: Mapping[Verb, TargetState] = {
 CONSENT_RULE_ID = "U7"  # the rule that waits for an operator under `takeover = ask`; `on` gives consent
 
 # Rules that block a start only for a limited time, so the reply keeps waiting.
-_TRANSIENT_RULE_IDS = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1", "Y2"})
+_TRANSIENT_RULE_IDS = frozenset({"Q1", "S3", "S4", "U1", "U2", "U3", "U9", "W1", "Y2"})
 
 # The reply waits at most this many times the start and stop limits, because nodes may retry for ever.
 START_ATTEMPTS_AWAITED = 2
@@ -75,7 +75,9 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     service = turn.config.services[name]
     wait_limit_s = START_ATTEMPTS_AWAITED * (service.start_limit_s + service.stop_limit_s)
     waiter = Waiter(event.command_id, event.verb, deadline=turn.now + wait_limit_s)
-    instance = next_start.clear_start_waits(instance) if service.relations else instance
+    instance = (
+        next_start.clear_start_waits(instance) if service.relations or service.required_checks else instance
+    )
     turn.put(replace(instance, pending=(*instance.pending, waiter)))
 
 

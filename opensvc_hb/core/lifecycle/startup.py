@@ -27,7 +27,7 @@ from opensvc_hb.core.peers import duplicate_node, restart_promises
 from opensvc_hb.core.peers.membership import new_peer
 from opensvc_hb.core.queries.owners import uninformed_peers
 from opensvc_hb.core.rules import retry
-from opensvc_hb.core.turn import Turn, stop_verb
+from opensvc_hb.core.turn import Turn, order_stop, stop_verb
 from opensvc_hb.core.writers import instance_health, pending_stop
 from opensvc_hb.core.writers.next_start import with_last_error
 
@@ -142,6 +142,7 @@ def _after_boot(record: StoredInstance, now: float) -> StoredInstance:
     state = State.FROZEN_STOP if ends_frozen else State.STOPPED
     sequence = record.state_sequence + (state is not record.state)
     moves = (now,) * len(record.moves)  # the downtime is unknown, so count all earlier moves as made now
+    record = replace(record, failbacks=(now,) * len(record.failbacks), moving_to="", stops_children=False)
     return replace(record, state=state, state_sequence=sequence, ends_as=None, moves=moves)
 
 
@@ -173,10 +174,13 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
-        monitored=MonitoredResources(moves=move_times, owed_to=frozenset(record.owed_to)),
+        monitored=MonitoredResources(
+            moves=move_times, owed_to=frozenset(record.owed_to), failbacks=record.failbacks
+        ),
         uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new_svc),
     )
     instance = pending_stop.set_outcome(instance, record.ends_as, freeze if will_freeze else None)
+    instance = pending_stop.stop_children_first(instance, record.stops_children)
     instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
     turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, stored_state, VERIFY_LIMIT_S)
 
@@ -196,18 +200,23 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     failed, start_failed = new_state is State.STOP_FAILED, new_state is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
     instance = pending_stop.set_outcome(instance, ends_as if failed else None, freeze if failed else None)
+    instance = pending_stop.stop_children_first(
+        instance, is_half_stopped and instance.pending_stop.stops_children
+    )
     if start_failed:
         instance = retry.note_failure(turn.current(), instance, turn.now)
     elif avail is Avail.UP and new_state in UP:
         instance = with_last_error(instance, None)
     after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)
     is_unknown = avail is Avail.UNKNOWN and new_state is State.FROZEN_STOP
+    # The peers must read the entry again: the last daemon's results of checks are gone.
+    is_news = new_state is not stored_state or bool(turn.config.services[instance.service].required_checks)
     # An adopted running instance keeps its epoch, because this is no new start.
     instance = replace(
         instance_health.note_adoption(instance, after_boot, is_unknown),
         verified=True,
         state=new_state,
-        state_sequence=instance.state_sequence + (new_state is not stored_state),
+        state_sequence=instance.state_sequence + is_news,
         resources=avail,
         freeze=freeze if new_state in FROZEN else None,
         freeze_seq=turn.next_sequence if new_state is State.FROZEN_START else None,
@@ -221,9 +230,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     facts = Facts(before=stored_state.name, after=new_state.name)
     turn.journal(instance.service, "adopt", text, reason, facts=facts)
     if is_half_stopped:
-        limit_s = turn.config.services[instance.service].stop_limit_s
         verb = stop_verb(turn, instance, Purpose.SWITCHOVER)
-        turn.run(instance, verb, Purpose.SWITCHOVER, State.STOPPED, limit_s)
+        order_stop(turn, instance, verb, Purpose.SWITCHOVER, State.STOPPED, is_planned=True)
     prune_inherited(turn)
     turn.persist()
     turn.send()

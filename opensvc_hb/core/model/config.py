@@ -272,6 +272,11 @@ class Config:
                 slot_by_node.setdefault(link.node, link)
         return slot_by_node if all(node in slot_by_node for node in self.nodes) else {}
 
+    def check_limit_s(self, name: str) -> float:
+        """Return how long a node may take to check again: a running call and a new one, each tried twice."""
+        slack_s = max(self.longest_timeout_s, self.policies.monitor_interval_s)
+        return 4 * self.services[name].check_timeout_s + slack_s
+
     def reaches_one_peer(self, link: Link) -> bool:
         """Tell whether a link reaches only one of several peers: unicast, with more than two nodes."""
         return link.type is LinkType.UNICAST and len(self.nodes) > 2

@@ -153,6 +153,7 @@ class ProbeService:
 
     service: str
     svcname: str
+    discards_running: bool = False  # whether the result of an evaluation that has already begun is too old
 
 
 @dataclass(frozen=True)

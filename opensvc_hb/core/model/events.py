@@ -309,7 +309,7 @@ class StopKind(enum.Enum):
 
     RESTART = "restart"  # the services keep running; peers wait up to `restart_within` for the daemon
     LEAVE = "leave"  # the node leaves: its instances stop first, then the peers may start them at once
-    TRY_LEAVE = "try to leave"  # like LEAVE, but the node stays if a service does not stop
+    TRY_LEAVE = "try to leave"  # like LEAVE, but the node stays if a service cannot move well
 
 
 @dataclass(frozen=True)
@@ -318,6 +318,7 @@ class DaemonStopping(Event):
 
     kind: StopKind
     command_id: Optional[int] = None
+    doubtful: tuple[str, ...] = ()  # for TRY_LEAVE: the svcnames whose start on another node is in doubt
 
 
 @dataclass(frozen=True)

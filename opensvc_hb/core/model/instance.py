@@ -9,9 +9,10 @@ from typing import Optional
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
+from opensvc_hb.core.model.messages import NO_RESULT
 from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
-from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.core.model.target import TargetOrder
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.target import TargetOrder, one_line
 
 
 @dataclass(frozen=True)
@@ -129,6 +130,7 @@ class SwitchRequest:
     who: str
     deadline: float
     is_accepted: bool = False  # whether the peer's instance is stopping or stopped; withdraws the request
+    group: tuple[str, ...] = ()  # the services that are expected to move, this one included
 
 
 @dataclass(frozen=True)
@@ -144,6 +146,7 @@ class PendingStop:
     final_state: Optional[State] = None
     retry_until: Optional[float] = None  # until when the failed stop of a planned move is retried
     why_stayed: str = ""  # the reason why a planned move was given up; set only in STARTED
+    stops_children: bool = False  # whether the children on all nodes stop first; set only in STOPPING
 
 
 @dataclass(frozen=True)
@@ -183,6 +186,9 @@ class Switchover:
     rule_id: str = ""  # the rule that began the last move; "" if an operator did
     request: Optional[SwitchRequest] = None  # our request to the peer that runs the service
     answered: tuple[tuple[str, int], ...] = ()  # (peer, sequence) of the switch requests last answered
+    group: tuple[str, ...] = ()  # all members of the last move; () for a service that is tied to none
+    failure: str = ""  # the reason why the last hand-over failed; "" if it has not
+    must_return: bool = False  # whether the group's move has failed, and the service is to be asked back
 
 
 @dataclass(frozen=True)
@@ -196,11 +202,22 @@ class Move:
     is_alarm: bool = False
     is_counted: bool = True  # whether `max_moves` counts and limits the move
     is_serial: bool = False  # whether the move waits while another service stops here or is handed over
+    group: tuple[str, ...] = ()  # the services that move; set whenever `to` is
     since: float = 0.0  # since when the rule and the target node have been the same; not set by planners
 
     @property
     def due_at(self) -> float:
         return self.since + self.delay_s if self.to else math.inf
+
+
+@dataclass(frozen=True)
+class CheckRound:
+    """The requests that all nodes check a service again, numbered across the cluster."""
+
+    requested: int = 0  # this node's last request; 0 for none
+    requested_at: float = -math.inf  # the time of that request
+    running: int = 1  # the highest request of any node; the next result answers it
+    answered: int = 0  # the request that the last result has answered; 0 before the first result
 
 
 @dataclass(frozen=True)
@@ -213,6 +230,7 @@ class InstanceHealth:
     failed_check: str = ""  # the check that makes this node unfit, beginning with its ID; "" for none
     checks: tuple[ResourceReport, ...] = ()  # the last result of each check
     passing_since: Optional[float] = None  # since when the checks of this unfit node pass again
+    check_round: CheckRound = CheckRound()  # the requests for fresh results
     detail: str = ""  # the message of the last action, for people
     status_unknown: bool = False  # whether the probe of a frozen, stopped service failed; peers see UNKNOWN
     force_started: bool = False  # whether the service is up only according to `force-start`; no restarts
@@ -254,6 +272,23 @@ def has_released(instance: Instance) -> bool:
     """Tell whether a switch has stopped an instance; on a drained node the agent's freeze follows at once."""
     frozen_by_agent = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
     return instance.state is State.STOPPED or (instance.state is State.FROZEN_STOP and frozen_by_agent)
+
+
+def is_switching(instance: Instance) -> bool:
+    """Tell whether an instance stops for a switch, or waits for the other node's start."""
+    is_stopping = instance.action is not None and instance.action.purpose is Purpose.SWITCHOVER
+    return is_stopping or instance.switchover.until is not None
+
+
+def check_without_result(service: Service, instance: Instance) -> str:
+    """Return the first required check that cannot run on this node or has not run; "" for none."""
+    for rid in service.required_checks:
+        report = next((report for report in instance.health.checks if report.rid == rid), None)
+        if report is None:
+            return f"{rid} {NO_RESULT}"
+        if report.status is ProbeStatus.UNKNOWN:
+            return one_line(f"{rid} cannot run ({report.detail})")
+    return ""
 
 
 def obstacle(service: Service, instance: Instance) -> str:

@@ -31,6 +31,7 @@ UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 PROBING = "?"  # a value of `Entry.problem`: the running service is being probed after `hbmgr on`
 # Prefix in `Entry.switch_request`: the rest is the reason why a move was given up. Older releases ignore it.
 STAYED = "- "
+NO_RESULT = "has no result yet"  # the end of an `Entry.unproven_check` whose check has not run
 
 
 @dataclass(frozen=True)
@@ -57,6 +58,12 @@ class Entry:
     switch_request: str = ""  # asks a peer to move the service: `EPOCH NODE WHO`; bumps `state_sequence`
     monitor_moves: int = 0  # how many automatic moves the sender began recently; bumps `state_sequence`
     start_failed: bool = False  # whether the last start on the sender failed; bumps `state_sequence`
+    # The following fields are not part of the digest either, and older releases do not send them.
+    unproven_check: str = ""  # the check that cannot run or has no result; bumps `state_sequence`
+    check_request: int = 0  # the sender's last request that all nodes check again; bumps `state_sequence`
+    check_answer: int = 0  # the highest request that the sender's checks have answered; bumps it too
+    followers: str = ""  # the services that name this one in `hard_affinity`, separated by blanks
+    stops_children: bool = False  # whether the service stops for a move, and its children must stop first
 
     @property
     def failed_resources(self) -> str:

@@ -47,6 +47,7 @@ class MonitoredResources:
     resources: tuple[WatchedResource, ...] = ()
     moves: tuple[float, ...] = ()  # the times of the moves that this node began by itself, oldest first
     owed_to: frozenset[str] = frozenset()  # preferred nodes that were away, and so get a failback
+    failbacks: tuple[float, ...] = ()  # the times of the failbacks that this node began, oldest first
     paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
     is_prepared: bool = False  # `pre_monitor_action` has run
 

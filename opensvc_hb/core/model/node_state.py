@@ -343,6 +343,16 @@ class DuplicateSigns:
 
 
 @dataclass(frozen=True)
+class LeaveOrder:
+    """An operator's `leave` that may still be refused. Only `leave_command` fills it."""
+
+    command_id: Optional[int]
+    given_at: float
+    doubtful: tuple[str, ...]  # the svcnames whose start on another node is in doubt
+    switched: Optional[tuple[str, ...]] = None  # the services that are switched first; None until decided
+
+
+@dataclass(frozen=True)
 class Shutdown:
     """The request to stop this daemon. Only `shutdown` fills it."""
 
@@ -400,6 +410,8 @@ class NodeState:
     shutdown: Shutdown = Shutdown()  # the request to stop this daemon
     standby: StandbyOrders = ()  # the newest standby or online order for each node; saved in the store
     standby_at: float = 0.0  # when this daemon learned the standby order for its own node
+    standby_awaits_checks: bool = False  # whether this node's standby waits for fresh results of checks
+    leave: Optional[LeaveOrder] = None  # the leave that precedes this daemon's shutdown
     standby_commands: tuple[StandbyGiven, ...] = ()  # the commands that wait for an answer
 
     def in_standby(self, node: str = "") -> bool:

@@ -25,6 +25,7 @@ class RelationKind(enum.Enum):
 NEEDS = (RelationKind.PARENT, RelationKind.WITH)  # relations that need the other service up first
 HARD = (*NEEDS, RelationKind.APART)
 SOFT = (RelationKind.RATHER_WITH, RelationKind.RATHER_APART)
+TIES = (RelationKind.WITH, RelationKind.CHILD)  # relations by which services move together
 
 
 class Relation(NamedTuple):
@@ -43,12 +44,17 @@ class RelationGraph:
     neighbours: Mapping[str, Collection[str]]  # for each service, the services related to it either way
     circles: Sequence[Sequence[str]]  # dependency cycles, as [a, b, a]; their relations are ignored
     stop_order: Mapping[str, int]  # a service has a higher number than its `children`
+    tied: Mapping[str, Sequence[str]]  # for each service, all that a chain of `TIES` joins to it, and itself
 
     def named(self, name: str, *kinds: RelationKind) -> list[Relation]:
         return [relation for relation in self.of.get(name, ()) if relation.kind in kinds]
 
     def names(self, name: str, other: str, *kinds: RelationKind) -> bool:
         return any(relation.other == other for relation in self.named(name, *kinds))
+
+    def naming(self, name: str, kind: RelationKind) -> list[str]:
+        """Return the services whose files name this one in a keyword."""
+        return sorted(other for other in self.neighbours.get(name, ()) if self.names(other, name, kind))
 
 
 def make_graph(stated: Mapping[str, Sequence[Relation]], hb_names: Mapping[str, str]) -> RelationGraph:
@@ -64,7 +70,18 @@ def make_graph(stated: Mapping[str, Sequence[Relation]], hb_names: Mapping[str, 
     for name, other in ((key, relation.other) for key in by_name for relation in by_name[key]):
         neighbours.setdefault(name, set()).add(other)
         neighbours.setdefault(other, set()).add(name)
-    return RelationGraph(by_name, neighbours, cycles, {name: index for index, name in enumerate(stop_order)})
+    stop_numbers = {name: index for index, name in enumerate(stop_order)}
+    return RelationGraph(by_name, neighbours, cycles, stop_numbers, _tied_services(by_name))
+
+
+def _tied_services(by_name: Mapping[str, Sequence[Relation]]) -> dict[str, Sequence[str]]:
+    tied: dict[str, Sequence[str]] = {}
+    for name, relations in by_name.items():
+        for kind, other, _node in relations:
+            if kind in TIES:
+                joined = sorted({name, other, *tied.get(name, ()), *tied.get(other, ())})
+                tied.update(dict.fromkeys(joined, joined))
+    return tied
 
 
 def _break_cycles(

@@ -36,6 +36,9 @@ class StoredInstance:
     moves: tuple[float, ...] = ()  # the times of automatic moves, by the clock of the boot that stored them
     owed_to: tuple[str, ...] = ()  # the preferred nodes that were away, and get a failback
     start_error: Optional[str] = None  # the message of the last failed start, until a start succeeds
+    failbacks: tuple[float, ...] = ()  # the times of failbacks, by the same clock as `moves`
+    moving_to: str = ""  # the node to which the service's group is being switched; "" for none
+    stops_children: bool = False  # whether the pending stop waits for the children on all nodes
 
 
 @dataclass(frozen=True)

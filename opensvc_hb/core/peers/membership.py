@@ -205,13 +205,16 @@ def _note_table_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: B
     """Journal the peer's state changes, record its epochs, and re-evaluate the changed services."""
     for name, entry in table.items():
         previous = peer.table.get(name)
+        if entry.followers:  # a follower that has no file here may have changed
+            turn.dirty.add(name)
         if previous == entry:
             continue
         turn.dirty.add(name)
         instance = turn.instances.get(name)
         if instance is None:
             continue
-        if entry.failed_check and entry.state is State.STARTED:  # the check may fail here too: probe now
+        if entry.failed_check and entry.state is State.STARTED and not entry.check_answer:
+            # An older release makes no request, and expects this node to check at once.
             turn.effects.append(fx.ProbeService(name, turn.config.services[name].svcname))
         epoch = max(entry.epoch, entry.highest_epoch)
         if epoch > instance.highest_epoch:

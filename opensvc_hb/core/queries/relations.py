@@ -67,9 +67,10 @@ def unmet(state: NodeState, name: str, node: str, moving: Collection[str] = ()) 
     return next((relation for relation in relations if not holds(state, relation, node, moving)), None)
 
 
-def unmet_preferences(state: NodeState, name: str, node: str) -> int:
+def unmet_preferences(state: NodeState, name: str, node: str, moving: Collection[str] = ()) -> int:
     """Return how many soft relations of a service a node does not fulfil."""
-    return sum(not holds(state, relation, node) for relation in state.config.relations.named(name, *SOFT))
+    relations = state.config.relations.named(name, *SOFT)
+    return sum(not holds(state, relation, node, moving) for relation in relations)
 
 
 def excluded_by_relation(state: NodeState, name: str, node: str) -> str:

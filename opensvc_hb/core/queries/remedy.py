@@ -45,3 +45,8 @@ def command_for_peer(peer: Peer, service: str) -> str:
     peer_entry = peer.table.get(service)
     remedies = _OPENHA_REMEDIES if peer.is_openha else _REMEDIES if peer.follows_targets else _REMEDIES_0_1
     return "" if peer_entry is None else remedies.get(peer_entry.state, "").format(service)
+
+
+def switch_command_for_peer(peer: Peer, service: str) -> str:
+    """Return the command that moves a service away when typed on a peer; every release has `switch`."""
+    return f"openha service -A {service} freeze-stop" if peer.is_openha else f"hbmgr switch {service}"

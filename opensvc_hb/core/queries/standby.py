@@ -6,26 +6,32 @@ from typing import Optional
 
 from opensvc_hb.core.model.instance import Instance, Move
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState
-from opensvc_hb.core.model.standby import order_for
+from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import RUNS_OR_CHANGES, State
-from opensvc_hb.core.queries.ranking import ranked_nodes
-from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, why_no_candidate
+from opensvc_hb.core.queries.groups import widest_group
+from opensvc_hb.core.queries.ranking import choose_node, why_pinned
+from opensvc_hb.core.queries.takeover_candidates import may_report, refusal, why_no_candidate
 
 
 def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:
     """Return the move of a service that runs on a node in standby, or why the service stays."""
     if not state.in_standby():
         return None
-    text, to = order_for(state.standby, state.config.node).text, _best_peer(state, instance.service)
-    failure = instance.pending_stop.why_stayed if instance.since >= state.standby_at else ""
-    if to and not failure:
-        return Move("Y4", text, to, is_counted=False)
-    return Move("Y5", failure or why_no_candidate(state, instance.service), is_alarm=True)
-
-
-def _best_peer(state: NodeState, name: str) -> str:
-    peer_names = (node for node in ranked_nodes(state, name) if node in state.peers)
-    return next((node for node in peer_names if could_take(state, name, node, even_unfit=True)), "")
+    order = order_for(state.standby, state.config.node)
+    if state.standby_awaits_checks:
+        return Move("A9", f"{order.text}: the other nodes run their checks first")
+    group = widest_group(state, instance.service)
+    members = [state.instances[name] for name in group]
+    for member in members:
+        if member.pending_stop.why_stayed and member.since >= state.standby_at:
+            return Move("Y5", member.pending_stop.why_stayed, is_alarm=True)
+    if any(member.action is not None for member in members):
+        return Move("R10", f"{order.text}: it waits for an action of its group")
+    choice = choose_node(state, group, force=order.stage is Stage.FORCED)
+    reason = choice.why_not or why_pinned(state, group) or refusal(state, group[0])
+    if reason:
+        return Move("Y5", reason, is_alarm=True)
+    return Move("Y4", order.text, choice.node, is_counted=False, group=group)
 
 
 def no_peer_can_run(state: NodeState, name: str, now: float) -> bool:
@@ -37,4 +43,4 @@ def no_peer_can_run(state: NodeState, name: str, now: float) -> bool:
             awaits_peer = peer_is_probing or peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING)
             if awaits_peer or peer.state_of(name) in (*RUNS_OR_CHANGES, State.START_READY):
                 return False
-    return not _best_peer(state, name)
+    return bool(why_no_candidate(state, name))

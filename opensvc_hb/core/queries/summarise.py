@@ -11,9 +11,17 @@ from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model import messages
 from opensvc_hb.core.model.config import Protocol, Service
-from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Freeze, Instance, obstacle
+from opensvc_hb.core.model.instance import (
+    FROZEN_BY_AGENT,
+    Freeze,
+    Instance,
+    check_without_result,
+    is_switching,
+    obstacle,
+)
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, PROBING, STAYED, Entry, Table
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, PERMISSIVE, RUNS_OR_CHANGES, UP, ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import StoredInstance
@@ -193,12 +201,19 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         file_mtime=0 if service is None else service.file_at,
         switchover_to=instance.switchover.to if announces_switchover(service, instance) else "",
         switch_request=stay_reason if req is None or req.is_accepted else f"{req.epoch} {req.to} {req.who}",
+        unproven_check="" if service is None else check_without_result(service, instance),
+        check_request=instance.health.check_round.requested,
+        check_answer=instance.health.check_round.answered,
+        followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
+        stops_children=instance.pending_stop.stops_children,
     )
 
 
 def announces_switchover(service: Optional[Service], instance: Instance) -> bool:
     """Tell whether beats must name the node to which a service was switched."""
-    return instance.switchover.until is not None and service is not None and service.has_start_order
+    if instance.switchover.until is None or service is None:
+        return False
+    return service.has_start_order or bool(instance.switchover.group)
 
 
 def _file_digest(service: Optional[Service], instance: Instance) -> str:
@@ -240,6 +255,7 @@ def _stored_record(instance: Instance) -> StoredInstance:
     if instance.state is State.STOPPING and action is not None and action.success_state is State.FROZEN_STOP:
         final_state = action.success_state  # an ordered freeze must survive a restart or a power cut
     freeze = (instance.freeze if final_state is None else instance.pending_stop.freeze) or _NO_FREEZE
+    is_moving = is_switching(instance) or not instance.verified
     return StoredInstance(
         state=instance.state,
         state_sequence=instance.state_sequence,
@@ -257,4 +273,7 @@ def _stored_record(instance: Instance) -> StoredInstance:
         moves=tuple(map(math.ceil, instance.monitored.moves)),
         owed_to=tuple(sorted(instance.monitored.owed_to)),
         uninformed_peers=tuple(sorted(instance.uninformed)),
+        failbacks=tuple(map(math.ceil, instance.monitored.failbacks)),
+        moving_to=instance.switchover.to if is_moving and instance.switchover.group else "",
+        stops_children=instance.pending_stop.stops_children,
     )

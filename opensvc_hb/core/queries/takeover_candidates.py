@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Mapping
+from typing import Mapping, Sequence
 
 from opensvc_hb.core.model.config import Config, Service
-from opensvc_hb.core.model.instance import Instance, obstacle
+from opensvc_hb.core.model.instance import Instance, check_without_result, obstacle
 from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.states import FAILED, FROZEN, State
+from opensvc_hb.core.model.states import FAILED, FROZEN, PERMISSIVE, State
+from opensvc_hb.core.model.target import allows_running
+from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.queries.relations import excluded_by_relation
 from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.summarise import lease_delay
@@ -25,7 +27,7 @@ class TakeoverReadiness(enum.Enum):
 
     # The node is heard, hears us, has the service stopped and not frozen, and reports no obstacle to a start.
     READY = "ready"
-    UNFIT = "unfit"  # the node is ready, but a check fails there: it is used only as a last resort
+    UNFIT = "unfit"  # the node is ready, but a check has not passed there: only a takeover uses it
     EXCLUDED = "excluded"  # the node is in standby, or a hard affinity rules it out
     BUSY = "busy"  # the node reports a state from which it cannot take over, or none
     FROZEN = "frozen"
@@ -70,9 +72,63 @@ def why_barred(state: NodeState, name: str, node: str) -> str:
 def failed_check(state: NodeState, name: str, node: str) -> str:
     """Return the check of a service that fails on a node, this one or a peer; "" for none."""
     if node == state.config.node:
-        return state.instances[name].health.failed_check
+        return state.instances[name].health.failed_check if name in state.instances else ""
     peer_entry = state.peers[node].table.get(name) if node in state.peers else None
     return "" if peer_entry is None else peer_entry.failed_check
+
+
+def unproven_check(state: NodeState, name: str, node: str) -> str:
+    """Return the check that cannot run on a node, has no result, or is late to answer; "" for none."""
+    instance = state.instances.get(name)
+    if node == state.config.node:
+        return "" if instance is None else check_without_result(state.config.services[name], instance)
+    entry = state.peers[node].table.get(name) if node in state.peers else None
+    if entry is None:
+        return ""
+    is_unanswered = instance is not None and 0 < entry.check_answer < instance.health.check_round.requested
+    if is_unanswered and is_check_overdue(state, name):
+        return "its checks give no new result"
+    return entry.unproven_check
+
+
+def is_check_overdue(state: NodeState, name: str) -> bool:
+    """Tell whether the time to answer this node's last request for a service's checks is over."""
+    requested_at = state.instances[name].health.check_round.requested_at
+    return state.step_at >= requested_at + state.config.check_limit_s(name)
+
+
+def start_failed_on(state: NodeState, names: Sequence[str], node: str) -> bool:
+    """Tell whether the last start of one of these services on a peer has failed."""
+    table = state.peers[node].table
+    return any(table[name].start_failed for name in names if name in table)
+
+
+def node_obstacle(state: NodeState, name: str, node: str) -> str:
+    """Return why a node, this one or a peer, cannot start a service, apart from checks and relations."""
+    service = state.config.services.get(name) or Service(name, name, state.config.peers)
+    if node not in service.nodes or node not in state.config.nodes:
+        return f"{node} is not one of its nodes"
+    if node in state.peers:
+        candidate = _rate_candidate(state, service, node, heeds_relations=False)
+        return "" if candidate.can_take(even_unfit=True) else candidate.text
+    instance = state.instances[name]
+    is_thawing = instance.freeze is not None and instance.freeze.until_on and _is_turned_on(state, instance)
+    if instance.state is State.FROZEN_STOP and not is_thawing:
+        return refusal(state, name) or "it is FROZEN_STOP here: unfreeze it first"
+    if instance.state not in PERMISSIVE:
+        return f"it is {instance.state.name} here"
+    return _local_obstacle(state, instance) or (f"{node} is in standby" if state.in_standby() else "")
+
+
+def _is_turned_on(state: NodeState, instance: Instance) -> bool:
+    target = newest_target(state, instance.service)
+    return target is not None and allows_running(target)
+
+
+def _local_obstacle(state: NodeState, instance: Instance) -> str:
+    service = state.config.services[instance.service]
+    why = obstacle(service, instance) or instance.health.missing_prerequisite or lease_delay(state, instance)
+    return refusal(state, instance.service) or why
 
 
 def candidates(state: NodeState, name: str) -> tuple[Candidate, ...]:
@@ -85,20 +141,12 @@ def could_take(state: NodeState, name: str, node: str, even_unfit: bool = False)
     return _rate_candidate(state, state.config.services[name], node).can_take(even_unfit)
 
 
-def why_no_candidate(state: NodeState, name: str, even_unfit: bool = True) -> str:
+def why_no_candidate(state: NodeState, name: str) -> str:
     """Return why no other node could take a service over, with the remedies; "" if one could."""
     peer_candidates = candidates(state, name)
-    if any(candidate.can_take(even_unfit) for candidate in peer_candidates):
+    if any(candidate.can_take(even_unfit=True) for candidate in peer_candidates):
         return ""
     return "; ".join(candidate.text for candidate in peer_candidates) or "no other node may run it"
-
-
-def switch_error(state: NodeState, name: str, node: str, even_unfit: bool = False) -> str:
-    """Return why a service cannot be switched to the named peer; "" if it can."""
-    candidate_by_node = {candidate.node: candidate for candidate in candidates(state, name)}
-    if node not in candidate_by_node:
-        return f"{node} is no other node of it: {' or '.join(candidate_by_node) or 'there is none'}"
-    return "" if candidate_by_node[node].can_take(even_unfit) else candidate_by_node[node].text
 
 
 def outage_reason(state: NodeState, name: str) -> str:
@@ -109,9 +157,7 @@ def outage_reason(state: NodeState, name: str) -> str:
 
 def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
     """Return for each node, this one first, why it could not start the service now; "" if it could."""
-    service = state.config.services[instance.service]
-    why = obstacle(service, instance) or instance.health.missing_prerequisite or lease_delay(state, instance)
-    local = refusal(state, instance.service) or why or why_barred(state, instance.service, state.config.node)
+    local = _local_obstacle(state, instance) or why_barred(state, instance.service, state.config.node)
     peers = candidates(state, instance.service)
     peer_obstacles = {peer.node: "" if peer.can_take(even_unfit=True) else peer.text for peer in peers}
     return {state.config.node: local, **peer_obstacles}
@@ -145,7 +191,7 @@ def refusal(state: NodeState, name: str) -> str:
     return ""
 
 
-def _rate_candidate(state: NodeState, service: Service, node: str) -> Candidate:
+def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relations: bool = True) -> Candidate:
     peer = state.peers[node]
     if peer.liveness is not Liveness.ALIVE:
         reason = f"{node} {_UNHEARD_TEXTS.get(peer.liveness, 'is not heard')}"
@@ -160,15 +206,19 @@ def _rate_candidate(state: NodeState, service: Service, node: str) -> Candidate:
         return Candidate(node, TakeoverReadiness.FROZEN, f"{node}: {entry.problem}", cmd)
     if entry.state in FROZEN:
         return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy_command)
-    if entry.state is State.STOPPED and (reason := why_barred(state, service.name, node)):
-        return Candidate(node, TakeoverReadiness.EXCLUDED, reason)
+    if entry.state is State.STOPPED and (heeds_relations or state.in_standby(node)):
+        reason = why_barred(state, service.name, node)
+        if reason:
+            return Candidate(node, TakeoverReadiness.EXCLUDED, reason)
     if entry.state is State.STOPPED and entry.failed_check:
         return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {entry.failed_check}")
     if _cannot_start(entry) and entry.state not in _OWNING:
         cmd = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
         return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {why_unable(entry)}", cmd)
     if entry.state is State.STOPPED:
-        return Candidate(node, TakeoverReadiness.READY)
+        doubt = unproven_check(state, service.name, node)
+        readiness = TakeoverReadiness.UNFIT if doubt else TakeoverReadiness.READY
+        return Candidate(node, readiness, doubt and f"on {node} {doubt}")
     readiness = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
     return Candidate(node, readiness, f"{node} has it {entry.state.name}", remedy_command)
 

@@ -6,13 +6,16 @@ from typing import Optional
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.messages import NO_RESULT
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.relations import SOFT, Relation, RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, TRANSITIONAL, State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.groups import moving_parent, newest_target, with_followers
+from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
-from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.core.queries.takeover_candidates import could_take, unproven_check
 from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
 
 RULE_SENTENCES = {
@@ -23,6 +26,8 @@ RULE_SENTENCES = {
     "R5": "its soft relations prefer the peer, so this node waits one timeout",
     "R6": "a relation no longer allows the start, so the offer is withdrawn",
     "R9": "an operator has forced one start without regard to its relations",
+    "R14": "it waits until a parent that moves has stopped",
+    "R15": "the best node is not known yet: it waits for a first check, or until all nodes know its target",
 }
 _RULE_ID_BY_KIND = {RelationKind.PARENT: "R1", RelationKind.WITH: "R2", RelationKind.APART: "R3"}
 _ORDERED_KINDS = (RelationKind.APART, *SOFT)  # with these, the other service is placed first (rule R4)
@@ -41,7 +46,14 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
         may_become_met = other_busy or any(not unmet(state, name, node) for node in able_peers)
         sentence = f"{rule.sentence}: to start it anyway: hbmgr start {name} --force"
         return replace(rule, sentence=sentence, alarm=rule.id in timed_out or not may_become_met)
-    if instance.state is State.START_READY or "R4" in timed_out:
+    if instance.state is State.START_READY:
+        return None
+    parent = moving_parent(state, name)
+    if parent:
+        return Rule("R14", Verdict.HOLD, f"{RULE_SENTENCES['R14']} ({parent})", Condition())
+    if "R15" not in timed_out and _awaits_reports(state, name):
+        return Rule("R15", Verdict.HOLD, RULE_SENTENCES["R15"], Condition())
+    if "R4" in timed_out:
         return None
     relations = state.config.relations.named(name, *_ORDERED_KINDS)
     earlier = (rel for rel in relations if goes_first(state, rel.other, name) and _is_due(state, rel.other))
@@ -49,7 +61,9 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
 
 
 def relation_wait_s(config: Config, name: str, rule_id: str) -> float:
-    """Return after how long R4 ends, or one of R1 to R3 is an alarm."""
+    """Return after how long R4 or R15 ends, or one of R1 to R3 is an alarm."""
+    if rule_id == "R15":  # longer than the others wait for this node, so that a fit one goes first
+        return 2 * (config.longest_timeout_s + config.services[name].check_timeout_s)
     services = (config.services.get(svc.other, config.services[name]) for svc in config.relations.of[name])
     return config.longest_timeout_s + (0.0 if rule_id == "R4" else max(svc.start_limit_s for svc in services))
 
@@ -59,6 +73,32 @@ def goes_first(state: NodeState, other: str, name: str) -> bool:
     if not state.config.relations.names(other, name, *_ORDERED_KINDS):
         return True
     return (state.config.services[other].priority, other) < (state.config.services[name].priority, name)
+
+
+def _awaits_reports(state: NodeState, name: str) -> bool:
+    """Tell whether a report is due that may show a live peer to be the better node for a service's group."""
+    group = with_followers(state, (name,))
+    service = state.config.services[name]
+    if len(group) == 1 and not service.required_checks and not state.config.relations.named(name, *SOFT):
+        return False
+    is_unchecked = any(
+        unproven_check(state, member, state.config.node).endswith(NO_RESULT) for member in group
+    )
+    peers = [peer for peer in listed_peers(state, name) if peer.liveness is Liveness.ALIVE]
+    if any(name in peer.table and peer.table[name].switchover_to == state.config.node for peer in peers):
+        return False
+    for peer in peers:
+        if is_unchecked and could_take(state, name, peer.node, even_unfit=True):
+            return True
+        if any(_is_about_to_thaw(state, member, peer) for member in group):
+            return True
+    return False
+
+
+def _is_about_to_thaw(state: NodeState, name: str, peer: Peer) -> bool:
+    if peer.state_of(name) is not State.FROZEN_STOP or not peer.follows_targets:
+        return False
+    return peer.table[name].target != newest_target(state, name)
 
 
 def _make_rule(state: NodeState, rule_id: str, relation: Relation, verdict: Verdict = Verdict.HOLD) -> Rule:

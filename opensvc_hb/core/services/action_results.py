@@ -73,6 +73,9 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
         _on_stop_finished(turn, instance, action, event)
     elif action.purpose is Purpose.ADOPT:
         adopt(turn, instance, event.avail)
+        adopted = turn.instances[event.service]
+        if not instance.verified and adopted.switchover.group and adopted.state is State.STOPPED:
+            turn.announce(begin_switchover(turn, adopted))  # the last daemon was moving its group
     elif action.purpose is Purpose.FORCE_STOP:
         _finish_force_stop(turn, instance, action, event)
     elif action.verb is ActionVerb.VERIFY and action.purpose is not Purpose.PROBE:

@@ -30,6 +30,7 @@ RULES = {
     "B1": "something would keep it busy, so nothing was stopped",
     "B2": "its stop failed, and is tried again",
     "B3": "its stop failed, and no other node can have started it, so it is started again where it was",
+    "B4": "the move of its group has failed, so it was not stopped",
 }
 
 
@@ -74,6 +75,12 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
     instance, by = replace(instance, pending=(*instance.pending, *waiting)), begin_by(turn, instance)
     turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, by)
     return True
+
+
+def call_off(turn: Turn, instance: Instance, reason: str) -> None:
+    """Give up a switch whose stop has not begun, because another member of its group cannot move."""
+    for waiter in _revert_to_started(turn, instance, "B4", reason):
+        turn.reply(waiter.command_id, ExitCode.FAILED, f"{instance.service}: {waiter.note}")
 
 
 def _revert_to_started(turn: Turn, instance: Instance, rule_id: str, detail: str) -> list[Waiter]:

@@ -212,7 +212,8 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
     rule = strictest_rule(rules)
     if rule.verdict not in _START_VERDICTS or instance.next_start.ignores_relations:
         return rule
-    if instance.service in state.config.relations.of and (block_rule := relation_rule(state, instance, now)):
+    block_rule = relation_rule(state, instance, now)
+    if block_rule is not None:
         return block_rule
     if instance.state in IDLE:
         prior_peer = start_order.preceding_peer(state, instance, now)
@@ -302,11 +303,11 @@ def _note_block(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
     if rule.id == "H2" and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
-    is_relation = rule.id in ("R1", "R2", "R3", "R4")
+    is_relation = rule.id in ("R1", "R2", "R3", "R4", "R15")
     if is_relation and rule.id not in dict(instance.next_start.waits_for):
         wait_until = turn.now + relation_wait_s(turn.config, instance.service, rule.id)
         instance = turn.put_quiet(next_start.wait_for(instance, rule.id, wait_until))
-    elif rule.id == "S4" != instance.holding_rule_id and instance.service in turn.config.relations.of:
+    elif rule.id == "S4" != instance.holding_rule_id:
         instance = next_start.clear_start_waits(instance)
     # A retried claim is not journaled again until its result changes.
     is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in _PROOF_FAILED_RULES

@@ -1,7 +1,8 @@
 """Should a running service move to another node? The one place that begins such a move by itself.
 
-Each planner looks at one reason, and may return a `Move`. The first answer counts, so two reasons never pull
-a service in two directions. A move is an ordinary switch: the other node starts the service by its own rules.
+Each planner looks at one reason, and may return a `Move`. The first move that can be made counts, so two
+reasons never pull a service in two directions. A move is an ordinary switch of the service's group: the other
+node starts each member by its own rules.
 """
 
 from __future__ import annotations
@@ -11,21 +12,24 @@ from typing import Callable, Optional
 from opensvc_hb.core.model.instance import Instance, Move
 from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.standby import order_for
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries import standby
-from opensvc_hb.core.queries.takeover_candidates import refusal
+from opensvc_hb.core.queries.groups import with_followers
+from opensvc_hb.core.queries.ranking import why_pinned
+from opensvc_hb.core.queries.takeover_candidates import refusal, start_failed_on
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.core.services import checks, failback, related_moves, resource_monitor
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.turn import Turn, decision_inputs
 
-# The functions that may propose a move, in order of precedence: standby, hard relations, checks, failback.
+# The functions that may propose a move, in order of precedence; a standby overrides them all.
 # All are called whenever a running service is evaluated, and have no side effects.
 _MOVE_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
-    standby.plan_move,
     related_moves.plan_move,
     checks.plan,
+    related_moves.plan_for_follower,
     failback.plan,
 )
 
@@ -35,21 +39,41 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
     name = instance.service
     if instance.state is not State.STARTED or instance.action is not None or not instance.verified:
         return None
-    move = next(filter(None, (plan(state, instance) for plan in _MOVE_PLANNERS)), None)
-    if move is None or state.phase is not Phase.RUNNING or refusal(state, name):
+    planners = (standby.plan_move,) if state.in_standby() else _MOVE_PLANNERS
+    moves = list(filter(None, (plan(state, instance) for plan in planners)))
+    if not moves or state.phase is not Phase.RUNNING or refusal(state, name):
         return None
     is_on = allows_running(instance.target)
     if not is_on or matching_rule(state, instance, now).id not in resource_monitor.RUNNING_RULE_IDS:
         return None
-    if move.to and name in state.config.relations.neighbours:
-        move = related_moves.move_with_relations(state, name, move)
-    moves_max = state.config.services[name].monitoring.moves_max
-    if move.to and move.is_counted and resource_monitor.moves_count(state, instance, now) >= moves_max:
-        is_failback = move.rule_id == "A6"  # a blocked failback is no alarm: the service runs well here
-        hint = f"; by hand: hbmgr {'giveback' if is_failback else 'switch'} {name}"
-        text = f"{move.text}: it stays, because max_moves is used up{hint}"
+    if not state.in_standby():
+        moves = [_within_limits(state, instance, move, now) if move.to else move for move in moves]
+    return next((move for move in moves if move.to), moves[0])
+
+
+def _within_limits(state: NodeState, instance: Instance, move: Move, now: float) -> Move:
+    """Return a planner's move, or the reason why a member or `max_moves` forbids it."""
+    is_failback = move.rule_id == failback.FAILBACK_RULE  # if blocked it is no alarm: the service runs well
+    reason = why_pinned(state, move.group)
+    if reason:
+        return Move("R10", f"{move.text}: {reason}", is_alarm=not is_failback)
+    has_stayed = any(state.instances[name].pending_stop.why_stayed for name in move.group)
+    if not is_failback and (has_stayed or start_failed_on(state, move.group, move.to)):
+        move = replace(move, is_counted=True)  # a move that fails must not be repeated for ever
+    used = resource_monitor.moves_count(state, instance, now) if move.is_counted or is_failback else 0
+    if is_failback:
+        used = max(used, len(failback.recent_failbacks(state, instance, now)))
+    moves_max = state.config.services[instance.service].monitoring.moves_max
+    if used >= moves_max:
+        command = f"hbmgr {'giveback' if is_failback else 'switch'} {instance.service}"
+        text = f"{move.text}: it stays, because max_moves is used up; by hand: {command}"
         return Move("A1", text, is_alarm=not is_failback)
     return move
+
+
+def needs_update(turn: Turn, move: Optional[Move]) -> bool:
+    """Tell whether time alone may change a move: it is due, or waits for the end of `move_window`."""
+    return move is not None and (move.rule_id == "A1" or is_due(turn, move))
 
 
 def is_due(turn: Turn, move: Optional[Move]) -> bool:
@@ -72,9 +96,21 @@ def update_move(turn: Turn, name: str) -> None:
         instance = turn.put_quiet(replace(instance, move=move))
     # Move only to a peer that has just acknowledged us: a peer that has not timed out yet may be dead.
     if is_due(turn, move) and resource_monitor.is_ack_recent(turn.peers[move.to], turn.now):
-        instance = resource_monitor.count_move(turn, instance) if move.is_counted else instance
-        related_moves.move_group(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
+        _begin_if_checked(turn, name, move)
     elif not is_same_move:
         text = f"{move.text}: it moves to {move.to} in {move.delay_s:.0f} s" if move.to else move.text
         kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)
         turn.journal(name, kind, text, PLACEMENT_RULES[move.rule_id], move.rule_id, inputs)
+
+
+def _begin_if_checked(turn: Turn, name: str, move: Move) -> None:
+    """Begin a due move once the checks of its group have run again; their results may still cancel it."""
+    is_entering = order_for(turn.state.standby, turn.config.node).is_entering
+    since = turn.state.standby_at if is_entering else move.due_at
+    if not checks.ask_again(turn, with_followers(turn.current(), move.group), since):
+        return
+    if move.is_counted:
+        resource_monitor.count_move(turn, turn.instances[name])
+    elif move.rule_id == failback.FAILBACK_RULE:
+        failback.count_failback(turn, turn.instances[name])
+    related_moves.move_group(turn, move.group, move.to, f"{move.text}: switch to {move.to}", move.rule_id)

@@ -2,22 +2,26 @@
 
 The request travels in the table, and names the epoch that is to end. So it cannot move a later run of the
 service. The node that runs the service checks the request like a `switch` typed there, and decides once. A
-node of an older release ignores the request; the operator is then told to type the command there.
+node of an older release ignores the request; the operator is then told what to type there.
 """
 
 from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.events import CommandGiven
 from opensvc_hb.core.model.instance import Instance, SwitchRequest
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.messages import PROBING, STAYED
-from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.core.model.standby import Stage, order_for
+from opensvc_hb.core.model.states import TRANSITIONAL, State, Verb
 from opensvc_hb.core.model.target import allows_running, one_line
-from opensvc_hb.core.queries.takeover_candidates import refusal, start_obstacles, switch_error
+from opensvc_hb.core.queries.groups import Group, running_group
+from opensvc_hb.core.queries.ranking import Choice, choose_node, why_pinned
+from opensvc_hb.core.queries.relations import nodes_in
+from opensvc_hb.core.queries.remedy import switch_command_for_peer
+from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.services import related_moves, switchover
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
@@ -29,22 +33,54 @@ def running_peer(turn: Turn, name: str) -> Optional[Peer]:
     return peers[0] if len(peers) == 1 else None
 
 
-def switch_obstacle(turn: Turn, instance: Instance, to_node: str) -> str:
+def choose_for_switch(
+    state: NodeState, group: Group, owner: str, to_node: str, force: bool = False
+) -> Choice:
+    """Return the node for an operator's switch of a group that runs on `owner`; `to_node` may name one."""
+    nodes = [node for node in state.config.services[group[0]].nodes if node != owner]
+    if to_node and to_node not in nodes:
+        return Choice("", f"{to_node} is no other node of it: {' or '.join(nodes) or 'there is none'}")
+    reason = why_pinned(state, group, with_children=not force) if owner == state.config.node else ""
+    if reason:
+        return Choice("", reason)
+    return choose_node(state, group, [to_node] if to_node else nodes, force, after=owner)
+
+
+def switch_obstacle(turn: Turn, instance: Instance, owner: str, to_node: str) -> str:
     """Return why a service that runs elsewhere cannot be switched to a node; "" if it can."""
     if instance.switchover.request is not None and instance.switchover.request.to != to_node:
         return f"it is being switched to {instance.switchover.request.to}"
-    if to_node != turn.config.node:
-        return switch_error(turn.current(), instance.service, to_node)
-    reason = "" if instance.state is State.STOPPED else f"it is {instance.state.name} here: unfreeze it first"
-    return start_obstacles(turn.current(), instance)[to_node] or reason or instance.health.failed_check
+    group = running_group(turn.current(), instance.service, owner)
+    return choose_for_switch(turn.current(), group, owner, to_node).why_not
 
 
-def request_switch(turn: Turn, instance: Instance, peer: Peer, event: CommandGiven) -> None:
+def request_switch(turn: Turn, instance: Instance, peer: Peer, to_node: str, who: str) -> None:
     """Ask the peer that runs a service to switch it."""
     if instance.switchover.request is None:
-        epoch, deadline = peer.table[instance.service].epoch, turn.now + turn.config.longest_timeout_s
-        requester = one_line(event.who or "operator")
-        _announce_request(turn, instance, SwitchRequest(peer.node, epoch, event.to, requester, deadline))
+        epoch = peer.table[instance.service].epoch
+        deadline = turn.now + turn.config.longest_timeout_s
+        group = running_group(turn.current(), instance.service, peer.node)
+        request = SwitchRequest(peer.node, epoch, to_node, one_line(who), deadline, group=group)
+        _announce_request(turn, instance, request)
+
+
+def undo_failed_move(turn: Turn, name: str) -> None:
+    """Ask a member back that runs elsewhere after its group's move has failed, once the group is at rest."""
+    instance = turn.instances[name]
+    if not instance.switchover.must_return:
+        return
+    state = turn.current()
+    if instance.state is State.STARTED or not allows_running(instance.target):
+        turn.put(switchover.forget_return(instance))
+        return
+    is_changing = any(nodes_in(state, member, TRANSITIONAL) for member in instance.switchover.group)
+    peer = running_peer(turn, name)
+    if peer is None or is_changing or order_for(state.standby, turn.config.node).stage is Stage.ENTERING:
+        return  # a standby is called off first
+    instance = turn.put(switchover.forget_return(instance))
+    if not turn.is_stopping and not switch_obstacle(turn, instance, peer.node, turn.config.node):
+        turn.journal(name, "hold", f"it is asked back from {peer.node}", instance.switchover.failure, "R11")
+        request_switch(turn, instance, peer, turn.config.node, "the failed move of its group")
 
 
 def process_switch_requests(turn: Turn, name: str) -> None:
@@ -62,31 +98,36 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     name, peer_entry = instance.service, peer.table[instance.service]
     epoch, to_node, who, *_ = (*peer_entry.switch_request.split(" ", 2), "", "")
     is_same_epoch = instance.state is State.STARTED and epoch == str(instance.epoch)
-    if not is_same_epoch or dict(instance.switchover.answered).get(peer.node) == peer_entry.state_sequence:
+    is_answered = dict(instance.switchover.answered).get(peer.node) == peer_entry.state_sequence
+    if not is_same_epoch or is_answered or not to_node:
         return
-    if instance.action is not None or turn.is_stopping:
+    group = running_group(turn.current(), name, turn.config.node)
+    if any(turn.instances[member].action is not None for member in group) or turn.is_stopping:
         return  # decided once the action has finished, if the request still stands
     instance = turn.put(switchover.note_answered_request(instance, peer.node, peer_entry.state_sequence))
     text = f"switch by {who} on {peer.node}"
-    why = refusal(turn.state, name) or switch_error(turn.current(), name, to_node)
+    why = (
+        refusal(turn.state, name)
+        or choose_for_switch(turn.current(), group, turn.config.node, to_node).why_not
+    )
     why = why or ("" if allows_running(instance.target) else "its target is not on")
-    why = why or related_moves.pick_dest_node(turn.current(), name, to_node)[1]
     turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(peer.node, "switch", who=who))
     if not why:
-        related_moves.move_group(turn, instance, to_node, text)
+        related_moves.move_group(turn, group, to_node, text)
 
 
 def _track_switch_request(turn: Turn, instance: Instance, request: SwitchRequest) -> None:
     name = instance.service
-    node_states = {**_peer_states(turn, name), turn.config.node: instance.state}
+    node_states = _node_states(turn, name)
     entry = turn.peers[request.node].table.get(name) if request.node in node_states else None
     has_not_moved = entry is not None and entry.state is State.STARTED and entry.epoch == request.epoch
     if not has_not_moved and not request.is_accepted:
-        service = turn.config.services[name]
-        deadline = turn.now + service.stop_limit_s + service.start_limit_s + turn.config.longest_timeout_s
+        deadline = (
+            turn.now + switchover.move_limit_s(turn.config, request.group) + turn.config.longest_timeout_s
+        )
         request = replace(request, is_accepted=True, deadline=deadline)
         instance = _announce_request(turn, instance, request)
-    reply = _outcome(request, node_states, turn.now)
+    reply = _group_outcome(turn, name, request)
     if request.is_accepted and entry is not None and entry.switch_request.startswith(STAYED):
         reason = f"it stays on {request.node}: {entry.switch_request.removeprefix(STAYED)}"
         reply = None if entry.problem == PROBING else (ExitCode.FAILED, reason)
@@ -99,11 +140,27 @@ def _track_switch_request(turn: Turn, instance: Instance, request: SwitchRequest
     _announce_request(turn, replace(instance, pending=other_waiters), None)
 
 
-def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Optional[tuple[ExitCode, str]]:
-    """Return the answer for the operator; None while the switch goes on."""
+def _group_outcome(turn: Turn, name: str, request: SwitchRequest) -> Optional[tuple[ExitCode, str]]:
+    """Return the answer for the operator; None while the switch of any member goes on."""
     if not request.is_accepted:
-        reason = f"it stays on {request.node}, which has not begun to stop it: type the command there"
-        return (ExitCode.REFUSED, reason) if now >= request.deadline else None
+        if turn.now < request.deadline:
+            return None
+        reason = f"it stays on {request.node}, which has not begun to stop it"
+        if request.node in turn.peers:
+            reason += f"; there: {switch_command_for_peer(turn.peers[request.node], name)}"
+        return ExitCode.REFUSED, reason
+    outcomes = []
+    for member in request.group:
+        outcome = _outcome(request, _node_states(turn, member), turn.now)
+        if outcome is not None and outcome[0] is not ExitCode.DONE:
+            code, text = outcome
+            return code, text if member == name else f"{member} must move with it: {text}"
+        outcomes.append(outcome)
+    return outcomes[0] if all(outcomes) else None
+
+
+def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Optional[tuple[ExitCode, str]]:
+    """Return the result of one member's switch; None while it goes on."""
     if states.get(request.to) is State.STARTED:
         return ExitCode.DONE, f"STARTED on {request.to}"
     for node, state in states.items():
@@ -112,6 +169,13 @@ def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Op
             reason = f"{state.name} on {node}, but it was to go to {request.to}: see hbmgr events there"
             return ExitCode.FAILED, reason
     return (ExitCode.TIMED_OUT, f"{request.to} did not start it in time") if now >= request.deadline else None
+
+
+def _node_states(turn: Turn, name: str) -> dict[str, State]:
+    states = _peer_states(turn, name)
+    if name in turn.instances:
+        states[turn.config.node] = turn.instances[name].state
+    return states
 
 
 def _peer_states(turn: Turn, name: str) -> dict[str, State]:

@@ -12,6 +12,7 @@ from typing import Optional
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
+from opensvc_hb.core.queries.groups import with_followers
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.takeover_candidates import could_take
@@ -22,14 +23,14 @@ from opensvc_hb.core.writers import next_start
 def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional[Peer]:
     """Return the node that should start a service before this one does; None if it is this one's turn."""
     service = state.config.services[instance.service]
-    if not service.has_start_order:
+    if not service.has_start_order and not with_followers(state, (service.name,))[1:]:
         return None
     peers = listed_peers(state, instance.service)
     live = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
     switch_targets = {peer.table[service.name].switchover_to for peer in live if service.name in peer.table}
     if state.config.node in switch_targets:
         return None
-    nodes = ranked_nodes(state, service.name)
+    nodes = ranked_nodes(state, (service.name,))
     ahead = [peer for node in nodes[: nodes.index(state.config.node)] for peer in peers if peer.node == node]
     timed_out_nodes = {node for node, deadline in instance.next_start.waits_for if deadline <= now}
     target_peers = [peer for peer in peers if peer.node in switch_targets]

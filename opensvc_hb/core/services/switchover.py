@@ -3,21 +3,39 @@
 That is the named node, or the best one (`ranking`) after this one in the list. It starts the service by its
 own rules. This node only waits until the service runs there, that node fails, or time is up; then the
 ordinary rules apply again. If that node dies, the next one goes first.
+
+The hand-over of a group ends when all members run. If one fails, `remote_switch` asks the others back.
 """
 
 from __future__ import annotations
 
 from typing import Optional, Sequence
 
-from opensvc_hb.core.model.instance import Instance, Purpose, SwitchRequest, has_released
-from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import DaemonStarted
+from opensvc_hb.core.model.instance import (
+    Instance,
+    Purpose,
+    Switchover,
+    SwitchRequest,
+    has_released,
+    is_switching,
+)
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, State, Verb
+from opensvc_hb.core.model.target import allows_running
+from opensvc_hb.core.queries.groups import Group
 from opensvc_hb.core.queries.ranking import ranked_nodes
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.summarise import announces_switchover
-from opensvc_hb.core.queries.takeover_candidates import candidates, could_take
+from opensvc_hb.core.queries.takeover_candidates import candidates, could_take, may_report
 from opensvc_hb.core.turn import Turn, begin_stop
+from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
+
+_MEMBER_FAILED = " must move with it: "
 
 
 def is_up_on_peer(peer: Peer, service: str) -> bool:
@@ -42,15 +60,45 @@ def begin_move(
     rule: str = "",
     kind: str = "state",
     force: bool = False,
+    group: Group = (),
 ) -> None:
     """Stop a service here for the node `to_node`, or for the best one. Every switch begins here."""
-    # With `force`, the stop does not first check whether something would keep a resource busy.
-    instance = replace(instance, switchover=replace(instance.switchover, to=to_node, rule_id=rule))
+    # With `force`, the stop neither checks first whether a resource would stay busy, nor stops children.
+    name = instance.service
+    group = (group or (name,)) if name in turn.config.relations.tied else ()
+    switchover = replace(
+        instance.switchover, to=to_node, rule_id=rule, group=group, failure="", must_return=False
+    )
+    instance = replace(instance, switchover=switchover)
+    if not force and turn.config.relations.named(name, RelationKind.CHILD):
+        instance = pending_stop.stop_children_first(instance)
     begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, reason, rule, kind, not force)
+
+
+def resume_moves(turn: Turn, event: DaemonStarted) -> None:
+    """Restore the node and the members of each group that the last daemon was switching."""
+    if event.booted:
+        return
+    nodes = {name: record.moving_to for name, record in event.stored.instances.items()}
+    for name, node in nodes.items():
+        if node in turn.peers and name in turn.instances:
+            tied = turn.config.relations.tied.get(name, ())
+            group = tuple(other for other in tied if nodes.get(other) == node)
+            turn.put(replace(turn.instances[name], switchover=Switchover(node, group=group)))
 
 
 def with_switch_request(instance: Instance, request: Optional[SwitchRequest]) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, request=request))
+
+
+def forget_return(instance: Instance) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, must_return=False))
+
+
+def move_limit_s(config: Config, names: Sequence[str]) -> float:
+    """Return how long these services may take to stop and to start, one after the other."""
+    services = [config.services[name] for name in names if name in config.services]
+    return sum(service.stop_limit_s + service.start_limit_s for service in services)
 
 
 def note_answered_request(instance: Instance, node: str, beat_seq: int) -> Instance:
@@ -60,18 +108,21 @@ def note_answered_request(instance: Instance, node: str, beat_seq: int) -> Insta
 
 def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     """Block the service here after its stop, for as long as the target node may need to start it."""
-    limit_s = turn.config.services[instance.service].start_limit_s
+    others = [name for name in instance.switchover.group if name != instance.service]
+    limit_s = turn.config.services[instance.service].start_limit_s + move_limit_s(turn.config, others)
     dest_note = _wanted_text(instance.switchover.to) if instance.switchover.to else ""
     waiters = tuple(replace(w, note=dest_note) if w.verb is Verb.SWITCH else w for w in instance.pending)
-    to = _next_node(turn, instance.service, instance.switchover.to)
+    to = instance.switchover.to
+    if not others:  # a member must not choose another node than its group
+        to = _next_node(turn, instance.service, to)
     switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
     return turn.put(replace(instance, pending=waiters, switchover=switchover))
 
 
 def _next_node(turn: Turn, name: str, wanted_node: str = "") -> str:
     """Return the target of a switch: `wanted_node` if it can take the service, else the next that can."""
-    state, first_index = turn.current(), turn.config.services[name].nodes.index(turn.config.node) + 1
-    nodes = (wanted_node, *ranked_nodes(state, name, first_index))
+    state = turn.current()
+    nodes = (wanted_node, *ranked_nodes(state, (name,), after=turn.config.node))
     alive = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
     able_nodes = (peer.node for peer in alive if could_take(state, name, peer.node, even_unfit=True))
     return next(able_nodes, alive[0].node if alive else "")
@@ -91,7 +142,7 @@ def has_timed_out(instance: Instance, now: float) -> bool:
 def track_switchover(turn: Turn, name: str) -> None:
     """End a hand-over when the other node has the service, has failed, or is silent."""
     instance = turn.instances[name]
-    if instance.switchover.until is None:
+    if instance.switchover.until is None or _awaits_daemon(turn, instance):
         return
     live_peers = (peer for peer in turn.peers.values() if _reports_service(peer, name))
     running_nodes = [peer.node for peer in live_peers if peer.state_of(name) is State.STARTED]
@@ -101,10 +152,16 @@ def track_switchover(turn: Turn, name: str) -> None:
         instance = turn.put(replace(instance, switchover=switchover))
         target_peer = turn.peers.get(instance.switchover.to)
     is_move_late = has_timed_out(instance, turn.now)
+    member_failure = group_failure(turn.current(), instance)
     if instance.state is not State.UNKNOWN and not has_released(instance):
         _end_move(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
+    elif member_failure:
+        _end_move(turn, instance, ExitCode.FAILED, member_failure)
     elif running_nodes:
-        _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
+        if all(
+            nodes_in(turn.current(), member.service) for member in _other_members(turn.current(), instance)
+        ):
+            _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
     elif target_peer is None:
         _end_move(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
     elif target_peer.table[name].state is State.START_FAILED:
@@ -123,6 +180,39 @@ def track_switchover(turn: Turn, name: str) -> None:
         _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} did not start it in time")
 
 
+def _awaits_daemon(turn: Turn, instance: Instance) -> bool:
+    """Tell whether a group's target will soon report again, after a restart of its daemon or of ours."""
+    peer = turn.peers.get(instance.switchover.to)
+    if peer is None or not instance.switchover.group:
+        return False
+    if has_timed_out(instance, turn.now) or not has_released(instance):
+        return False
+    if peer.liveness is Liveness.ALIVE:
+        return instance.service not in peer.table and may_report(turn.config, peer, turn.now)
+    return peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING)
+
+
+def _other_members(state: NodeState, instance: Instance) -> list[Instance]:
+    """Return the other members of a move that are still to run."""
+    names = [name for name in instance.switchover.group if name != instance.service]
+    members = [state.instances[name] for name in names if name in state.instances]
+    return [member for member in members if allows_running(member.target)]
+
+
+def group_failure(state: NodeState, instance: Instance) -> str:
+    """Return why another member of a move has not reached the other node and will not; "" if none."""
+    for member in _other_members(state, instance):
+        if is_switching(member) or not member.verified:
+            continue
+        name = member.service
+        reason = member.pending_stop.why_stayed or member.switchover.failure
+        if not reason and not state.peers.keys() & nodes_in(state, name):
+            reason = f"it is {member.state.name} here"
+        if reason:
+            return reason if _MEMBER_FAILED in reason else f"{name}{_MEMBER_FAILED}{reason}"
+    return ""
+
+
 def _wanted_text(node: str) -> str:
     """Return the phrase that names the requested node, for the answer if the service went elsewhere."""
     return f"it was to go to {node}"
@@ -138,5 +228,8 @@ def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on
             turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{note_suffix}")
     others = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
-    instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), pending=others)
+    failure = "" if code is ExitCode.DONE else text
+    must_return = bool(failure) and len(instance.switchover.group) > 1
+    switchover = replace(instance.switchover, to="", until=None, failure=failure, must_return=must_return)
+    instance = replace(instance, switchover=switchover, pending=others)
     (turn.announce if is_announced else turn.put)(instance)

@@ -7,11 +7,13 @@ instances apply, on nodes of older releases as well.
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.instance import Freeze, Instance, Purpose
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, check_without_result
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, FROZEN, UP, State
-from opensvc_hb.core.model.target import TargetOrder, TargetState, newest
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.storage.reservations import keep_frozen
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
@@ -21,11 +23,7 @@ from opensvc_hb.core.writers import next_start, pending_stop
 def adopt_target(turn: Turn, name: str) -> None:
     """Take the newest target in the peers' tables, if it is newer than ours."""
     instance = turn.instances[name]
-    newest_order = instance.target
-    for peer in turn.peers.values():
-        entry = peer.table.get(name)
-        if entry is not None and entry.target != newest_order:
-            newest_order = newest(newest_order, entry.target)
+    newest_order = newest_target(turn.current(), name)
     if newest_order is not None and newest_order != instance.target:
         apply_target(turn, instance, newest_order)
 
@@ -44,6 +42,9 @@ def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance
     instance = turn.put(replace(next_start.request_retry(instance, retry), target=order))
     turn.persist()
     turn.send()
+    service = turn.config.services[instance.service]
+    if is_new and order.state is TargetState.ON and check_without_result(service, instance):
+        turn.effects.append(fx.ProbeService(service.name, service.svcname))  # no check runs while it is off
     if is_new:
         suffix = ""
         if previous is not None:

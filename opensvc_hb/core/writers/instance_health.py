@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.instance import Instance, InstanceHealth
+from opensvc_hb.core.model.instance import CheckRound, Instance, InstanceHealth
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import UP, State
 
@@ -23,6 +23,10 @@ def note_checks(
 ) -> Instance:
     health = replace(instance.health, checks=checks, failed_check=text, passing_since=since if text else None)
     return replace(instance, health=health)
+
+
+def with_check_round(instance: Instance, check_round: CheckRound) -> Instance:
+    return replace(instance, health=replace(instance.health, check_round=check_round))
 
 
 def note_detail(instance: Instance, detail: str) -> Instance:

@@ -28,6 +28,10 @@ def note_failure(instance: Instance, retry_until: Optional[float] = None, stay_r
     return replace(instance, pending_stop=pending_stop)
 
 
+def stop_children_first(instance: Instance, is_needed: bool = True) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, stops_children=is_needed))
+
+
 def freeze_after(instance: Instance, freeze: Optional[Freeze]) -> Instance:
     return set_outcome(instance, instance.pending_stop.final_state, freeze)
 
@@ -54,4 +58,5 @@ def carry_over(instance: Instance, state: State) -> PendingStop:
     final_state = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
     freeze = stop.freeze if state in TRANSITIONAL or final_state is not None else None
     stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
+    stop = replace(stop, stops_children=stop.stops_children and state is State.STOPPING)
     return replace(stop, freeze=freeze, requested_state=None, final_state=final_state)

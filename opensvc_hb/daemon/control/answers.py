@@ -19,6 +19,8 @@ from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, Verb
+from opensvc_hb.core.queries.groups import running_group
+from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
@@ -171,6 +173,13 @@ class RequestHandler:
             **instance_document(state, instance),
         }
 
+    def _query_round_trip(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+        """Answer `{"request": "round-trip", "service": S, "from": NODE}`: where could a drill take it?"""
+        source = printable(str(request.get("from")), NAME_MAX)
+        group = running_group(state, _instance_named(state, request).service, source)
+        choice = choose_round_trip(state, group, source)
+        return {"ok": True, "node": choice.node, "why_not": choice.why_not, "group": list(group)}
+
     def _query_last_run(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere_at`."""
         name = _hb_name_by_alias(state.config.services).get(str(request.get("service", "")))
@@ -320,7 +329,10 @@ class RequestHandler:
     def _handle_leave(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         self._journal_command("leave", client)
         kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
-        self._inbox.put(OperatorRequest(ev.DaemonStopping(kind, next(self._ids)), _Collector(1, reply).add))
+        doubtful = request.get("doubtful")
+        svcnames = tuple(map(str, doubtful)) if isinstance(doubtful, list) else ()
+        event = ev.DaemonStopping(kind, next(self._ids), svcnames)
+        self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
     def _handle_reload(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True
@@ -380,6 +392,7 @@ def _reload_result(loaded: Loaded) -> Mapping[str, object]:
 _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, object]], dict[str, Any]]] = {
     "status": RequestHandler._status,
     "instances": RequestHandler._query_instances,
+    "round-trip": RequestHandler._query_round_trip,
     "instance": RequestHandler._query_instance,
     "statuses": RequestHandler._query_statuses,
     "replica": RequestHandler._query_replica,

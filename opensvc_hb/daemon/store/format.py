@@ -82,6 +82,12 @@ def _instance_as_json(instance: StoredInstance, max_chars: Optional[int]) -> dic
         json_fields["owed_to"] = list(instance.owed_to)
     if instance.moves:
         json_fields["moves"] = list(instance.moves)
+    if instance.failbacks:
+        json_fields["failbacks"] = list(instance.failbacks)
+    if instance.moving_to:
+        json_fields["moving_to"] = instance.moving_to
+    if instance.stops_children:
+        json_fields["stops_children"] = True
     if instance.start_error is not None:
         json_fields["start_error"] = instance.start_error[:max_chars]
     if instance.target is not None:
@@ -196,6 +202,9 @@ def _decode_payload(payload: bytes) -> Stored:
                 moves=tuple(map(float, json_fields.get("moves", ()))),
                 owed_to=tuple(json_fields.get("owed_to", ())),
                 start_error=json_fields.get("start_error"),
+                failbacks=tuple(map(float, json_fields.get("failbacks", ()))),
+                moving_to=json_fields.get("moving_to", ""),
+                stops_children=bool(json_fields.get("stops_children", False)),
             )
             for name, json_fields in payload_json["instances"].items()
         },

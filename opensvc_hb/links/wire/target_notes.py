@@ -5,8 +5,8 @@ entry with a special flag: its name is a piece of text that is no service's name
 are its service's position in the table and the target's count. The positions after the last service
 carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
 position), when the files were written, where services were switched to, requests for a switch, the
-monitor's moves, and failed starts. Release 0.1.0 ignores notes as unknown services; later releases ignore
-unknown positions.
+monitor's moves, failed starts, and the rest of `_LINE_FIELDS`. Release 0.1.0 ignores notes as unknown
+services; later releases ignore unknown positions.
 
 Notes rarely change: encoder and decoder cache the last ones. Called by `table`, under its locks.
 """
@@ -37,6 +37,8 @@ _NUMBER_DIGITS_MAX = 18
 # The fields of `Entry` that are sent in notes after the file digests, with their types; a line per service.
 _LINE_FIELDS = {"problem": str, "file_mtime": int, "switchover_to": str, "switch_request": str}
 _LINE_FIELDS |= {"monitor_moves": int, "start_failed": bool}
+_LINE_FIELDS |= {"unproven_check": str, "check_request": int, "check_answer": int}
+_LINE_FIELDS |= {"followers": str, "stops_children": bool}
 _TARGET_STATES = {state.value: state for state in TargetState}
 
 

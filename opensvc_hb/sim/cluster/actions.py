@@ -53,6 +53,7 @@ class ActionFaults:
     power: dict[str, str] = field(default_factory=dict)
     # by (node, service), since when its check fails; kept when the faults end, as services must run anyway
     unfit: dict[tuple[str, str], float] = field(default_factory=dict)
+    broken_checks: set[tuple[str, str]] = field(default_factory=set)  # those that cannot run; kept as well
     ready_s: float = 60.0  # the services' `ready_timeout`
     default_s: float = DEFAULT_ACTION_S  # the duration of a start or stop that is not in `action_s`
 

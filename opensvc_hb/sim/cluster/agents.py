@@ -28,7 +28,8 @@ def action_ended(sim_state: SimState, node: str, action: Action, event: ActionFi
         host.guardian.on_stop_finished(event)
     elif action.run_id == host.run_id:
         sim_state.post(node, event)
-        if event.verb is ActionVerb.RESTART:
+        service = host.config.services.get(event.service)
+        if event.verb is ActionVerb.RESTART or (service is not None and service.required_checks):
             schedule_probe(sim_state, node, event.service)
 
 
@@ -48,7 +49,11 @@ def probe_all_services(sim_state: SimState, node: str) -> None:
 def _probe_service(sim_state: SimState, node: str, service: str) -> None:
     host = sim_state.hosts[node]
     if host.core is not None and not host.asleep and not host.runner.is_acting(service):
-        check_status = ProbeStatus.DOWN if (node, service) in sim_state.faults.unfit else ProbeStatus.UP
+        check_status = ProbeStatus.UP
+        if (node, service) in sim_state.faults.unfit:
+            check_status = ProbeStatus.DOWN
+        elif (node, service) in sim_state.faults.broken_checks:
+            check_status = ProbeStatus.UNKNOWN
         check_rids = host.config.services[service].required_checks if service in host.config.services else ()
         check_reports = tuple(ResourceReport(rid, check_status, "simulated") for rid in check_rids)
         sim_state.post(node, replace(make_report(host, service), checks=check_reports))

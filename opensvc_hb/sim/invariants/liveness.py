@@ -32,6 +32,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     needs_confirm_dead,
 )
 from opensvc_hb.sim.invariants.checker import Checker
+from opensvc_hb.sim.invariants.groups import group_problem
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 RETRY_WITHIN_S = 60.0  # a failed start must be retried automatically within this time
@@ -194,7 +195,11 @@ class LivenessPhase:
                 if is_check_failing and instance.move is None and instance.holding_rule_id == "O1":
                     return f"{name} stays on {node}, where its check fails, without a reason"
         problems = (self._service_problem(name, after_operators) for name in self._spec.service_names)
-        return next(filter(None, problems), None)
+        cores = {node: host.core for node, host in self._nodes().items() if host.core is not None}
+        problem = next(filter(None, problems), None)
+        if problem is None and (self._spec.check_s or self._spec.relations):
+            return group_problem(self._spec, self._world, cores)
+        return problem
 
     def _service_problem(self, name: str, after_operators: bool) -> Optional[str]:
         """Return a problem unless the service is up on one node, or is down for an accepted reason."""

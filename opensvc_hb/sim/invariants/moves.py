@@ -1,4 +1,4 @@
-"""Invariants of the moves that a failed check or failback causes. Called by `checker` after every step."""
+"""Invariants of the moves that nothing forces. Called by `checker` after every step."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from itertools import product
 from typing import Callable, Sequence
 
 from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.instance import Purpose
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.core.model.states import PERMISSIVE
-from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.core.model.standby import Stage, order_for
+from opensvc_hb.core.model.states import PERMISSIVE, ProbeStatus
+from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.world import World
 
@@ -22,6 +24,8 @@ class MoveChecker:
         self._unready: set[tuple[str, str, str]] = set()  # peers unable to take a service since it started
         # by (node, service), the true beginning of the failure of a check that the node knows of
         self._failing_since: dict[tuple[str, str], float] = {}
+        self._passed_at: dict[tuple[str, str], float] = {}  # by (node, service), when it last knew of a pass
+        self._failback_times: dict[tuple[str, int, str], list[float]] = {}  # by node, its run and service
 
     def check(self, node: str, core: NodeState, effects: Sequence[fx.Effect], stable_since: float) -> None:
         now, services = self._world.now, core.config.services
@@ -32,11 +36,17 @@ class MoveChecker:
             else:
                 self._able_since.pop(key, None)
                 self._unready.add(key)
+            if any(
+                failed_check(core, member, key[2]) for member in core.config.relations.tied.get(key[1], ())
+            ):
+                self._unready.add(key)  # the node was unfit for the service's group
             if core.instances[key[1]].state in PERMISSIVE:
                 self._unready.discard(key)
         for log in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> STOPPING")):
             name, to_node = log.service, core.instances[log.service].switchover.to
             error_msg = f"{node} moves {name} to {to_node} by {log.rule}"
+            if to_node and services[name].required_checks and _is_unforced_move(core, name, effects):
+                self._must(self._has_passed(core, name, to_node), error_msg, "moved without a passed check")
             if log.rule in ("A4", "A5") and (to_node, name) in self._world.faults.unfit:
                 # The target's check fails too, which it had time to notice unless a fault interfered.
                 has_fault_interfered = stable_since > self._failing_since.get((node, name), now)
@@ -45,12 +55,44 @@ class MoveChecker:
                 peer_ready_s = (now - self._able_since.get((node, name, to_node), now)) * RATE_RATIO_MAX
                 self._must(peer_ready_s >= services[name].failback_s, error_msg, "failback too early")
                 self._must((node, name, to_node) in self._unready, error_msg, "failback against an operator")
+                self._count_failback(core, name)
+
+    def _count_failback(self, core: NodeState, name: str) -> None:
+        """Check that one daemon returns a service no more often than `max_moves` allows."""
+        node = core.config.node
+        limits = core.config.services[name].monitoring
+        times = self._failback_times.setdefault((node, self._world.hosts[node].run_id, name), [])
+        count = sum(core.step_at - at < limits.move_window_s for at in times)
+        self._must(count < limits.moves_max, f"{node} returns {name} once more", "moved too often")
+        times.append(core.step_at)
+
+    def _has_passed(self, core: NodeState, name: str, node: str) -> bool:
+        """Tell whether a peer reports a pass, which answers a recent request of this node."""
+        entry = core.peers[node].table[name]
+        check_round = core.instances[name].health.check_round
+        if entry.failed_check or entry.unproven_check or not 0 < check_round.requested <= entry.check_answer:
+            return False
+        age_s = core.step_at - check_round.requested_at
+        asked_at = self._world.now - RATE_RATIO_MAX * min(age_s, 2 * core.config.check_limit_s(name))
+        return self._passed_at.get((node, name), -1.0) >= asked_at
 
     def _note_failed_checks(self, node: str, core: NodeState) -> None:
         """Record since when a failure is true; a node knows only the result of a check's last run."""
         for name, instance in core.instances.items():
+            if instance.health.checks and instance.health.checks[0].status is ProbeStatus.UP:
+                self._passed_at[node, name] = self._world.now
             if instance.health.failed_check:
                 began_at = self._world.faults.unfit.get((node, name), self._world.now)
                 self._failing_since.setdefault((node, name), began_at)
             else:
                 self._failing_since.pop((node, name), None)
+
+
+def _is_unforced_move(core: NodeState, name: str, effects: Sequence[fx.Effect]) -> bool:
+    action = core.instances[name].action
+    if action is None or order_for(core.standby, core.config.node).stage is Stage.FORCED:
+        return False
+    stops = [effect for effect in effects if isinstance(effect, fx.RunAction) and effect.service == name]
+    return action.purpose is Purpose.SWITCHOVER and (
+        action.checks_first or any(stop.checks_first for stop in stops)
+    )

@@ -10,6 +10,15 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
 
+_RELATION_PATTERNS = (
+    "{0}/hard_affinity/{1}",
+    "{0}/hard_affinity/{1},{0}/parents/{1}",
+    "{0}/hard_affinity/{1},{0}/parents/{1},{1}/children/{0}",
+    "{0}/parents/{1},{1}/children/{0}",
+    "{0}/parents/{1},{0}/soft_affinity/{1}",
+    "{0}/hard_anti_affinity/{1}",
+)
+
 
 def with_placement(spec: Spec, random: Random) -> Spec:
     """Return a spec whose services have random keywords for their placement."""
@@ -25,6 +34,22 @@ def with_placement(spec: Spec, random: Random) -> Spec:
         max_moves=random.choice([1, 2, 5]),
         move_window_s=round(timeout_s * random.choice([5.0, 20.0, 60.0]), 3),
     )
+
+
+def with_groups(spec: Spec, random: Random) -> Spec:
+    """Return a spec with three or four services that form groups, most of which can run on most nodes."""
+    names = [f"svc{number + 1}" for number in range(random.choice([3, 3, 4]))]
+    services = []
+    for name in names:
+        node_count = max(2, spec.nodes - random.choice([0, 0, 1]))
+        services.append(f"{name}@{'+'.join(random.sample(spec.node_names, node_count))}")
+    random.shuffle(names)
+    relations = []
+    for index, name in enumerate(names[1:], start=1):
+        for other in random.sample(names[:index], min(index, random.choice([1, 1, 2]))):
+            relations.append(random.choice(_RELATION_PATTERNS).format(name, other))
+    spec = with_placement(spec, random)
+    return replace(spec, services=",".join(services), later=0, relations=",".join(relations))
 
 
 class PlacementScenarios(NearTimeoutScenarios):
@@ -43,7 +68,7 @@ class PlacementScenarios(NearTimeoutScenarios):
         return [*script, f"+{3 * self.spec.start_s:.4f} daemon-resume {peer}", f"+{boot_s:.4f} boot {node}"]
 
     def placement_scenarios(self) -> list[tuple[Callable[[str], list[str]], float]]:
-        """Return the scenarios that only the profile `placement` has, with their weights."""
+        """Return the scenarios that only the profiles `placement` and `groups` have, with their weights."""
         return [
             (self.set_target, 0.7),
             (self.standby, 1.5),
@@ -59,6 +84,31 @@ class PlacementScenarios(NearTimeoutScenarios):
         return_s = self._rnd_s(0.2, 8.0)
         fixes = [f"+{return_s + self._rnd_s(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
         return [*(f"check {name} on {host} fails" for host in nodes), *fixes[self.random.random() < 0.2 :]]
+
+    def moved_beside_a_fault(self, node: str) -> list[str]:
+        """A planned move meets a check that has just gone bad, a failing action, or a daemon's restart."""
+        name = self._service()
+        peer = self.other(node)
+        restarted = self.random.choice([node, peer])
+        restart_s = self.random.uniform(0.0, 4 * self.spec.start_s)
+        repair = f"+{self._rnd_s(2.0, 8.0):.4f}"
+        faults = [
+            [f"check {name} on {peer} fails", f"{repair} check {name} on {peer} passes"],
+            [f"check {name} on {peer} breaks", f"{repair} check {name} on {peer} passes"],
+            [f"action {name} start on {peer} fails", f"{repair} action {name} start on {peer} works"],
+            [f"action {name} stop on {node} fails", f"{repair} action {name} stop on {node} works"],
+            [
+                f"+{restart_s:.4f} daemon-stop {restarted}",
+                f"+{restart_s + self._rnd_s(0.1, 0.5):.4f} daemon-start {restarted}",
+            ],
+        ]
+        moves = [
+            [f"switch {self._service()} on {node}"],
+            [f"giveback {self._service()} on {peer}"],
+            [f"standby {node} on {node} entering", f"{repair} standby {node} on {node} online"],
+            [f"try-leave {node}", f"{repair} daemon-start {node}"],
+        ]
+        return [*self.random.choice(faults), *self.random.choice(moves)]
 
     def returns(self, node: str) -> list[str]:
         """A node is frozen for a while; later an operator moves the service or gives it back."""

@@ -13,7 +13,7 @@ from random import Random
 from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
-from opensvc_hb.sim.scenarios.placement import PlacementScenarios, with_placement
+from opensvc_hb.sim.scenarios.placement import PlacementScenarios, with_groups, with_placement
 from opensvc_hb.sim.scenarios.reloads import MAX_TIMEOUT_FACTOR, MIN_TIMEOUT_FACTOR, split_delay
 from opensvc_hb.sim.scenarios.script import ScriptLine
 
@@ -59,6 +59,7 @@ class Profile(enum.Enum):
     # A node is silent for about the timeout, and another fault comes just before the timeout ends.
     SILENCES = "silences"
     PLACEMENT = "placement"  # checks, failback, standby and relations; plus cuts, crashes and pauses
+    GROUPS = "groups"  # the same for services that move together; plus planned moves that meet a fault
     # Nodes that were confirmed dead boot again, while the survivor is isolated, restarts or cannot store.
     CONFIRMED = "confirmed"
 
@@ -85,6 +86,7 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.COPIES: 0.0,
     Profile.SILENCES: 0.1,
     Profile.PLACEMENT: 0.2,
+    Profile.GROUPS: 0.2,
     Profile.CONFIRMED: 0.0,
 }
 
@@ -160,6 +162,8 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         return replace(spec, copies_s=round(max_timeout_s * random.choice([0.02, 0.1]), 3))
     if profile is Profile.PLACEMENT:
         return with_placement(spec, random)
+    if profile is Profile.GROUPS:
+        return with_groups(spec, random)
     return _with_monitoring(spec, random) if profile is Profile.RESOURCES else spec
 
 
@@ -287,7 +291,9 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         if uses_lease:
             pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
         return pool
-    if profile is Profile.PLACEMENT:
+    if profile is Profile.GROUPS:
+        pool.append((cases.moved_beside_a_fault, 8.0))
+    if profile in (Profile.PLACEMENT, Profile.GROUPS):
         pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.crash, 1.0)] if may_cut_links else []
         return [*pool, *cases.placement_scenarios()]
     if profile is Profile.TARGETS:

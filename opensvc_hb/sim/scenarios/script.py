@@ -12,6 +12,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     daemon-stop NODE             cleanly: the services keep running
     daemon-kill NODE             without a word
     leave NODE                   a clean shutdown
+    try-leave NODE               `hbmgr leave`, which may be refused
     crash NODE daemon|machine|pause K
                                  in the middle of its next step that matters, behind K effects; -1: before
                                  the last one
@@ -40,7 +41,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     action SVC start|stop|verify|restart on NODE takes 60s | fails | hangs | dirty | works
                                  a start: late 9s (ready so much later); a stop: keeps (something held)
     agent SVC on NODE blind | sees
-    check SVC on NODE fails | passes
+    check SVC on NODE fails | passes | breaks (it cannot run)
     agent-freeze SVC on NODE     an operator freezes it in the agent of the node; agent-thaw undoes it
     processes SVC on NODE stuck | mortal
     resources SVC up|down|mixed on NODE
@@ -107,6 +108,7 @@ _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str]
     "daemon-stop": (_has_daemon, partial(World.stop, kind=StopKind.RESTART)),
     "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.kill_daemon),
     "leave": (_has_daemon, partial(World.stop, kind=StopKind.LEAVE)),
+    "try-leave": (_has_daemon, partial(World.stop, kind=StopKind.TRY_LEAVE)),
     "pause": (_is_awake, World.pause),
     "suspend": (_is_awake, partial(World.pause, stops_clock=True)),
     "resume": (lambda host: host.asleep, World.resume),
@@ -381,6 +383,8 @@ class ScriptRunner:
     def _do_check(self, name: str, _on: str, node: str, mode: str) -> None:
         check_failing_since = self.world.faults.unfit.pop((node, name), self.world.now)
         self.world.faults.unfit.update({(node, name): check_failing_since} if mode == "fails" else {})
+        broken_checks = self.world.faults.broken_checks
+        (broken_checks.add if mode == "breaks" else broken_checks.discard)((node, name))
 
     def _do_processes(self, name: str, _on: str, node: str, mode: str) -> None:
         unkillable = self.world.faults.unkillable

@@ -204,7 +204,7 @@ def test_giveback_reports_why_service_cannot_return_to_preferred_node():
 def test_giveback_and_status_name_the_check_that_fails_on_the_first_node():
     """The status must not advise a giveback that would move nothing."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "run 15s", "giveback svc1 on deb2", "run 1s")
-    assert "it stays on deb2, its best node now; on deb1, check#1 fails" in cluster.answer()
+    assert "it stays on deb2, its best node now; on deb1 check#1 fails" in cluster.answer()
     core = cluster.core("deb2")
     sentence = _placement_status(core, core.instances["svc1"], core.step_at)["sentence"]
     assert sentence == "away from its first node, deb1, where check#1 fails (simulated)"

@@ -84,7 +84,7 @@ def test_switch_request_ignored_by_peer_of_older_release_is_withdrawn():
     instance = state.instances["svc1"]
     late = switchover.with_switch_request(instance, replace(instance.switchover.request, deadline=NOW))
     _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
-    why = "it stays on deb2, which has not begun to stop it: type the command there"
+    why = "it stays on deb2, which has not begun to stop it; there: hbmgr switch svc1"
     assert (told(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")
 
 

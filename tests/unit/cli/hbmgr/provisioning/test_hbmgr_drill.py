@@ -102,6 +102,9 @@ class Daemon:
         self.run = Procedure(argparse.Namespace(format="json"))
 
     def answer(self, _place, message, *_limit_s):
+        if message["request"] == "round-trip":
+            why_not = "" if self.states["n2"] == "STOPPED" else "n2 is not heard"
+            return {"node": "" if why_not else "n2", "why_not": why_not, "group": ["web"]}
         if message["request"] == "command":
             if message["to"] == self.fails:
                 raise HbError("web: refused")
@@ -147,9 +150,9 @@ def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monke
 
 
 def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
-    """The refusal names the state of that node."""
+    """The refusal has the daemon's reason."""
     daemon = Daemon(monkeypatch, there="UNKNOWN")
-    with pytest.raises(HbError, match="nothing was moved: it is UNKNOWN on n2"):
+    with pytest.raises(HbError, match="nothing was moved: n2 is not heard"):
         drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == []
 

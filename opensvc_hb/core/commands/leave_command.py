@@ -1,0 +1,97 @@
+"""`hbmgr leave` without `--force`: may this node leave, and which services are switched first?
+
+A service can come back only while this daemon runs. So groups, services with checks, and services whose start
+elsewhere is in doubt move by an ordinary switch; if that fails, the node stays. `shutdown` stops the others.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.lifecycle import shutdown
+from opensvc_hb.core.model.events import DaemonStopping, StopKind
+from opensvc_hb.core.model.instance import is_switching
+from opensvc_hb.core.model.node_state import LeaveOrder, Liveness, NodeState
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ACTIVE, RUNNING
+from opensvc_hb.core.queries.groups import widest_group
+from opensvc_hb.core.queries.ranking import choose_node, why_pinned
+from opensvc_hb.core.queries.takeover_candidates import refusal, start_failed_on
+from opensvc_hb.core.services import checks, related_moves
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.errors import ExitCode
+
+
+def on_stop_requested(turn: Turn, event: DaemonStopping) -> None:
+    """Queue a leave that may be refused; begin any other stop of the daemon at once."""
+    if turn.state.leave is not None:
+        turn.reply(turn.state.leave.command_id, ExitCode.FAILED, "a later order has replaced this leave")
+        turn.update(leave=None)
+    is_stopping = turn.is_stopping or turn.state.shutdown.deferred is not None
+    if event.kind is StopKind.TRY_LEAVE and not is_stopping:
+        turn.update(leave=LeaveOrder(event.command_id, turn.now, event.doubtful))
+    else:
+        shutdown.on_stop(turn, event)
+
+
+def advance_leave(turn: Turn) -> None:
+    """Take the next step of a queued leave: ask for checks, refuse, switch, or begin the shutdown."""
+    if turn.state.leave is not None and turn.state.leave.switched is None:
+        _begin_switches(turn, turn.state.leave)
+    order = turn.state.leave
+    if order is None or order.switched is None:
+        return
+    instances = [turn.instances[name] for name in order.switched if name in turn.instances]
+    if any(is_switching(instance) for instance in instances):
+        return
+    for instance in instances:
+        failure = instance.pending_stop.why_stayed or instance.switchover.failure
+        if failure or instance.state in RUNNING:
+            reason = failure or f"it is {instance.state.name} here"
+            _stay(turn, order, ExitCode.FAILED, f"{instance.service}: {reason}")
+            return
+    turn.update(leave=None)
+    shutdown.on_stop(turn, DaemonStopping(StopKind.TRY_LEAVE, order.command_id))
+
+
+def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
+    names = [name for name in turn.instances if _needs_switch(turn.current(), name, order)]
+    awaits_peer = any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values())
+    if names and (awaits_peer or not checks.ask_again(turn, names, order.given_at)):
+        return
+    for name in names:
+        reason = _why_refused(turn.current(), name)
+        if reason:
+            _stay(turn, order, ExitCode.REFUSED, reason)
+            return
+    switched: list[str] = []
+    for name in names:
+        state = turn.current()
+        group = widest_group(state, name)
+        node = choose_node(state, group).node
+        if node and not why_pinned(state, group) and not refusal(state, group[0]):
+            related_moves.move_group(turn, group, node, "switch for hbmgr leave")
+            switched += group
+    turn.update(leave=replace(order, switched=tuple(switched)))
+
+
+def _needs_switch(state: NodeState, name: str, order: LeaveOrder) -> bool:
+    if state.instances[name].state not in ACTIVE:
+        return False
+    has_failed = any(start_failed_on(state, (name,), node) for node in state.peers)
+    is_doubtful = has_failed or state.config.services[name].svcname in order.doubtful
+    return is_doubtful or name in state.config.relations.tied or checks.has_checks(state, name)
+
+
+def _why_refused(state: NodeState, name: str) -> str:
+    """Return the check that has not passed where a service would go; "" also if it would go nowhere."""
+    for group in (widest_group(state, name), (name,)):
+        if choose_node(state, group, force=True).node:
+            reason = choose_node(state, group).why_not
+            return reason and f"{group[0]}: it stays here: {reason}"
+    return ""
+
+
+def _stay(turn: Turn, order: LeaveOrder, code: ExitCode, reason: str) -> None:
+    turn.update(leave=None)
+    turn.journal("", "node", "this node does not leave", reason)
+    advice = "This node has not left. Repair that, or: hbmgr leave --force"
+    turn.reply(order.command_id, code, f"{reason}\n{advice}")
