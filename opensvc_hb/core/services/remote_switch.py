@@ -22,7 +22,7 @@ from opensvc_hb.core.queries.ranking import Choice, choose_node, why_pinned
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import switch_command_for_peer
 from opensvc_hb.core.queries.takeover_candidates import refusal
-from opensvc_hb.core.services import related_moves, switchover
+from opensvc_hb.core.services import checks, related_moves, switchover
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -60,6 +60,10 @@ def request_switch(turn: Turn, instance: Instance, peer: Peer, to_node: str, who
         epoch = peer.table[instance.service].epoch
         deadline = turn.now + turn.config.longest_timeout_s
         group = running_group(turn.current(), instance.service, peer.node)
+        checked = [
+            name for name in group if name in turn.instances and checks.has_checks(turn.current(), name)
+        ]
+        deadline += max(map(turn.config.check_limit_s, checked), default=0.0)
         request = SwitchRequest(peer.node, epoch, to_node, one_line(who), deadline, group=group)
         _announce_request(turn, instance, request)
 
@@ -104,6 +108,9 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     group = running_group(turn.current(), name, turn.config.node)
     if any(turn.instances[member].action is not None for member in group) or turn.is_stopping:
         return  # decided once the action has finished, if the request still stands
+    if not checks.ask_again(turn, group, since=turn.state.started_at):
+        return  # any recent results will do: an operator's node has just asked for new ones
+    instance = turn.instances[name]
     instance = turn.put(switchover.note_answered_request(instance, peer.node, peer_entry.state_sequence))
     text = f"switch by {who} on {peer.node}"
     why = (
