@@ -33,6 +33,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
 )
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.invariants.groups import group_problem
+from opensvc_hb.sim.invariants.verdict import check_power_cut
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 RETRY_WITHIN_S = 60.0  # a failed start must be retried automatically within this time
@@ -89,6 +90,7 @@ class LivenessPhase:
         self._run_operator_commands()
         self._check_targets()
         self._checker.replies.check_all_answered()
+        check_power_cut(self._checker, self._spec.node_names, self._do, self._settle_limit_s())
 
     # -- waiting for the cluster to recover --------------------------------------------------
 
