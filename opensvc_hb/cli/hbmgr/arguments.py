@@ -264,12 +264,12 @@ def _add_node(add_command: AddCommandParser) -> None:
     dead_parser.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
     _add_flag(dead_parser, "--force", "although beats arrive that our key does not open")
     standby_parser = add_command("standby", "move a node's services away; it starts none until online")
-    _add_flag(standby_parser, "--force", "stop the services that cannot move")
+    _add_flag(standby_parser, "--force", "ignore checks; stop the services that cannot move")
     for command in (standby_parser, add_command("online", "end a node's standby")):
         _value(command, "node", "NODE", "(this node)", nargs="?")
         command.add_argument("--reason", default="", help="why, for the journal and the next colleague")
     leave_parser = add_command("leave", "hand the services to the other nodes, and end the daemon")
-    _add_flag(leave_parser, "--force", "although a service does not stop")
+    _add_flag(leave_parser, "--force", "although a service does not stop, or a check fails")
     reload_parser = add_command("reload", "have the daemon read its files again")
     _add_flag(reload_parser, "--force", "take it although protection is lost, or a service is forgotten")
 

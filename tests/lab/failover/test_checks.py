@@ -1,4 +1,4 @@
-"""The first example of docs/coming-from.md: an address follows a healthy HAProxy on three nodes."""
+"""The examples of docs/coming-from.md, with a real HAProxy."""
 
 from __future__ import annotations
 
@@ -13,6 +13,12 @@ from documented import TOP
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 ADDRESS = "10.101.0.50"
+GATEWAY = "10.101.0.100"
+FRONTEND = """frontend web
+    mode http
+    bind :80
+    http-request return status 200 content-type text/plain string {}
+"""
 PAGE = (TOP / "docs/coming-from.md").read_text(encoding="utf-8")
 
 
@@ -78,3 +84,78 @@ def test_service_address_moves_to_node_with_healthy_proxy_and_later_fails_back(l
     assert "hbmgr giveback proxy" in n3.hbmgr("status").out
     n2.svcmgr("-s", "proxy", "giveback").check()
     assert holders() == ["n1"]
+
+
+def example(name, address):
+    """The page's file for n1 and n2; an address replaces its disk and its unit, and n3 is the gateway."""
+    text = re.sub(r"\[(ip|fs|app)#1\]\n(.+\n)+", "", block(f"# /etc/opensvc/{name}.env"))
+    text = text.replace("n1 n2 n3", "n1 n2").replace("PRD", "DEV").replace("192.0.2.1", GATEWAY)
+    return text.replace("= 60", "= 4") + f"[ip#1]\nipname = {address}\nipdev = eth1\n"
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("names", ["proxy", "db,shop", "proxy,db,shop"])
+def test_client_is_served_after_each_of_three_failures_and_through_a_patch_day(lab_of_three, names):
+    """The times are shortened: a check each 2 s and failback after 4 s, all within one `move_window`."""
+    if not all(map(shutil.which, ("haproxy", "curl", "ping"))):
+        pytest.skip("needs haproxy, curl and ping")
+    lab = lab_of_three
+    n1, n2, client = lab.nodes
+    lab.configure(5.0, more="monitor_interval = 2\n")
+    addresses = {name: f"10.101.0.{50 + number}" for number, name in enumerate(names.split(","))}
+    proxies = {}
+
+    def start_proxy(node):
+        config = lab.workdir / f"haproxy-{node.name}.cfg"
+        config.write_text(block("frontend health") + FRONTEND.format(node.name))
+        proxies[node.name] = node.spawn(["haproxy", "-db", "-f", str(config)])
+
+    def spoil(node):
+        proxies[node.name].signal(signal.SIGKILL)
+        node.run(["ip", "route", "add", "blackhole", GATEWAY]).check()
+
+    def repair(node):
+        node.run(["ip", "route", "del", "blackhole", GATEWAY]).check()
+        start_proxy(node)
+        lab.wait(lambda: not n1.status()["alarms"] and not n2.status()["alarms"], "both nodes are fit")
+
+    def await_answers_of(node):
+        for name in addresses:
+            lab.wait_state(node.name, name, "STARTED")
+        command = ["curl", "-sm", "2", "--noproxy", "*", *addresses.values()]
+        lab.wait(lambda: client.run(command).out == node.name * len(addresses), f"{node.name} serves")
+
+    client.run(["ip", "address", "add", f"{GATEWAY}/24", "dev", "eth1"]).check()
+    for node in (n1, n2):
+        start_proxy(node)
+        for name, address in addresses.items():
+            text = example(name, address)
+            if name == "db":
+                text = text.replace("[DEFAULT]", "[DEFAULT]\nchildren = shop")
+            node.write(f"etc/opensvc/{name}.env", text)
+    lab.start_daemons()
+    n1.hbmgr("on", names).check()
+    await_answers_of(n1)
+
+    for has_failback_left in (True, True, False):
+        spoil(n1)
+        await_answers_of(n2)
+        repair(n1)
+        if "proxy" in addresses and has_failback_left:
+            lab.wait_state("n1", "proxy", "STARTED")
+        elif "proxy" in addresses:
+            lab.wait(lambda: n2.status()["services"]["proxy"]["placement"]["id"] == "A1", "no third failback")
+        n2.hbmgr("giveback", "--all").check()
+        await_answers_of(n1)
+
+    n1.hbmgr("standby").check()
+    await_answers_of(n2)
+    spoil(n1)
+    n1.hbmgr("online").check()
+    for command in ("standby", "leave"):
+        refusal = n2.hbmgr(command)
+        assert (refusal.status, "on n1 check#" in refusal.err) == (5, True), refusal
+    await_answers_of(n2)
+    repair(n1)
+    n2.hbmgr("standby").check()
+    await_answers_of(n1)
