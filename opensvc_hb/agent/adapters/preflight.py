@@ -23,7 +23,7 @@ from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
-from opensvc_hb.agent.monitoring.checks import run_checks
+from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
 from opensvc_hb.agent.resource import Finding, Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
@@ -258,6 +258,7 @@ class _EmbeddedChecker:
         for member in self._service.enabled:
             yield from self._of_member(member)
         yield from self._left_out_here()
+        yield from self._of_check_lines()
         for keyword in DEFAULT_KEYWORDS:
             value = self._service.defaults[keyword.name]
             if value != keyword.default:
@@ -340,6 +341,11 @@ class _EmbeddedChecker:
             if argv in self._service.fences:
                 for finding in self._prerequisites.presence.findings(named_in(keyword, argv), self._occasion):
                     yield _located(self._config, section, finding)
+
+    def _of_check_lines(self) -> Iterator[NodeFinding]:
+        for check in filter(finds_own_shell, self._service.checks):
+            cause = "its pgrep -f always finds the shell that runs this line: write the pattern as '[n]ame'"
+            yield _located(self._config, check.rid, Finding(cause, "", Severity.WARNING, "check"))
 
     def _check_results(self) -> Iterator[NodeFinding]:
         for rid, status, detail in run_checks(self._service):

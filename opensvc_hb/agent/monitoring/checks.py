@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 from functools import partial
+from typing import Sequence
 
+from opensvc_hb.agent.config.keywords import arguments
 from opensvc_hb.agent.run_tool import TimedOutError, start_tool
 from opensvc_hb.agent.service.model import Check, Service
 from opensvc_hb.agent.support.probe_threads import run_in_threads
@@ -13,6 +16,12 @@ from opensvc_hb.linux.process.terminate import kill_offspring
 # The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}
 CALL_VARIABLE = "OPENSVC_HB_CHECK_CALL"  # marks the processes of one call, so that a timeout finds them all
+
+_PGREP_CALL = re.compile(r"""\bp(?:grep|kill)\s((?:"[^"]*"|'[^']*'|[^|;&<>)`])*)""")
+_REDIRECTED_DESCRIPTOR = re.compile(r"\s\d(?=[<>])")
+_FULL_OPTION = re.compile(r"--full|-[a-z]*f[a-z]*")
+_SPARING_OPTION = re.compile(r"--exact|--ignore-ancestors|-[a-z]*[xA][a-z]*")
+_USER_OPTIONS = ("-u", "-U", "--euid", "--uid")
 
 
 def run_checks(service: Service) -> list[tuple[str, str, str]]:
@@ -36,3 +45,33 @@ def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
         last_line = (check_result.stderr.strip() or check_result.stdout.strip()).rpartition("\n")[2][:100]
         detail = f"exit {check_result.status}{last_line and f': {last_line}'}"
     return _run_check(check, True) if check_status == "down" and not is_retry else (check_status, detail)
+
+
+def finds_own_shell(check: Check) -> bool:
+    """Tell whether a check has a `pgrep -f` whose pattern matches the command line of the check's shell."""
+    if "-c" not in check.argv[:-1]:
+        return False
+    line = check.argv[check.argv.index("-c") + 1]
+    if "$$" in line:  # the line leaves its shell out
+        return False
+    calls = _PGREP_CALL.findall(_REDIRECTED_DESCRIPTOR.sub(" ", line))
+    return any(_would_match(arguments(call), " ".join(check.argv)) for call in calls)
+
+
+def _would_match(words: Sequence[str], command_line: str) -> bool:
+    """Tell whether pgrep with these arguments finds a process of root with this command line."""
+    if not any(map(_FULL_OPTION.fullmatch, words)) or any(map(_SPARING_OPTION.fullmatch, words)):
+        return False
+    patterns = []
+    for previous, word in zip(("", *words), words):
+        if previous in _USER_OPTIONS:
+            if word not in ("root", "0"):
+                return False
+        elif not word.startswith("-"):
+            patterns.append(word)
+    if not patterns or "[[" in patterns[-1]:  # Python lacks the classes of POSIX
+        return False
+    try:
+        return re.search(patterns[-1], command_line) is not None
+    except re.error:
+        return False

@@ -115,3 +115,23 @@ def test_health_check_examples_in_documentation_are_valid(site, name):
     (service,) = [service for service in found.services if service.name == name]
     assert found.errors == ()
     assert list(service.required_checks) == re.findall(r"\[(check#\w+)\]", EXAMPLES[name])
+
+
+@pytest.mark.parametrize(
+    ("line", "is_warned"),
+    [
+        ("pgrep -f haproxy.cfg >/dev/null", True),
+        ("test -d / && /usr/bin/pgrep -u root -af 'haproxy -D' 2>&1", True),
+        ("bash -c 'pgrep --full haproxy || exit 1'", True),
+        ("pgrep -f haproxy.cfg", False),
+        ("pgrep -f '[h]aproxy' >/dev/null", False),
+        ("pgrep -f ^haproxy 2>/dev/null", False),
+        ("pgrep -u nobody -f haproxy >/dev/null", False),
+        ("pgrep -xf haproxy >/dev/null", False),
+        ("pgrep haproxy && test -f /etc/passwd", False),
+    ],
+)
+def test_pgrep_that_finds_the_shell_of_its_own_check_is_a_warning(site, line, is_warned):
+    """Such a check would always pass."""
+    write(site, f"[check#a]\ncheck = {line}\n")
+    assert any("finds the shell" in finding.text for finding in node_findings(site.loader)) is is_warned
