@@ -32,7 +32,9 @@ from opensvc_hb.core.storage.reservations import BY_FOREIGN_HOST, BY_WATCH
 
 _START_VERDICTS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
 # The rows that end by themselves. What follows them is not known yet.
-_PASSING_RULE_IDS = frozenset({"T2", "U1", "U2", "U3", "U9", "U11", "U17", "S3", "S4", "S6", "R4", "D8"})
+_PASSING_RULE_IDS = frozenset(
+    {"T2", "U1", "U2", "U3", "U9", "U11", "U17", "S3", "S4", "S6", "R4", "R14", "R15", "D8"}
+)
 _FREEZES_BY_FAULT = (FROZEN_BY_MONITOR, BY_SPLIT_BRAIN, BY_WATCH, BY_FOREIGN_HOST)
 
 

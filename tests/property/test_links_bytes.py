@@ -70,6 +70,11 @@ entries = st.builds(
     st.sampled_from(["", "", "app#1: script /srv/web does not exist", "7 ü", "\u2028" * 30]),
     start_failed=st.booleans(),
     monitor_moves=st.integers(0, 100),
+    unproven_check=st.sampled_from(["", "check#1 has no result yet"]),
+    check_request=st.integers(0, 100),
+    check_answer=st.integers(0, 100),
+    followers=st.sampled_from(["", "web shop"]),
+    stops_children=st.booleans(),
 )
 tables = st.lists(entries, max_size=30, unique_by=lambda entry: entry.service).map(
     lambda table: tuple(sorted(table, key=lambda entry: entry.service))

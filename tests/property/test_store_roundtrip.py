@@ -27,6 +27,9 @@ INSTANCES = st.builds(
     ends_as=st.none() | STATES,
     start_error=st.none() | TEXTS,
     moves=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
+    failbacks=st.lists(st.integers(0, 10**9), max_size=3).map(tuple),
+    moving_to=st.sampled_from(["", "n2"]),
+    stops_children=st.booleans(),
 )
 PEERS = st.builds(
     StoredPeer,

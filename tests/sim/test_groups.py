@@ -11,11 +11,17 @@ from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.queries.ranking import choose_node
 from opensvc_hb.errors import ExitCode
 
+pytestmark = pytest.mark.patient
+
 FOLLOWS = "app/hard_affinity/db,app/parents/db"
 CHILD = "app/parents/db,db/children/app"
 HOME = {"app": "deb1", "db": "deb1"}
 AWAY = {"app": "deb2", "db": "deb2"}
 MOVES = ["switch db on deb1", "standby deb1 on deb2 entering", "try-leave deb1"]
+
+
+def nightly(value):
+    return pytest.param(value, marks=pytest.mark.nightly)
 
 
 def stops(cluster, name=""):
@@ -29,7 +35,7 @@ def leave(cluster):
     return cluster.world.replies[900]
 
 
-@pytest.mark.parametrize("fault", ["kill deb1", "leave deb1"])
+@pytest.mark.parametrize("fault", ["kill deb1", nightly("leave deb1")])
 @pytest.mark.parametrize(
     ("services", "more", "lines"),
     [
@@ -110,7 +116,7 @@ def test_failed_check_of_member_moves_group_and_failback_returns_it(relations, n
     assert len(stops(cluster)) == 4
 
 
-@pytest.mark.parametrize("move", MOVES)
+@pytest.mark.parametrize("move", [MOVES[0], *map(nightly, MOVES[1:])])
 @pytest.mark.parametrize("relations", [FOLLOWS, CHILD])
 @pytest.mark.parametrize(
     "fault", ["app start on deb2", "db start on deb2", "app stop on deb1", "db stop on deb1"]
@@ -142,7 +148,8 @@ def test_giveback_is_answered_when_whole_group_is_back(node, relations, names):
     cluster = Cluster(relations)
     cluster.command("switch db")
     assert cluster.where() == AWAY
-    assert codes(cluster.command(f"giveback {names}", node)) == {ExitCode.DONE}
+    for reply in cluster.command(f"giveback {names}", node):
+        assert (reply.code, reply.text.endswith("STARTED on deb1")) == (ExitCode.DONE, True)
     assert cluster.where() == HOME
     assert cluster.at("answers", "db:") >= cluster.at("app", "start done")
 

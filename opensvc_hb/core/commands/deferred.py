@@ -23,6 +23,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, ActionVerb, State, Verb
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.services import checks
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
 from opensvc_hb.core.writers import pending_stop
@@ -76,7 +77,8 @@ def _order_rank(turn: Turn, order: Order) -> tuple[int, int]:
     graph = turn.config.relations
     number = graph.stop_order.get(order.service, -1)
     if order.verb in _MOVE_VERBS and order.service in graph.tied:
-        group = running_group(turn.current(), order.service, turn.config.node, with_leaders=False)
+        node = min(nodes_in(turn.current(), order.service), default=turn.config.node)
+        group = running_group(turn.current(), order.service, node, with_leaders=False)
         return len(graph.stop_order), -len(group)
     return number, 0
 
@@ -86,7 +88,7 @@ def _awaits_checks(turn: Turn, command: CommandGiven) -> bool:
     if command.verb not in _MOVE_VERBS or command.force or turn.is_stopping:
         return False
     names = turn.config.relations.tied.get(command.service, (command.service,))
-    return not checks.ask_again(turn, names, command.at)
+    return not checks.refresh_results(turn, names, command.at)
 
 
 def _drop_superseded(turn: Turn, queued_orders: list[Order], later: CommandGiven) -> list[Order]:

@@ -329,7 +329,9 @@ def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> Non
     state = turn.current()
     group = running_group(state, name, owner, with_leaders=False)
     better_nodes = nodes_before(state, group, owner, ignores_checks=event.force)
-    node = choose_node(state, group, better_nodes, event.force).node
+    node = (
+        remote_switch.requested_node(turn, name) or choose_node(state, group, better_nodes, event.force).node
+    )
     if node:
         _handle_switch(turn, instance, replace(switch, to=node))
         return

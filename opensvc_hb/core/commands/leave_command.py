@@ -55,7 +55,7 @@ def advance_leave(turn: Turn) -> None:
 def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
     names = [name for name in turn.instances if _needs_switch(turn.current(), name, order)]
     awaits_peer = any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values())
-    if names and (awaits_peer or not checks.ask_again(turn, names, order.given_at)):
+    if names and (awaits_peer or not checks.refresh_results(turn, names, order.given_at)):
         return
     for name in names:
         reason = _why_refused(turn.current(), name)

@@ -64,13 +64,13 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
 
 def process_orders(turn: Turn) -> None:
     """Give the operators' orders, advance this node's own standby, and answer the operators."""
-    _ask_for_checks(turn)
+    _await_checks(turn)
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
         return  # an unheard peer may know a newer order, or be able to take a service
     waiting = turn.state.standby_commands
     commands = [c if c.order.number else replace(c, order=_issue_order(turn, c.order)) for c in waiting]
     order = order_for(turn.state.standby, turn.config.node)
-    _ask_for_checks(turn)
+    _await_checks(turn)
     if order.is_entering and turn.state.phase is Phase.RUNNING and not turn.state.standby_awaits_checks:
         _evacuate(turn, order)
     turn.update(standby_commands=())
@@ -81,12 +81,12 @@ def process_orders(turn: Turn) -> None:
             on_standby_command(turn, command)
 
 
-def _ask_for_checks(turn: Turn) -> None:
+def _await_checks(turn: Turn) -> None:
     """Hold all moves of a standby until the checks have run again, so that a refusal moves nothing."""
     must_wait = False
     if order_for(turn.state.standby, turn.config.node).is_entering:
         running = [name for name, instance in turn.instances.items() if instance.state in UP]
-        must_wait = not checks.ask_again(turn, running, turn.state.standby_at)
+        must_wait = not checks.refresh_results(turn, running, turn.state.standby_at)
     if must_wait != turn.state.standby_awaits_checks:
         turn.update(standby_awaits_checks=must_wait)
         turn.mark_all_dirty()

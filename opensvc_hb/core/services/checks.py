@@ -58,7 +58,7 @@ def has_checks(state: NodeState, name: str) -> bool:
     return bool(state.config.services[name].required_checks) or any(map(_answers, _entries(state, name)))
 
 
-def ask_again(turn: Turn, names: Iterable[str], since: float) -> bool:
+def refresh_results(turn: Turn, names: Iterable[str], since: float) -> bool:
     """Have all nodes run these services' checks after `since`; tell whether the wait for that is over."""
     is_over = True
     for name in names:

@@ -107,7 +107,7 @@ def _begin_if_checked(turn: Turn, name: str, move: Move) -> None:
     """Begin a due move once the checks of its group have run again; their results may still cancel it."""
     is_entering = order_for(turn.state.standby, turn.config.node).is_entering
     since = turn.state.standby_at if is_entering else move.due_at
-    if not checks.ask_again(turn, with_followers(turn.current(), move.group), since):
+    if not checks.refresh_results(turn, with_followers(turn.current(), move.group), since):
         return
     if move.is_counted:
         resource_monitor.count_move(turn, turn.instances[name])

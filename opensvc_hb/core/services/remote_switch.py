@@ -68,13 +68,22 @@ def request_switch(turn: Turn, instance: Instance, peer: Peer, to_node: str, who
         _announce_request(turn, instance, request)
 
 
+def requested_node(turn: Turn, name: str) -> str:
+    """Return the node to which a peer is being asked to move a service's group; "" for none."""
+    for other in turn.config.relations.tied.get(name, ()):
+        request = turn.instances[other].switchover.request if other in turn.instances else None
+        if request is not None and name in request.group:
+            return request.to
+    return ""
+
+
 def undo_failed_move(turn: Turn, name: str) -> None:
     """Ask a member back that runs elsewhere after its group's move has failed, once the group is at rest."""
     instance = turn.instances[name]
     if not instance.switchover.must_return:
         return
     state = turn.current()
-    if instance.state is State.STARTED or not allows_running(instance.target):
+    if instance.state not in (State.STOPPED, State.START_READY):
         turn.put(switchover.forget_return(instance))
         return
     is_changing = any(nodes_in(state, member, TRANSITIONAL) for member in instance.switchover.group)
@@ -108,7 +117,7 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     group = running_group(turn.current(), name, turn.config.node)
     if any(turn.instances[member].action is not None for member in group) or turn.is_stopping:
         return  # decided once the action has finished, if the request still stands
-    if not checks.ask_again(turn, group, since=turn.state.started_at):
+    if not checks.refresh_results(turn, group, since=turn.state.started_at):
         return  # any recent results will do: an operator's node has just asked for new ones
     instance = turn.instances[name]
     instance = turn.put(switchover.note_answered_request(instance, peer.node, peer_entry.state_sequence))

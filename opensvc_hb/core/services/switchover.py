@@ -229,7 +229,10 @@ def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on
     others = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
     failure = "" if code is ExitCode.DONE else text
-    must_return = bool(failure) and len(instance.switchover.group) > 1
+    group = instance.switchover.group
+    leaders = turn.config.relations.named(instance.service, RelationKind.WITH)
+    returns_with_leader = any(leader.other in group for leader in leaders)
+    must_return = bool(failure) and len(group) > 1 and not returns_with_leader
     switchover = replace(instance.switchover, to="", until=None, failure=failure, must_return=must_return)
     instance = replace(instance, switchover=switchover, pending=others)
     (turn.announce if is_announced else turn.put)(instance)
