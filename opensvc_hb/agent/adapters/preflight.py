@@ -345,7 +345,7 @@ class _EmbeddedChecker:
 
     def _of_check_lines(self) -> Iterator[NodeFinding]:
         for check in filter(finds_own_shell, self._service.checks):
-            cause = "its pgrep -f always finds the shell that runs this line: write the pattern as '[n]ame'"
+            cause = f"pgrep -f in {check.rid} always finds the shell of this line: write '[n]ame' for name"
             yield _located(self._config, check.rid, Finding(cause, "", Severity.WARNING, "check"))
 
     def _check_results(self) -> Iterator[NodeFinding]:
