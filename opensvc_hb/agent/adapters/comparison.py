@@ -186,6 +186,15 @@ def _process_facts(pids: Sequence[int]) -> Iterator[Fact]:
                 yield Fact("directory", log_dir_match[1])
 
 
+def _log_facts(uids: Sequence[int], logs: Path = Path("/var/log")) -> Iterator[Fact]:
+    """Yield the directories for logs that belong to these users; a program may open its log only briefly."""
+    for entry in logs.iterdir() if any(uids) else ():
+        with contextlib.suppress(FileNotFoundError):  # a log is being rotated
+            owner = entry.stat().st_uid
+            if owner != 0 and owner in uids and entry.is_dir():
+                yield Fact("directory", str(entry))
+
+
 def _permission_facts(facts: Iterable[Fact]) -> Iterator[Fact]:
     """Yield the permissions of each file, program and directory, and of the directories above them."""
     for path in (Path(fact.name) for fact in facts if fact.kind in ("file", "program", "directory")):
@@ -316,7 +325,7 @@ class _NodeComparison:
         uids = [int(uid) for pid in pids for uid in re.findall(r"\nUid:\s+(\d+)", proc_status[pid])]
         facts = [fact for path in self._mounts for fact in _owner_facts(Path(path), uids, bool(containers))]
         facts += [Fact(f"{it.engine} image", it.image, must_exist=True) for it in containers if it.is_alive]
-        facts += [*self._config_facts(units, pids), *_process_facts(pids)]
+        facts += [*self._config_facts(units, pids), *_process_facts(pids), *_log_facts(uids)]
         programs = [fact.name for fact in facts if fact.kind == "program"]
         by_origin = {"": facts, **{unit: _unit_facts(unit, programs) for unit in units}}
         by_origin.update({path: [Fact("file", path)] for path in self._scripts})

@@ -5,7 +5,7 @@ Only the node itself decides whether its services can leave. It completes the or
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import Mapping, Optional
 
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
@@ -13,7 +13,7 @@ from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Ph
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, StandbyOrder, order_for
 from opensvc_hb.core.model.states import RUNNING, TRANSITIONAL, UP, State
-from opensvc_hb.core.model.target import one_line
+from opensvc_hb.core.model.target import TEXT_BYTES_MAX, one_line
 from opensvc_hb.core.queries.standby import no_peer_can_run
 from opensvc_hb.core.queries.takeover_candidates import refusal, why_no_candidate
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
@@ -107,12 +107,21 @@ def _issue_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
     return standby
 
 
+def _refusal_text(stuck: Mapping[str, str]) -> str:
+    """Return as many whole reasons as fit into a heartbeat, and the number of the others."""
+    reasons = [f"{name} would run nowhere ({why})" for name, why in stuck.items()]
+    text = one_line(reasons.pop(0))
+    while reasons and len(f"{text}; {reasons[0]}".encode()) <= TEXT_BYTES_MAX:
+        text = one_line(f"{text}; {reasons.pop(0)}")
+    return f"{text}; and {len(reasons)} more" if reasons else text
+
+
 def _evacuate(turn: Turn, order: StandbyOrder) -> None:
     """Call the standby off if a service would run nowhere, or complete it once all services have left."""
     move_problems = {name: _move_problem(turn, instance) for name, instance in turn.instances.items()}
     stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
-        why = one_line("; ".join(f"{name} would run nowhere ({why})" for name, why in stuck.items()))
+        why = _refusal_text(stuck)
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]

@@ -314,3 +314,12 @@ def test_ports_and_log_directories_used_by_service_must_be_available_on_standby_
     assert comparison._port_state("8080") == "in use"
     monkeypatch.setattr(Path, "readlink", lambda _path: Path("/var/log/nginx/old/access.log"))
     assert ("directory", "/var/log/nginx") in [fact[:2] for fact in comparison._process_facts([os.getpid()])]
+
+
+def test_log_directory_of_the_services_user_is_compared_even_if_no_log_is_open(tmp_path):
+    """Redis opens its log for each line, and does not start if it may not."""
+    uid = os.getuid() or 801
+    (tmp_path / "redis").mkdir()
+    os.chown(tmp_path / "redis", uid, -1)
+    assert [fact.name for fact in comparison._log_facts([0, uid], tmp_path)] == [str(tmp_path / "redis")]
+    assert list(comparison._log_facts([0, uid + 1], tmp_path)) == []
