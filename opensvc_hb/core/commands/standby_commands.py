@@ -5,7 +5,7 @@ Only the node itself decides whether its services can leave. It completes the or
 
 from __future__ import annotations
 
-from typing import Optional
+from typing import Mapping, Optional
 
 from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
@@ -13,10 +13,11 @@ from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Ph
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import Stage, StandbyOrder, order_for
 from opensvc_hb.core.model.states import RUNNING, TRANSITIONAL, UP, State
-from opensvc_hb.core.model.target import one_line
+from opensvc_hb.core.model.target import TEXT_BYTES_MAX, one_line
 from opensvc_hb.core.queries.standby import no_peer_can_run
 from opensvc_hb.core.queries.takeover_candidates import refusal, why_no_candidate
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
+from opensvc_hb.core.services import checks
 from opensvc_hb.core.services.placement import wanted_move
 from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.core.writers import pending_stop
@@ -63,12 +64,14 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
 
 def process_orders(turn: Turn) -> None:
     """Give the operators' orders, advance this node's own standby, and answer the operators."""
+    _await_checks(turn)
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
         return  # an unheard peer may know a newer order, or be able to take a service
     waiting = turn.state.standby_commands
     commands = [c if c.order.number else replace(c, order=_issue_order(turn, c.order)) for c in waiting]
     order = order_for(turn.state.standby, turn.config.node)
-    if order.is_entering and turn.state.phase is Phase.RUNNING:
+    _await_checks(turn)
+    if order.is_entering and turn.state.phase is Phase.RUNNING and not turn.state.standby_awaits_checks:
         _evacuate(turn, order)
     turn.update(standby_commands=())
     for command in commands:
@@ -76,6 +79,17 @@ def process_orders(turn: Turn) -> None:
             turn.reply(command.command_id, *answer)
         else:
             on_standby_command(turn, command)
+
+
+def _await_checks(turn: Turn) -> None:
+    """Hold all moves of a standby until the checks have run again, so that a refusal moves nothing."""
+    must_wait = False
+    if order_for(turn.state.standby, turn.config.node).is_entering:
+        running = [name for name, instance in turn.instances.items() if instance.state in UP]
+        must_wait = not checks.refresh_results(turn, running, turn.state.standby_at)
+    if must_wait != turn.state.standby_awaits_checks:
+        turn.update(standby_awaits_checks=must_wait)
+        turn.mark_all_dirty()
 
 
 def _issue_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
@@ -93,12 +107,21 @@ def _issue_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
     return standby
 
 
+def _refusal_text(stuck: Mapping[str, str]) -> str:
+    """Return as many whole reasons as fit into a heartbeat, and the number of the others."""
+    reasons = [f"{name} would run nowhere ({why})" for name, why in stuck.items()]
+    text = one_line(reasons.pop(0))
+    while reasons and len(f"{text}; {reasons[0]}".encode()) <= TEXT_BYTES_MAX:
+        text = one_line(f"{text}; {reasons.pop(0)}")
+    return f"{text}; and {len(reasons)} more" if reasons else text
+
+
 def _evacuate(turn: Turn, order: StandbyOrder) -> None:
     """Call the standby off if a service would run nowhere, or complete it once all services have left."""
     move_problems = {name: _move_problem(turn, instance) for name, instance in turn.instances.items()}
     stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
-        why = one_line("; ".join(f"{name} would run nowhere ({why})" for name, why in stuck.items()))
+        why = _refusal_text(stuck)
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]
@@ -119,6 +142,8 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
         if move is None:
             return refusal(state, name) or f"it is {instance.state.name} on {state.config.node}"
         return move.text if move.is_alarm else None
+    if instance.switchover.must_return and instance.since >= state.standby_at:
+        return instance.switchover.failure
     states = {peer.state_of(name) for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE}
     if states & UP or instance.state is State.FROZEN_STOP or obstacle(state.config.services[name], instance):
         return ""
