@@ -57,6 +57,13 @@ def find_conflict(
             return ""
         context.info(f"{address} is {rival}, too")
         owner = mac_owners.get(rival.name)
+    elif owner is not None and rival.is_owner:
+        # A busy node may send an announcement just after its stop. A node that has the address answers again.
+        rival = network.other_host(state, interface, address)
+        if rival is None:
+            context.info(f"{owner.name} does not answer a second probe: it has released the address")
+            return ""
+        owner = owner if rival.name == PING else mac_owners.get(rival.name)
     if not rival.is_owner:
         culprit_text = "a switch that probes, if it never takes it" if owner is None else owner.name
         return f"{address} is {rival}: {culprit_text}"

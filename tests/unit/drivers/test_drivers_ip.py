@@ -270,6 +270,19 @@ def test_arp_reply_from_node_proven_dead_is_not_an_address_conflict(tmp_path):
     assert "that is deb2, which is gone: " in " ".join(recorder.texts())
 
 
+def test_late_announcement_of_the_former_node_is_no_conflict(tmp_path):
+    """That node is heard once, and does not answer the next probe."""
+
+    class Announcing(FakeNetwork):
+        def other_host(self, *arguments, **keywords):
+            answer = super().other_host(*arguments, **keywords)
+            self.elsewhere = ()
+            return answer
+
+    made, _recorder = ip(tmp_path, Announcing(elsewhere=("37.59.71.26",)), lent=cards_of_deb2(gone=False))
+    assert made.may_start() is None
+
+
 def test_address_is_not_taken_from_node_not_proven_dead(tmp_path):
     """It is named: silence alone is no proof."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
