@@ -29,6 +29,7 @@ from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.core.services.start_order import preceding_peer
 from opensvc_hb.core.storage.reservations import BY_FOREIGN_HOST, BY_WATCH
+from opensvc_hb.core.writers.next_start import with_last_error
 
 _START_VERDICTS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
 # The rows that end by themselves. What follows them is not known yet.
@@ -256,12 +257,9 @@ class _Takeover:
 def _as_spare(instance: Instance) -> Instance:
     """Return an instance as it would be on a spare node, without what a move leaves behind."""
     is_active = instance.state is State.STARTED or instance.state in TRANSITIONAL
-    return replace(
-        instance,
-        state=State.STOPPED if is_active else instance.state,
-        next_start=NextStart(last_error=instance.next_start.last_error),
-        switchover=Switchover(),
-    )
+    state = State.STOPPED if is_active else instance.state
+    spare = replace(instance, state=state, next_start=NextStart(), switchover=Switchover())
+    return with_last_error(spare, instance.next_start.last_error)
 
 
 def _would_start(rule: Rule) -> bool:

@@ -205,6 +205,8 @@ class EmbeddedAgent:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
         status_doc = {**status_document(svc_status, started_at), **holdings_fields(service)}
+        if service.checks:
+            status_doc["checks"] = None  # they have not run here, so their last results still hold
         has_started_flag = was_started or started_flag.is_started(self._root, svcname)
         health = health_of(probes_of(status_doc), has_started_flag)
         ready_limit_by_rid = {rsc.rid: rsc.ready_limit_s for rsc in service.members}

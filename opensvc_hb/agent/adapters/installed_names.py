@@ -74,7 +74,7 @@ def installed_findings(
             findings += _keyword_findings(config, section, keyword, presence)
         is_optional = _is_set(config, section, "optional")
         for finding in findings:
-            yield section, finding._replace(severity=Severity.WARNING) if is_optional else finding
+            yield section, finding._replace(severity=Severity.ADVICE) if is_optional else finding
 
 
 def _is_set(config: ResolvedConfig, section: str, switch: str) -> bool:

@@ -285,8 +285,7 @@ class _EmbeddedChecker:
                 if not member.monitor and self._service.of_group("hb"):
                     yield replace(located, severity=Severity.ADVICE, is_hint=True)
             elif member.optional and located.prevents:
-                is_alarm = finding.severity is Severity.DANGER
-                yield replace(located, severity=Severity.ADVICE if is_alarm else Severity.WARNING)
+                yield replace(located, severity=Severity.ADVICE)  # the file says that it may fail
             else:
                 yield located
 

@@ -76,10 +76,9 @@ def _start_nodes(folder: Path, procedure: Procedure) -> None:
 
 def _start_service(folder: Path, procedure: Procedure) -> None:
     n1 = folder / "n1"
-    n2 = folder / "n2"
     _wait_for_states(n1, "FROZEN_STOP +FROZEN_STOP")
     _transcript(n1, "hbmgr on web")  # if it fails, the wait below shows the status
-    _wait_for_states(n2, "STARTED +STOPPED")
+    _wait_for_states(n1, "(?s)all is well.*STARTED +STOPPED")
     for command in STATUS_COMMANDS:
         procedure.report(_transcript(n1, command))
 

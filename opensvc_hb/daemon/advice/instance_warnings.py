@@ -37,6 +37,8 @@ def service_warnings(state: NodeState, instance: Instance) -> Iterator[str]:
     service_name = instance.service
     if renewal.is_lease_known(state) and not renewal.is_lease_valid(state, state.step_at):
         yield "this node has lost its lease, and may run nothing: see hbmgr status"
+    if instance.state is State.STARTED:
+        return  # the verdict names a silent node that leaves the service unprotected
     peers = [state.peers[node] for node in state.config.services[service_name].nodes if node in state.peers]
     silent_nodes = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
     yield from (f"{node} is silent" for node in silent_nodes if not state.in_standby(node))

@@ -41,7 +41,10 @@ def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReport
     health = health_of(probes_of(document))
     is_in_action, reports = document.get("in_hand"), resource_reports(document)
     failures, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
-    checks = tuple(ResourceReport(rid, ProbeStatus(it), text) for rid, it, text in document.get("checks", ()))
+    check_rows = document.get("checks", ())
+    checks = None
+    if check_rows is not None:
+        checks = tuple(ResourceReport(rid, ProbeStatus(result), text) for rid, result, text in check_rows)
     return ResourcesReported(
         service, health.avail, reports, failed=failures, all_up=health.all_up, missing=missing, checks=checks
     )

@@ -10,6 +10,7 @@ from agent_site import BASE, Site
 from documented import TOP
 
 from opensvc_hb.agent.adapters.declare import declare
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
@@ -135,3 +136,10 @@ def test_pgrep_that_finds_the_shell_of_its_own_check_is_a_warning(site, line, is
     """Such a check would always pass."""
     write(site, f"[check#a]\ncheck = {line}\n")
     assert any("finds the shell" in finding.text for finding in node_findings(site.loader)) is is_warned
+
+
+def test_status_after_a_start_does_not_clear_a_failed_check(site):
+    """That status runs no check, and no result is no pass."""
+    write(site, "[check#a]\ncheck = /bin/false\n")
+    document = NodeAdapter(site.root, site.node, site.loader).examine("svc", True).document
+    assert service_report("svc", document).checks is None
