@@ -182,6 +182,8 @@ class NodeComparer:
             document["observed"] = output.get("local", [])
             document["checked"] = output.get("checked", {})
             self._due_at = boottime() + self._interval_s(output.get("cpu_s", 0.0))
+        if any(name not in output.get(kind, ()) for kind, names in tasks.items() for name in names):
+            self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))  # a task has hung
         document["results"] = output.get("described", {})
         document["kept"] = self._kept_results(former, {*descriptions, *up_names})
         self._publish_document(document)

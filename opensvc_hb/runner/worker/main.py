@@ -43,8 +43,9 @@ from opensvc_hb.runner.worker.settings import OOM_SCORE_ADJ_FILE, WorkerSettings
 
 REQUESTS_PER_WORKER = 600  # a worker exits after this many requests, which releases what drivers leak
 # Nice values. Listing the services goes first, because a starting daemon waits for it. Checks and status
-# queries yield to actions (nice 0), and to the services that are coming up.
-_NICE_VALUES = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10, ActionVerb.COMPARE: 10}
+# queries yield to actions (nice 0), and to the services that are coming up. A comparison does not yield: on a
+# busy node it would time out, and turn the verdict to unknown.
+_NICE_VALUES = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10}
 _IDLE_PROCESS_NAME = "idle worker"
 _READ_BYTES = 65536
 _PR_SET_NAME = 15  # from prctl(2)
