@@ -153,7 +153,9 @@ def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Itera
     """Yield the nodes that are in standby, and those whose findings are unknown and that have no alarm."""
     for order in state.standby:
         if order.is_standby and order.node in state.config.nodes:
-            cause = f"{order.text} (since {order.wall}); to end that:"
+            origin = f"by {order.who} on {order.given_on} at {order.wall}"
+            reason = f": {order.reason}" if order.reason else ""
+            cause = f"{order.node} is in standby {origin}{reason}; to end that:"
             yield Finding(
                 "node-in-standby", Severity.CHOSEN, cause, f"hbmgr online {order.node}", "", order.node
             )
