@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 # A remedy at the end of a message that can be typed as it stands.
 _FINAL_COMMAND = (
-    r"(.*): ((?:apt install|dnf install|chmod|drbdadm adjust|vgimport|systemctl (?:unmask|enable))"
+    r"(.*): ((?:(?:apt|dnf) install|chmod|drbdadm adjust|vgimport|systemctl (?:unmask|enable))"
     r"(?: [\w@./+-]+){1,2})"
 )
 

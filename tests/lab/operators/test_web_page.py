@@ -35,9 +35,7 @@ def test_web_page_shows_service_running_on_peer_and_then_its_takeover(lab, workd
     n1.hbmgr("on", "web").check()
     n2.spawn([sys.executable, "-m", "opensvc_hb.cli.hbmgr", "web"])
     lab.wait(lambda: "All is well" in words(n2), "the page is green")
-    lab.wait(
-        lambda: re.search(r"web 10.101.0.100 running since \S+ stopped", words(n2)), "the row is complete"
-    )
+    lab.wait(lambda: re.search(r"web 10.101.0.100 running since \S+ ready", words(n2)), "the row is complete")
     assert json.loads(fetch(n2, "status.json"))["services"]["web"]["instances"]["n1"]["state"] == "STARTED"
     assert 'opensvc_hb_peer_alive{peer="n1"} 1' in fetch(n2, "metrics")
     assert "Services of n1 and n2" in fetch(n2, "report")

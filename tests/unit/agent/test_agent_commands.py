@@ -460,7 +460,8 @@ def test_svcmon_imports_no_heavy_module_for_cached_status(site, daemon):
 def test_empty_service_name_is_refused_instead_of_selecting_all_services(site, words):
     """It is a variable of a shell that is not set, most often."""
     site.service("svc", BASE + FS)
-    done = svcmgr(site, "-s", "svc", *words, "stop")
+    selection = [] if "-s" in words else ["-s", "svc"]
+    done = svcmgr(site, *selection, *words, "stop")
     assert (done.returncode, site.journal) == (2, [])
     assert "empty" in done.stderr
 

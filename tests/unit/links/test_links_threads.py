@@ -14,6 +14,7 @@ import sys
 import tempfile
 import threading
 import uuid
+from dataclasses import replace
 from pathlib import Path
 
 import etcd_bed
@@ -287,7 +288,7 @@ def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, ima
 @pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
 def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
     """The peer lives, as it seems: core is told that, and once only of what comes in one go."""
-    link = real_link(LinkType.UNICAST, image)
+    link = replace(real_link(LinkType.UNICAST, image), timeout_s=3600.0)  # the period is a share of this
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
     cluster.start(NODES[0], [link], keyring=Keyring(KEYRING.cluster_id, (key,)))
