@@ -5,11 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from mutants import Edit, Mutant, applied
 from test_relations import Cluster, codes
 
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.queries.ranking import choose_node
+from opensvc_hb.core.services import placement, related_moves
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.sim.invariants.checker import Violation
+from opensvc_hb.sim.invariants.groups import group_problem
+from opensvc_hb.sim.scenarios.profiles import Profile
 
 pytestmark = pytest.mark.patient
 
@@ -204,3 +209,38 @@ def test_on_obeys_soft_relation_wherever_it_is_typed(node):
     cluster.command("off app")
     assert codes(cluster.command("on app", node)) == {ExitCode.DONE}
     assert cluster.where() == {"app": "deb2", "db": "deb1"}
+
+
+def test_invariant_finds_a_stranded_follower():
+    """Random schedules seldom keep a follower frozen to their end, so this mutant has a fixed one."""
+
+    def problem():
+        cluster = Cluster(FOLLOWS)
+        cluster.do("freeze-stop app on deb1", run=12)
+        cores = {node: host.core for node, host in cluster.world.hosts.items()}
+        return group_problem(cluster.trial.spec, cluster.world, cores)
+
+    assert problem() is None
+    edit = Edit(related_moves.plan_for_follower, "if to:", "if False:")
+    with applied(Mutant("a follower is left stranded", "R13", Profile.GROUPS, (edit,))):
+        assert problem().startswith("app runs nowhere, although deb2 could run")
+
+
+@pytest.mark.nightly
+def test_invariant_finds_failbacks_without_end():
+    """Random schedules seldom have enough failbacks in one window, so this mutant has a fixed one."""
+
+    def flap():
+        cluster = Cluster(
+            FOLLOWS, check_s=0.5, failback_s=2.0, evaluate_every_s=1.0, max_moves=1, move_window_s=600.0
+        )
+        for _ in range(2):
+            cluster.do("check db on deb1 fails", run=12)
+            cluster.do("check db on deb1 passes", run=15)
+        return cluster.where()
+
+    assert flap() == AWAY
+    edit = Edit(placement._within_limits, ">= moves_max", ">= 1000")
+    mutant = Mutant("failbacks without end", "A1", Profile.GROUPS, (edit,))
+    with applied(mutant), pytest.raises(Violation, match="moved too often"):
+        flap()
