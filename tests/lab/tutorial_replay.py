@@ -104,6 +104,8 @@ class Replay:
         """Return an output without what differs from run to run."""
         if command == "ez_ps":
             output = re.sub(r"(?m)^root +\d+ .*? (/usr/local/\S+/bin/.*)$", r"root \1", output)
+        # The agent of 2014 had no verdict, so the tutorial lacks that message below hb#0.
+        output = re.sub(r"(?m)^( {20,})# (unprotected|not known to be protected): .*\n(\1.*\n)*", "", output)
         output = re.sub(r" pid \d+ ", " pid N ", output)
         output = re.sub(r"updated at \w+ +\d+ [\d:]+", "updated at WHEN", output)
         return "".join(f"{line.rstrip()}\n" for line in output.splitlines())
