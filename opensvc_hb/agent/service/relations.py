@@ -10,7 +10,7 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.resource import Finding, Severity
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.core.model.relations import CYCLE_ERROR, Relation, RelationKind, make_graph
+from opensvc_hb.core.model.relations import CYCLE_ERROR, NEEDS, Relation, RelationKind, make_graph
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.services_table import read_checked, services_path
 from opensvc_hb.parsing.ini import DEFAULT, Notice
@@ -74,7 +74,8 @@ def unknown_service_notices(loader: Loader, config: ResolvedConfig) -> Iterator[
         if other in known:
             continue
         similar = sorted(name for name in known if name.lower() == other.lower())
-        advice = f"did you mean {similar[0]}?" if similar else "unless another node has it, it is ignored"
+        effect = "a takeover would wait for it" if kind in NEEDS else "it is ignored"
+        advice = f"did you mean {similar[0]}?" if similar else f"unless another node has it, {effect}"
         text = f"this node has no service {other}: {advice}"
         yield Notice(config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text)
 

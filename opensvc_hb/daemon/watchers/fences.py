@@ -1,6 +1,6 @@
 """The devices that power other nodes off: used when the core requests it, and checked regularly.
 
-They are checked after the daemon's start, after each reload, and every `DEVICE_POLL_S`; a problem is an
+They are checked after the daemon's start, after each reload, and every `period_s`; a problem is an
 alarm. Each request runs in its own process (`fencing/worker.py`) with a time limit. The action runner is not
 used, because a hung runner is replaced only after 30 s: of two nodes that do not hear each other, the one
 that waits for its runner would be powered off.
