@@ -128,11 +128,11 @@ def forget_old_status(cache_path, rid, name):
     """Delete the agent's cached status of a service if it shows another heartbeat state."""
     try:
         with open(cache_path) as file:
-            cached_res = json.load(file)["resources"][rid]
+            cached_resource = json.load(file)["resources"][rid]
         status, messages = seen(name)
-        log = cached_res.get("log") or ""
+        log = cached_resource.get("log") or ""
         lines = log if isinstance(log, list) else log.splitlines()
-        if (cached_res.get("status"), lines) != (status, ["%s: %s" % message for message in messages]):
+        if (cached_resource.get("status"), lines) != (status, ["%s: %s" % message for message in messages]):
             os.unlink(cache_path)
     except (IOError, OSError, ValueError, KeyError, TypeError):  # no cache, or the agent is writing it
         pass

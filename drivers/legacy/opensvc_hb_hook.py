@@ -30,7 +30,9 @@ def with_heartbeat(module):
             keyword = copy.copy(app_keyword)
             keyword.section = "hb"
             if keyword.keyword == "type":
-                keyword.default, keyword.candidates, keyword.strict_candidates = "openha", None, False
+                keyword.default = "openha"
+                keyword.candidates = None
+                keyword.strict_candidates = False
             module.KEYS += keyword
 
 
@@ -44,13 +46,13 @@ def with_resources(module):
             if section.partition("#")[0] == "hb":
                 module.add_resource(service, "hb", section)
         resources = list(service.resources_by_id.values())
-        if any(res.rid.startswith("hb#") and not res.disabled for res in resources):
+        if any(resource.rid.startswith("hb#") and not resource.disabled for resource in resources):
             from opensvc_hb_orders import let_programs_wait
 
             let_programs_wait(service)
-            for res in resources:  # only our daemon may restart resources, not OpenSVC's
-                if not res.is_standby:
-                    res.nb_restart = 0
+            for resource in resources:  # only our daemon may restart resources, not OpenSVC's
+                if not resource.is_standby:
+                    resource.nb_restart = 0
         return errors
 
     module.add_resources = add_with_hb
@@ -79,7 +81,8 @@ def with_reasons(module):
 
     A thaw also ends the standby that a drain began.
     """
-    freeze, thaw = module.Freezer.node_freeze, module.Freezer.node_thaw
+    freeze = module.Freezer.node_freeze
+    thaw = module.Freezer.node_thaw
 
     def node_freeze(self):
         flag_path = self.node_flag + BY_ITSELF
@@ -96,12 +99,14 @@ def with_reasons(module):
         thaw(self)
         refuses("thaw", "order_node", "online")
 
-    module.Freezer.node_freeze, module.Freezer.node_thaw = node_freeze, node_thaw
+    module.Freezer.node_freeze = node_freeze
+    module.Freezer.node_thaw = node_thaw
 
 
 def with_checks(module):
     """Patch `core.node.node`: check the commands that reach a service without one of its actions."""
-    original_action, original_create = module.Node.action, module.Node.create_service
+    original_action = module.Node.action
+    original_create = module.Node.create_service
 
     def action(self, verb, options=None):
         is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
@@ -121,7 +126,8 @@ def with_checks(module):
                     return 1
         return original_create(self, paths, options)
 
-    module.Node.action, module.Node.create_service = action, create_service
+    module.Node.action = action
+    module.Node.create_service = create_service
 
 
 def refuses(verb, check, argument):
@@ -147,14 +153,14 @@ def passed_on(service, verb, options, by_agent):
         return by_agent()
     if not any(section.partition("#")[0] == "hb" for section in service.cd):
         return by_agent()
-    hb_resources = [res for res in service.get_resources("hb") if not res.disabled]
+    hb_resources = [resource for resource in service.get_resources("hb") if not resource.disabled]
     if not hb_resources:
         return by_agent()
     set_options["svcname"] = hb_resources[0].in_namespace(service.name)
     from_agent_daemon = os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
     if from_agent_daemon and verb == "start" and set_options.get("rid"):
         # An OpenSVC daemon that was started before our installation lacks our patch, and still restarts.
-        standby_rids = [rid for rid, res in service.resources_by_id.items() if res.is_standby]
+        standby_rids = [rid for rid, resource in service.resources_by_id.items() if resource.is_standby]
         options["rid"] = ",".join(rid for rid in set_options["rid"].split(",") if rid in standby_rids)
         if not options["rid"]:
             service.log.info("the heartbeat's monitor decides on restarts: see hbmgr events")

@@ -63,7 +63,8 @@ def refusal(action, error):
 
 def give_order(name, action, options, log, by_agent):
     """Have the daemon do an action; tell whether the agent has a part of its own to do afterwards."""
-    local_node, reason = os.uname()[1].lower(), "svcmgr %s" % action
+    local_node = os.uname()[1].lower()
+    reason = "svcmgr %s" % action
     to = local_node if action == "takeover" else options.get("to") or options.get("destination_node") or ""
     is_local = bool(options.get("local"))
     if action == "shutdown" and is_local:
@@ -93,7 +94,8 @@ def give_order(name, action, options, log, by_agent):
 
 def restart(name, reason, by_agent):
     """Stop a service and start it on the same node; `off` and `on` alone would prefer the primary node."""
-    state, active_node = known(name).get("state"), runs_elsewhere(name)
+    state = known(name).get("state")
+    active_node = runs_elsewhere(name)
     if state == "STARTED":
         DAEMON.order("hold", name, reason)
         try:

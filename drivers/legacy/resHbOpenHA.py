@@ -97,9 +97,11 @@ class Hb(resHb.Hb):
         try:
             status, messages = daemon.seen(self.cluster_name())
         except Exception as error:  # the service must be shown despite any error
-            status, messages = "warn", [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
+            status = "warn"
+            messages = [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
         if self.problem:
-            status, messages = "warn", messages + [("warn", self.problem)]
+            status = "warn"
+            messages = messages + [("warn", self.problem)]
         for level, text in messages:
             try:
                 self.status_log(text, level)
@@ -134,7 +136,8 @@ class Hb(resHb.Hb):
 
     def listen_to_people(self):
         """Patch the service's actions, so that the table decides on those of a person."""
-        service, agent_action = self.svc, self.svc.action
+        service = self.svc
+        agent_action = self.svc.action
 
         def action(verb, *args, **kwargs):
             orders.let_programs_wait(service)
@@ -171,7 +174,8 @@ class Hb(resHb.Hb):
             if is_standby or not hasattr(resource.svc, "is_restarted_by_heartbeat"):
                 agent_restart(resource, *args, **kwargs)
 
-        resource_class.agents_restart, resource_class.do_restart = agent_restart, do_restart
+        resource_class.agents_restart = agent_restart
+        resource_class.do_restart = do_restart
 
     def pass_on(self, request):
         """Give a person's order to the daemon, and wait for its end."""

@@ -93,7 +93,8 @@ class ExternallyManagedResource(Resource):
 
     def start(self) -> None:
         self.activated = False
-        name, warn = self.managed.name, self.context.warning
+        name = self.managed.name
+        warn = self.context.warning
         with _as_action_errors():
             status = self.before_start or self.ask_before_start()
             if status is Status.UP and self.idle_since is not None:
@@ -126,7 +127,8 @@ class ExternallyManagedResource(Resource):
 
     def _stop_deadline(self) -> float:
         """Return the deadline of a stop, after which the program is killed."""
-        now, own_limit_s = boottime(), self._option_timeout_s("stop_timeout")
+        now = boottime()
+        own_limit_s = self._option_timeout_s("stop_timeout")
         deadline = now + external_manager.GRACE_S if self.stop_by is None else self.stop_by
         return min(deadline, now + own_limit_s) if own_limit_s else deadline
 

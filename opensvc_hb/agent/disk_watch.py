@@ -43,14 +43,19 @@ CHECK_PAUSE_S = 0.1  # minimum pause between checks: a disk may refuse thousands
 DiskCheck = Callable[[], tuple[bool, str]]  # returns whether the disks' owner changed, and any problem
 WatchKey = tuple[str, int, str]  # service name, epoch, mode
 MODE_AWAY = "away"
-MODE_REPLICA, MODE_STALE = "copy", "old"
+MODE_REPLICA = "copy"
+MODE_STALE = "old"
 
 
 def disk_checks(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
-        return [replica_check([rsc.resource for rsc in loader.service(svcname).replicas], mode == MODE_STALE)]
-    reservations: list[Any] = [rsc.resource for rsc in loader.running(svcname).reservations]
+        return [
+            replica_check(
+                [member.resource for member in loader.service(svcname).replicas], mode == MODE_STALE
+            )
+        ]
+    reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != MODE_AWAY:
         return [resource.watch(mode == "started") for resource in reservations]
     pr_polls = [resource.watch_others() for resource in reservations]
@@ -129,7 +134,9 @@ class ServiceWatcher:
                 check_results = [(False, plain_text(error))]
             self._check_started_at = None
             if not self._is_stopped:
-                self._notify(*max(check_results, key=lambda res: (res[0], bool(res[1])), default=(False, "")))
+                self._notify(
+                    *max(check_results, key=lambda result: (result[0], bool(result[1])), default=(False, ""))
+                )
             time.sleep(CHECK_PAUSE_S)
             self._wakeup.wait(self.every_s)
             self._wakeup.clear()

@@ -14,7 +14,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Optional
 
-KERNEL, NEW_PKG = "opensvc_hb.kernel", "opensvc_hb.linux"
+KERNEL = "opensvc_hb.kernel"
+NEW_PKG = "opensvc_hb.linux"
 
 
 class ReleasedImports:

@@ -23,7 +23,8 @@ STONITH_ACTION = "stonith"
 
 def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str], int]]:
     def run_stonith(svcname: str) -> int:
-        service, log = loader.service(svcname), loader.log(svcname)
+        service = loader.service(svcname)
+        log = loader.log(svcname)
         refusal = safety_net.refusal_reason(service, STONITH_ACTION, cmdline.has("cluster"))
         if refusal:
             log.error(refusal)

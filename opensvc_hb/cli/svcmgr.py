@@ -127,7 +127,8 @@ class _SvcmgrCommand:
         self.progress: progress.TerminalProgress = progress.LinesProgress(progress.raw_writer(STDERR_FD))
         if progress.is_terminal(sys.stderr, os.environ):
             stderr_fd = sys.stderr.fileno()
-            write_raw, get_width = progress.raw_writer(stderr_fd), progress.width_getter(stderr_fd)
+            write_raw = progress.raw_writer(stderr_fd)
+            get_width = progress.width_getter(stderr_fd)
             self.progress = progress.TerminalProgress(write_raw, get_width)
             loader = loader.logging_to(self.progress.log)
         self.loader = loader
@@ -196,7 +197,8 @@ class _SvcmgrCommand:
             service_names.make_heartbeat_command(self.loader.root, svcname)
         if self._start_conflicts(service):
             return int(ExitCode.FAILED)
-        action, options = self.line.action, self._action_options()
+        action = self.line.action
+        options = self._action_options()
         should_confirm = options.by_hand and options.selects_all and not (options.force or options.dry_run)
         if should_confirm and action in ("stop", "restart", "stopfs") and service.of_group("fs"):
             from opensvc_hb.cli.before_stop import check_stop

@@ -30,7 +30,10 @@ from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 
 START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # generous, because the agent enforces its own timeouts
 READY_LIMIT_S = 60.0  # how long a start restarts the containers that exit
-EXIT_UP, EXIT_DOWN, EXIT_UNKNOWN, EXIT_USAGE = 0, 1, 2, 2
+EXIT_UP = 0
+EXIT_DOWN = 1
+EXIT_UNKNOWN = 2
+EXIT_USAGE = 2
 
 
 def main() -> NoReturn:
@@ -58,7 +61,8 @@ def _svcname_of(link_path: Path) -> str:
 
 
 def _unit_status(unit: Unit) -> int:
-    reply, processes_left = external_manager.settled_state(unit), unit.processes()
+    reply = external_manager.settled_state(unit)
+    processes_left = unit.processes()
     if reply.reason:
         print_error(reply.reason)
     if reply.state is ReportedState.DOWN and processes_left:
@@ -83,7 +87,8 @@ def _unit_status(unit: Unit) -> int:
 
 
 def _start_unit(unit: Unit, svcname: str) -> None:
-    unit_properties, unit_belongings = unit.require_loadable(), _belongings(unit)
+    unit_properties = unit.require_loadable()
+    unit_belongings = _belongings(unit)
     unit_belongings.prepare(svcname, unit_properties, is_guarded=paths.root().top == Path("/"))
     if _container_failure(unit) and not unit_belongings.can_resume(svcname):
         external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)

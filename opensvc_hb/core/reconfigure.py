@@ -19,7 +19,8 @@ from opensvc_hb.errors import ExitCode
 def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
     """Process a valid configuration: new and removed services and links."""
     # If the links are unchanged, keep their history, so that a peer's silence need not be timed again.
-    old_config, config = turn.config, event.config
+    old_config = turn.config
+    config = event.config
     links_changed = event.has_new_links or config.links != old_config.links
     if not event.is_final:
         config = with_running_services(config, old_config, turn.instances)

@@ -174,7 +174,8 @@ class Turn:
 
     def new_id(self) -> int:
         """Return an id that this daemon has not used yet."""
-        allocated_id, self._next_id = self._next_id, self._next_id + 1
+        allocated_id = self._next_id
+        self._next_id = self._next_id + 1
         return allocated_id
 
     def run(
@@ -189,7 +190,8 @@ class Turn:
     ) -> Instance:
         """Order an action for an instance, which must not have one running."""
         assert instance.action is None, f"{instance.service} already has an action"
-        name, action_id = instance.service, self.new_id()
+        name = instance.service
+        action_id = self.new_id()
         svcname = self.config.services[name].svcname
         action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
         # Notify the next owner only if the service is healthy: otherwise the notice just delays the move.
@@ -304,7 +306,8 @@ def change_state(
         health=instance_health.carry_over(instance, new_state),
     )
     turn.put(new_instance)
-    text, inputs = f"{old_state.name} -> {new_state.name}", decision_inputs(turn, new_instance)
+    text = f"{old_state.name} -> {new_state.name}"
+    inputs = decision_inputs(turn, new_instance)
     turn.journal(instance.service, kind, text, reason, rule, inputs, _facts(turn, old_state, new_instance))
     turn.persist()
     turn.send()
@@ -353,7 +356,8 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     # The guardian's time for a stop passes if the daemon was stalled or down. A later stop would run while
     # the peer may start the service, and might remove what belongs to the peer, such as an entry in a load
     # balancer. The leftovers of a failed action may still be stopped on request.
-    state, guard_orders = turn.state, []
+    state = turn.state
+    guard_orders = []
     peer_states = {peer.state_of(instance.service) for peer in turn.peers.values()}
     is_clean_failure = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
     if is_clean_failure and peer_states & {State.START_READY, State.STARTING}:
@@ -456,7 +460,8 @@ def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ..
     """Return the inputs of a decision: epochs, peers' states, age of the last beat per link."""
     inputs = [("epoch", str(instance.epoch))]
     for peer in rivals(turn.current(), instance):
-        node, peer_entry = peer.node, peer.table.get(instance.service)
+        node = peer.node
+        peer_entry = peer.table.get(instance.service)
         inputs.append((node, peer.liveness.value))
         inputs.append((f"{node} state", peer_entry.state.name if peer_entry else State.UNKNOWN.name))
         if peer_entry:

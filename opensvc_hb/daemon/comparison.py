@@ -59,7 +59,8 @@ class NodeComparer:
         # The comparison thread replaces these two values as a whole, so any thread may read them.
         self._own_document: Mapping[str, Any] = {}
         self._peer_documents: Mapping[str, tuple[int, Any]] = {}
-        self._request_id, self._due_at = os.urandom(8).hex(), boottime()
+        self._request_id = os.urandom(8).hex()
+        self._due_at = boottime()
         self._waiting_clients: list[OnResult] = []
         self._last_inputs: tuple[object, object] = (None, None)  # inputs of the last descriptions and results
         self.documents = Documents(self._wakeup.notify)
@@ -69,7 +70,8 @@ class NodeComparer:
     def follow(self, state: NodeState) -> None:
         """Put the next round off until the services have settled. Runs in: the event loop."""
         if state.instances is not self._last_instances:
-            self._last_instances, self._settled_at = state.instances, boottime() + SETTLE_DELAY_S
+            self._last_instances = state.instances
+            self._settled_at = boottime() + SETTLE_DELAY_S
             self._wakeup.notify()
 
     def refresh(self, reply: OnResult) -> None:
@@ -123,7 +125,8 @@ class NodeComparer:
 
     def _compare_loop(self) -> None:
         while True:
-            state, wakes_at = self._published.state, min(self._settled_at, self._due_at)
+            state = self._published.state
+            wakes_at = min(self._settled_at, self._due_at)
             if state and (self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at):
                 try:
                     self._compare_once(state)
@@ -142,7 +145,8 @@ class NodeComparer:
             self._request_id = os.urandom(8).hex()
         self._peer_documents = self.documents.received()
         self._update_own_document(state)
-        documents, own_node = self._live_node_documents(state), state.config.node
+        documents = self._live_node_documents(state)
+        own_node = state.config.node
         peer_documents = [document for node, document in documents.items() if document and node != own_node]
         answered_request_ids = {document.get("served", {}).get(own_node) for document in peer_documents}
         while self._waiting_clients and answered_request_ids <= {self._request_id}:
@@ -151,7 +155,8 @@ class NodeComparer:
             self._waiting_clients.pop(0)({"ok": True, "ports": drill_ports, **self.findings(state)})
 
     def _update_own_document(self, state: NodeState) -> None:
-        key_id, request_id = self._published.loaded.files.keyring.sealing_key.id, self._request_id
+        key_id = self._published.loaded.files.keyring.sealing_key.id
+        request_id = self._request_id
         answered_ids = {node: document["request"] for node, (_, document) in self._peer_documents.items()}
         instances = {svc.svcname: state.instances.get(svc.name) for svc in state.config.shared_services}
         up_names = [name for name, instance in instances.items() if instance and instance.state in UP]

@@ -83,8 +83,12 @@ class Components:
     def __init__(
         self, root: Root, runner: Runner, agent: NodeAgent, inbox: Inbox, loaded: Loaded, inherited: Inherited
     ) -> None:
-        node, settings = loaded.config.node, loaded.files.settings
-        self._root, self._runner, self._agent, self._inbox = root, runner, agent, inbox
+        node = loaded.config.node
+        settings = loaded.files.settings
+        self._root = root
+        self._runner = runner
+        self._agent = agent
+        self._inbox = inbox
         self._inherited_state = inherited
         self.board = PublishedState(loaded, inherited.incarnations)
         self._new_boot_id = inherited.new_boot_id
@@ -121,11 +125,13 @@ class Components:
         self._has_crashed = crash_mark.set_mark(root)
         self._openha_detector = OpenHaDetector(root, clock=boottime)
         self._openha_detector.check()  # logs a running OpenHA
-        check_folders, shorten = partial(unwritable_dir_error, root), partial(truncate_output_files, root)
+        check_folders = partial(unwritable_dir_error, root)
+        shorten = partial(truncate_output_files, root)
         self._health = NodeHealth(check_folders, self._start_problem, inbox.put, self._check_network, shorten)
         self._down_interfaces: frozenset[str] = frozenset()
         # components that act
-        board, fence_log = self.board, FenceLog(root.var)
+        board = self.board
+        fence_log = FenceLog(root.var)
         self._fences = FenceManager(
             (),
             inbox.put,
@@ -218,13 +224,15 @@ class Components:
 
     def publish(self, state: NodeState) -> None:
         """Publish the event loop's new state to all its readers. Never waits."""
-        is_first_state, self.board.state = self.board.state is None, state
+        is_first_state = self.board.state is None
+        self.board.state = state
         if is_first_state:
             self._control_server.open()  # clients that waited in the socket's backlog are answered now
         self._state_files.offer(state)
         # Once a heartbeat was sent, record this boot, so that a restarted daemon need not listen first.
         if self._new_boot_id and state.sequence > 0:
-            boot_args, self._new_boot_id = (self._root, self._new_boot_id), ""
+            boot_args = (self._root, self._new_boot_id)
+            self._new_boot_id = ""
             threading.Thread(target=save_boot_id, args=boot_args, name="boot", daemon=True).start()
         self._agent.follow(state, self._status_cache.probe_next)
         self._silence_tracker.follow(state)
@@ -276,7 +284,8 @@ class Components:
 
     def _make_links(self, config: Config, files: ClusterFiles) -> Links:
         veto = partial(write_veto_reason, links=config.links, node=config.node, protocol=config.protocol)
-        incarnations, keys = self.board.incarnations(), files.keyring
+        incarnations = self.board.incarnations()
+        keys = files.keyring
         carriers = {
             **CARRIERS,
             **disk_carriers(self._disk_process.file),
@@ -306,7 +315,8 @@ class Components:
         """
         network = read_network()
         down = frozenset(item.name for item in network.interfaces if not (item.is_up and item.has_carrier))
-        changed, self._down_interfaces = down ^ self._down_interfaces, down
+        changed = down ^ self._down_interfaces
+        self._down_interfaces = down
         changed |= {Path(f"/sys/class/net/{name}/master").resolve().name for name in changed}  # plus bridges
         for svcname, holds in self.board.loaded.holdings.items() if changed else ():
             nics = {item.name.partition(" on ")[2] for item in holds if item.kind is HoldingKind.ADDRESS}

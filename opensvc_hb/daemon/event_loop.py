@@ -25,7 +25,8 @@ from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 
 # While more than this many actions run, the result of a start waits this long to be batched with others.
 # Storing and announcing each result separately would take CPU time from the starts that still run.
-BUSY_ACTIONS, BATCH_WAIT_S = 4, 0.03
+BUSY_ACTIONS = 4
+BATCH_WAIT_S = 0.03
 
 
 @dataclass(eq=False)

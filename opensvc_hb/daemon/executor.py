@@ -41,7 +41,8 @@ SLICE = 50  # how many deferred effects run in a row; they take a few millisecon
 # not compete with them for the interpreter and the CPUs.
 LOG_LAG_S = 0.01
 # Each start adds its duration on two slow CPUs to that delay, up to a limit. A journal query ends the delay.
-DELAY_PER_START_S, DELAY_MAX_S = 0.008, 0.8
+DELAY_PER_START_S = 0.008
+DELAY_MAX_S = 0.8
 _FenceEffect = Union[fx.FenceNode, fx.CancelFencing]
 _HEARTBEAT_EFFECTS = (fx.Persist, fx.ArmGuardian, fx.SendNow, fx.SendNameQuery, fx.DrainLinks, fx.ArmTimer)
 # All other effects run after these, in their original order, so that a reset's reason is journalled before

@@ -34,7 +34,8 @@ BATCH_BYTES = 96 << 10  # the most journal bytes in one message, shared among al
 LINE_BYTES_MAX = 16 << 10  # a longer journal entry is not sent to the peers
 EXCHANGE_PAUSE_S = 0.1  # this pause batches bursts of entries, and lets the event loop publish first
 # The thread then pauses for ten times its processor time, so that it leaves the processors to mass starts.
-PAUSE_PER_CPU_S, PAUSE_MAX_S = 10, 1.0
+PAUSE_PER_CPU_S = 10
+PAUSE_MAX_S = 1.0
 _TIMESTAMP_MAX_S = 1e10  # larger timestamps are invalid, and could not be printed as dates
 
 
@@ -42,7 +43,9 @@ class JournalExchange:
     """The thread that sends this node's journal, stores the peers' journals, and updates `origins`."""
 
     def __init__(self, published: PublishedState, own: JournalWriter) -> None:
-        self._published_state, self._journal, self._wakeup = published, own, Wakeup()
+        self._published_state = published
+        self._journal = own
+        self._wakeup = Wakeup()
         self.wake = self._wakeup.notify
         self.documents = Documents(self.wake, JOURNAL_TOPIC)
         self.origins = ServiceOrigins(own.path, own.node)
@@ -65,7 +68,9 @@ class JournalExchange:
 
     def exchange(self, state: NodeState) -> None:
         """Store the lines that have arrived, and publish what each peer needs next."""
-        peer_documents, own_node, own_document = self.documents.received(), self._journal.node, {}
+        peer_documents = self.documents.received()
+        own_node = self._journal.node
+        own_document = {}
         version_by_node = {}
         for node, peer in state.peers.items():
             incarnation, peer_document = peer_documents.get(node, (0, {}))
@@ -85,7 +90,8 @@ class JournalExchange:
         lines: list[str] = []
         is_alive_entry = False
         for line in journal_lines_from(self._journal.path, last_line):
-            if record := _valid_entry(line, self._journal.node):
+            record = _valid_entry(line, self._journal.node)
+            if record:
                 lines.append(line.decode())
                 is_alive_entry = record.kind == ALIVE and line != last_line
                 max_bytes -= 0 if line == last_line else len(line)

@@ -134,7 +134,8 @@ def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Run
     stored_instances = read_newest_state(root.var / STORE_NAME, root.run / STORE_NAME).instances
     run_history.record_runs(root, {name for name, record in stored_instances.items() if has_run(record)})
     config = replace(combine(root, node, files, query_services(runner, at_once=True)), listing=dir_listing)
-    if errors := protocol_errors(root, files, config.config):
+    errors = protocol_errors(root, files, config.config)
+    if errors:
         runner.close()
         raise ConfigurationErrors(errors)
     return config

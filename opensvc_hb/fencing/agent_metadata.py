@@ -178,7 +178,8 @@ def agent_errors(device: Device, description: Description, runner: Callable[...,
 
 def off_errors(device: Device, run_agent: Callable[..., Result] = run) -> list[str]:
     """Report an agent that takes an unreachable node for "off"; the test runs it without a network."""
-    argv, stdin = [agent_path(device.agent)], device.agent_input("status")
+    argv = [agent_path(device.agent)]
+    stdin = device.agent_input("status")
     if run_agent(["unshare", "--net", *argv], stdin, OFFLINE_TEST_TIMEOUT_S).status != IS_OFF:
         return []
     if run_agent(argv, stdin, device.within_s).status != IS_ON:
@@ -202,9 +203,13 @@ def _value_error(parameter: AgentParameter, value: str) -> str:
 def _file_error(name: str, value: str) -> str:
     """Return why a script or key file of an agent is unusable, because agents fail without saying why."""
     if name.endswith("_script"):
-        path, access_mode, hint = value.split(maxsplit=1)[0], os.X_OK, ": chmod 700"
+        path = value.split(maxsplit=1)[0]
+        access_mode = os.X_OK
+        hint = ": chmod 700"
     elif name == "identity_file":
-        path, access_mode, hint = value, os.R_OK, ""
+        path = value
+        access_mode = os.R_OK
+        hint = ""
     else:
         return ""
     if not os.access(path, os.F_OK):

@@ -152,7 +152,8 @@ def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device
         add_error("command", f"'{conf['command']}' is no absolute path")
     if tie_breaker_refusal(conf["command"]):
         add_error("command", tie_breaker_refusal(conf["command"]))
-    level, within_s = 1, DEFAULT_OFF_TIMEOUT_S
+    level = 1
+    within_s = DEFAULT_OFF_TIMEOUT_S
     if conf["level"]:
         if conf["level"].isdigit():
             level = int(conf["level"])
@@ -170,8 +171,10 @@ def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device
         add_error(options[0][0], "a command has no options: they belong behind an agent")
     if errors:
         return None, errors
-    node, position = conf["node"].lower(), (str(conf_file.path), line, section)
-    args, hazard = (*command_argv[1:], node), unsafe_agent_reason(conf["agent"], dict(options))
+    node = conf["node"].lower()
+    position = (str(conf_file.path), line, section)
+    args = (*command_argv[1:], node)
+    hazard = unsafe_agent_reason(conf["agent"], dict(options))
     return Device(node, conf["agent"], conf["command"], options, level, within_s, *position, args, hazard), []
 
 

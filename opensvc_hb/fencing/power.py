@@ -28,7 +28,8 @@ from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, IS_OFF, IS_ON, NO_OUTPU
 POLL_PAUSE_S = 0.5  # the pause between two status queries
 # A status query may take this many seconds, but at most this fraction of the device's time limit. The rest is
 # for the `off` action, during which an agent may wait until the node is off.
-STATUS_LIMIT_S, STATUS_TIME_SHARE = 5.0, 0.25
+STATUS_LIMIT_S = 5.0
+STATUS_TIME_SHARE = 0.25
 _DENIED_PREFIX = "Unable to get "  # `fence_redfish` reports a refused password only with this text
 
 

@@ -35,7 +35,8 @@ def is_still_heard(
     heard_at: Callable[[], Optional[float]], sleep: Callable[[float], object] = time.sleep
 ) -> bool:
     """Tell whether a node that was just reported as off still sends heartbeats; may wait briefly."""
-    now, last_heard_at = boottime(), heard_at()
+    now = boottime()
+    last_heard_at = heard_at()
     if last_heard_at is None or now - last_heard_at > HEARD_WITHIN_S:
         return False
     sleep(HEARD_WITHIN_S)

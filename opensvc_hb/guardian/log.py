@@ -60,8 +60,10 @@ class Log:
         return self._writer_pid != 0
 
     def _start_writer(self) -> None:
-        lines, self._lines = list(self._lines), deque()
-        lost_count, self._lost_count = self._lost_count, 0
+        lines = list(self._lines)
+        self._lines = deque()
+        lost_count = self._lost_count
+        self._lost_count = 0
         try:
             self._writer_pid = fork(lambda: self._write(lines, lost_count))
         except OSError:

@@ -90,13 +90,14 @@ class GuardianLoop:
         self._stop_actions = deps.make_stops(self._on_stop_finished)
         self._server = GuardianServer(listener, selector, self._on_line, self._on_connection_closed, clock)
         self._install_id = deps.release
-        self._record_stopped, self._was_proven_stopped = deps.record_stopped, deps.was_proven_stopped
+        self._record_stopped = deps.record_stopped
+        self._was_proven_stopped = deps.was_proven_stopped
         self._clock = clock
         self._sleep = sleep
         self._memory = schedule.GuardianMemory()
         self._config: Optional[wire.Know] = None
         self._daemon_connection: Optional[DaemonConnection] = None
-        self._owes_idle_msg = False
+        self._owes_idle_message = False
         self._unsent_reports: deque[wire.Acted] = deque(maxlen=UNSENT_REPORTS_MAX)
         self._clean_stops: set[str] = set()
         # The services of the first order, until that is renewed. They may already be stopped, because a new
@@ -125,8 +126,8 @@ class GuardianLoop:
     def _run_once(self, began_at: float) -> None:
         self._server.read_all_connections()
         wake_at = self._act_on_deadlines(self._clock())
-        if self._owes_idle_msg and not self._is_stopping and self._daemon_connection is not None:
-            self._owes_idle_msg = False
+        if self._owes_idle_message and not self._is_stopping and self._daemon_connection is not None:
+            self._owes_idle_message = False
             self._server.answer(self._daemon_connection, wire.Rested())
         self._log.flush()
         order = self._memory.order
@@ -322,7 +323,8 @@ class GuardianLoop:
         self._active_leftovers = {n: v for n, v in self._active_leftovers.items() if n in self._kill_queue}
         self._awaiting_answers.clear()
         for service, svcname in scan_svcs.items():
-            scan, was_stopped = scans[svcname], service in self._clean_stops
+            scan = scans[svcname]
+            was_stopped = service in self._clean_stops
             busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
             is_active = bool(scan.active or scan.unanswered)
             is_visible = not scan.unknown
@@ -364,15 +366,18 @@ class GuardianLoop:
 
     def _greet_daemon(self, connection: DaemonConnection) -> wire.Greeting:
         """Accept a daemon's hello and disconnect the previous daemon; only the newest is obeyed."""
-        old_connection, self._daemon_connection = self._daemon_connection, connection
+        old_connection = self._daemon_connection
+        self._daemon_connection = connection
         self._await_daemon_until = 0.0
         if old_connection is not None and old_connection is not connection:
             self._server.close(old_connection)
         self._processes.spare(connection.pid)
         self._log.write(f"the daemon, process {connection.pid}, is connected")
-        self._owes_idle_msg = self._is_stopping
+        self._owes_idle_message = self._is_stopping
         reports = tuple(self._unsent_reports)
-        return wire.Greeting(os.getpid(), self._install_id, self._memory.order, reports, self._owes_idle_msg)
+        return wire.Greeting(
+            os.getpid(), self._install_id, self._memory.order, reports, self._owes_idle_message
+        )
 
     def _apply_config(self, config: wire.Know) -> None:
         if config.reset not in {kind.value for kind in ResetKind}:
@@ -389,7 +394,8 @@ class GuardianLoop:
         return GuardOrder(request.until, order.timeout_s, order.services, order.ending)
 
     def _apply_order(self, order: GuardOrder) -> None:
-        prev, was_stopping = self._memory.order, bool(self._memory.levels)
+        prev = self._memory.order
+        was_stopping = bool(self._memory.levels)
         self._memory = schedule.apply_order(self._memory, order)
         is_renewal = prev is not None and prev.services is order.services and order.until > prev.until
         if is_renewal and not (was_stopping or self._clean_stops or self._adopted or self._is_stopping):
@@ -408,7 +414,7 @@ class GuardianLoop:
         for name in [name for name in self._kill_queue if name not in unchanged_names]:
             del self._kill_queue[name]
         self._stop_actions.drop_queued_stops(unchanged_names)
-        if prev is not None and not self._owes_idle_msg:  # a new daemon has not stopped anything yet
+        if prev is not None and not self._owes_idle_message:  # a new daemon has not stopped anything yet
             self._stop_actions.cancel(_services_stopped_by_daemon(prev, order))
         if prev is None or prev.services != order.services:
             self._scanner.forget_others(frozenset(svcname for _, svcname in order.services))

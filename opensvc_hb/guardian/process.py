@@ -45,7 +45,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     text, and `supervisor.ARGV_TAG`.
     """
     root_path, ready_fd_arg, _argv_tag = sys.argv[1:] if arguments is None else arguments
-    root, ready_fd = Root(Path(root_path)), int(ready_fd_arg)
+    root = Root(Path(root_path))
+    ready_fd = int(ready_fd_arg)
     if os.fork():
         return 0  # the parent exits, so that the guardian is not the daemon's child
     try:

@@ -51,7 +51,10 @@ def find_containers(holding: Holding) -> Sequence[Found]:
     from opensvc_hb.linux.containers.declared import Containers  # only the child needs it
 
     containers = Containers([holding], _run_command).existing()
-    return [Found(ctr.id, ctr.engine == "docker" and ctr.restart_policy != "no") for ctr in containers]
+    return [
+        Found(container.id, container.engine == "docker" and container.restart_policy != "no")
+        for container in containers
+    ]
 
 
 def find_device_uses(runtime: str, device: ServiceDevice) -> Sequence[str]:

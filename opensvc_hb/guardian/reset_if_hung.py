@@ -39,7 +39,8 @@ class HungGuardianReset:
         self._kill_child()
         self._reset_at = reset_at
         if reset_at is not None and not self._resetter.refusal():
-            guardian_pid, reset_due_at = os.getpid(), max(reset_at, self._clock() + WAKEUP_GRACE_S)
+            guardian_pid = os.getpid()
+            reset_due_at = max(reset_at, self._clock() + WAKEUP_GRACE_S)
             self._pid = fork(lambda: self._wait_and_reset(reset_due_at, guardian_pid))
 
     def _kill_child(self) -> None:

@@ -97,7 +97,8 @@ class GuardianServer:
 
     def _read_requests(self, connection: DaemonConnection) -> None:
         while connection in self._connections:
-            unread_bytes, lines = connection.unread_bytes, connection.receive_lines()
+            unread_bytes = connection.unread_bytes
+            lines = connection.receive_lines()
             for line in lines:
                 if connection in self._connections:
                     self.on_line(connection, line)

@@ -62,7 +62,7 @@ class LeftoverScanner:
         shared_held = {
             holding
             for name, held in by_svcname.items()
-            if name not in svcnames and any(ctr.kind is HoldingKind.PULLED_UNIT for ctr in held)
+            if name not in svcnames and any(container.kind is HoldingKind.PULLED_UNIT for container in held)
             for holding in (held if self.is_started(name) else ())
             if holding.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
         }
@@ -72,7 +72,10 @@ class LeftoverScanner:
         }
         to_query = [item for held in self._holdings.values() for item in held if item.kind in CONTAINER_KINDS]
         self.containers.begin(to_query if query_engines else ())
-        ids = {holding: [ctr.id for ctr in found] for holding, found in self.containers.answer.items()}
+        ids = {
+            holding: [container.id for container in found]
+            for holding, found in self.containers.answer.items()
+        }
         self.processes.track(self._holdings, ids)
 
     def record_new_services(self, svcnames: frozenset[str]) -> None:

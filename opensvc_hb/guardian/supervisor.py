@@ -95,7 +95,7 @@ class GuardianSupervisor:
         self._read_buffer = bytearray()
         self._closing = threading.Event()
         self._first_guardian: Union[FoundGuardian, str] = ""
-        self._loss_msg = ""
+        self._loss_message = ""
         self._pause_s = _RETRY_FIRST_S
         self._start_within_s = START_WITHIN_S
         self._socket: Optional[socket.socket] = None
@@ -138,22 +138,24 @@ class GuardianSupervisor:
     def _supervise_once(self, found: Union[FoundGuardian, str]) -> Union[FoundGuardian, str]:
         """Listen to the guardian until it is gone, or pause if there is none; then connect again."""
         if isinstance(found, FoundGuardian):
-            if self._loss_msg:
-                event_text = f"{self._loss_msg}; process {found.connection.pid} is the guardian now"
+            if self._loss_message:
+                event_text = f"{self._loss_message}; process {found.connection.pid} is the guardian now"
                 self.inbox.put(GuardianUp(found.connection, GuardianActed((), event_text)))
                 for report in found.reports:
                     self.inbox.put(GuardianActed(report.services, report.what, report.alarm))
             self._pause_s = _RETRY_FIRST_S
             # this first text remains only if the call below raises
-            self._loss_msg = f"the guardian, process {found.connection.pid}, was given up"
-            self._loss_msg = f"the guardian, process {found.connection.pid}, {self._listen(found.connection)}"
+            self._loss_message = f"the guardian, process {found.connection.pid}, was given up"
+            self._loss_message = (
+                f"the guardian, process {found.connection.pid}, {self._listen(found.connection)}"
+            )
             if not self._closing.is_set():
-                log.error("%s", self._loss_msg)
+                log.error("%s", self._loss_message)
         else:
-            if not self._loss_msg:
+            if not self._loss_message:
                 self.inbox.put(GuardianActed((), f"no guardian: {found}: nothing can start"))
                 log.error("no guardian: %s", found)
-            self._loss_msg = self._loss_msg or f"there was no guardian ({found})"
+            self._loss_message = self._loss_message or f"there was no guardian ({found})"
             self._closing.wait(self._pause_s)
             self._pause_s = min(2 * self._pause_s, _RETRY_MAX_S)
         return found if self._closing.is_set() else self.connect_or_start()
@@ -214,7 +216,8 @@ class GuardianSupervisor:
                 return replace(found, reports=(*action_reports, *found.reports))
             if isinstance(found, _OutdatedGuardian):
                 log.info("the guardian, process %d, is of an earlier installation: it is replaced", found.pid)
-                inherited_order, action_reports = found.order, found.reports
+                inherited_order = found.order
+                action_reports = found.reports
             if isinstance(found, _NoAnswer) and not found.could_connect:
                 return found.problem  # the error is local: the guardian may be healthy, so do not kill it
             problem = problem or found.problem

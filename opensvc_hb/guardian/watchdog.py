@@ -179,7 +179,8 @@ class Watchdog:
         self.feed_at = None
 
     def close(self) -> None:
-        watchdog_fd, self._watchdog_fd = self._watchdog_fd, None
+        watchdog_fd = self._watchdog_fd
+        self._watchdog_fd = None
         self.feed_at = None
         if watchdog_fd is None:
             return

@@ -191,7 +191,8 @@ def _parse_link(line: _ParsedLine, nodes: Sequence[str]) -> Optional[Link]:
             line.error("device", f"{device!r} is not an absolute path")
         address = _parse_offset(line, columns["offset"])
     elif kind is LinkType.ETCD:
-        device, address = _parse_urls(line, columns["url"]), columns["key"]
+        device = _parse_urls(line, columns["url"])
+        address = columns["key"]
         if not _ETCD_KEY.fullmatch(address):
             text = f"{address!r} is not a key: letters, digits, '/', '.', '-' and '_' are allowed"
             line.error("key", text)
@@ -275,7 +276,8 @@ def _nodes_without_links(path: str, links: Sequence[Link], nodes: Sequence[str])
         return []
     if not links:
         return [ConfigurationError(path, 0, "", "has no link: every node needs at least one line of its own")]
-    senders, problem = {link.node for link in links}, "has no line of its own: nobody would ever hear it"
+    senders = {link.node for link in links}
+    problem = "has no line of its own: nobody would ever hear it"
     return [ConfigurationError(path, 0, "node", f"{node} {problem}") for node in nodes if node not in senders]
 
 

@@ -245,7 +245,8 @@ def _sysfs_sizes(major_minor: str) -> Optional[tuple[int, int]]:
     sysfs = Path(f"/sys/dev/block/{major_minor}")
     disk_dir = sysfs / ".." if (sysfs / "partition").exists() else sysfs
     try:
-        size, sector_bytes = (sysfs / "size").read_text(), (disk_dir / "queue/logical_block_size").read_text()
+        size = (sysfs / "size").read_text()
+        sector_bytes = (disk_dir / "queue/logical_block_size").read_text()
     except OSError:
         return None
     return int(size) * BLOCK_BYTES, int(sector_bytes)

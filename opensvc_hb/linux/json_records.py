@@ -33,7 +33,8 @@ def read_record(cls: Callable[..., Record], json_value: Any) -> Record:
 
 @cache
 def _reader_for(hint: Any) -> Callable[[Any], Any]:
-    generic_origin, type_args = get_origin(hint), get_args(hint)
+    generic_origin = get_origin(hint)
+    type_args = get_args(hint)
     if hint is Any:
         return lambda json_value: json_value
     if generic_origin is Union:  # only Optional[X] is supported

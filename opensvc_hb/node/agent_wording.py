@@ -23,7 +23,8 @@ def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
         return document
 
     def rewrite_command(match: re.Match[str]) -> str:
-        path, verb = object_path(match[1]), match[2]
+        path = object_path(match[1])
+        verb = match[2]
         if agent.family is Family.V2:  # agent 2.1 has no --cluster; the variable bypasses our hook
             return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
         is_svcmgr_in_path = agent.tree.parent.name != "opt"

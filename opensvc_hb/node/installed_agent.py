@@ -158,7 +158,8 @@ def find_agent(root_dir: Path) -> Optional[InstalledAgent]:
 
 def _detect_agent(install_dir: Path) -> Optional[tuple[Family, Path, str]]:
     """Return the family, library directory and version of the agent installed in `install_dir`; else None."""
-    lib_dir, package_dir = install_dir / "lib", install_dir / "opensvc"
+    lib_dir = install_dir / "lib"
+    package_dir = install_dir / "opensvc"
     if (package_dir / "core/objects/svc.py").exists():
         version = _read_version(package_dir / "utilities/version/version.py") or "2.1"
         is_supported = version.partition("-")[0] == "2.1"
@@ -176,7 +177,8 @@ def _find_agent_3(top: Path) -> Optional[InstalledAgent]:
     om, ox = (top / "usr/bin" / name for name in ("om", "ox"))
     if not om.exists() or not ox.exists():
         return None
-    etc, var = top / "etc/opensvc", top / "var/lib/opensvc"
+    etc = top / "etc/opensvc"
+    var = top / "var/lib/opensvc"
     return InstalledAgent(Family.OTHER, "OpenSVC agent 3", top / "usr", etc, var, top / "usr/lib", om)
 
 

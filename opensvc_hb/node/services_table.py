@@ -32,7 +32,8 @@ from opensvc_hb.parsing.text_file import character_error, read, split_columns
 COLUMN_NAMES = ("service", "script", "primary", "secondary", "check_script")
 SERVICE_NAME_MAX_BYTES = 63
 NODE_NAME_MAX_BYTES = 127
-CLUSTER_SUFFIX, STONITH_SUFFIX = ".cluster", ".stonith"
+CLUSTER_SUFFIX = ".cluster"
+STONITH_SUFFIX = ".stonith"
 SVCMGR = "svcmgr"
 _SYMLINK_DEPTH_MAX = 40
 _SETTLED_NS = 2_000_000_000  # the coarsest resolution of a file system's timestamps
@@ -243,7 +244,8 @@ def _parse_line(
         add_error("columns", f"{count_text}, a service has {len(COLUMN_NAMES)}: {' '.join(COLUMN_NAMES)}")
         return None
     name, script, primary, secondary, check_script = columns
-    primary, secondary = primary.lower(), secondary.lower()
+    primary = primary.lower()
+    secondary = secondary.lower()
     problem_text = name_problem(name)
     if problem_text:
         add_error("service", problem_text)

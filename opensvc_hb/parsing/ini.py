@@ -265,7 +265,9 @@ def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Li
                 yield Line(line_number, LineKind.INVALID, section, text=f"'{_shortened(line_text)}' {why}")
                 continue
             is_indented = bool(key) and indent > key_indent
-            key, last_value, key_indent = name, value, indent
+            key = name
+            last_value = value
+            key_indent = indent
             yield Line(line_number, LineKind.KEY, section, key, value, is_indented)
 
 
@@ -316,7 +318,9 @@ class _Parser:
             self._add_line(line)
         for (section, key), value_lines in self.parts.items():
             self.sections[section][key] = self.sections[section][key]._replace(value="\n".join(value_lines))
-        notices, repeated_keys, errors = tuple(self.notices), tuple(self.repeated), tuple(self.errors)
+        notices = tuple(self.notices)
+        repeated_keys = tuple(self.repeated)
+        errors = tuple(self.errors)
         return Configuration(self.path, self.sections, self.section_lines, notices, repeated_keys), errors
 
     def _add_line(self, line: Line) -> None:
@@ -353,7 +357,8 @@ class _Parser:
             problem_text = f"stands twice (also on line {entries[line.key].line}): this one, the last, holds"
             self.notices.append(Notice(self.path, line.number, qualified_key, problem_text))
             earlier = entries[line.key]
-            differs, is_split = earlier.value != line.text, earlier.line < self.header_line
+            differs = earlier.value != line.text
+            is_split = earlier.line < self.header_line
             self.repeated.append(Repeat(line.section, line.key, line.number, earlier.line, differs, is_split))
             del entries[line.key]
             self.parts.pop((line.section, line.key), None)

@@ -68,7 +68,8 @@ def decode(file_bytes: bytes, path: str) -> TextFile:
         problem = f"looks like {encoding[:6].upper()} and is damaged: save it as UTF-8"
         raise ConfigurationError(path, 0, "", problem) from None
     while decoded_text.startswith(_BOM):  # joined or twice-saved files can have several BOMs
-        decoded_text, bom = decoded_text[1:], bom + _BOM.encode(encoding)
+        decoded_text = decoded_text[1:]
+        bom = bom + _BOM.encode(encoding)
     if "\0" in decoded_text:
         problem = "holds zero bytes: it is no text, or was damaged when the node lost power; copy it again"
         raise ConfigurationError(path, decoded_text.count("\n", 0, decoded_text.index("\0")) + 1, "", problem)

@@ -211,7 +211,8 @@ def parse_number(text: str, unit: str) -> float:
     """Parse an integer or decimal number; `unit` is used in the error message."""
     # Raises ValueError if the text is not a number, or is ambiguous, such as `1.000`.
     if _DOTTED_THOUSANDS.fullmatch(text.strip()):
-        as_decimal, as_thousands = text.strip().partition(".")[0], text.strip().replace(".", "")
+        as_decimal = text.strip().partition(".")[0]
+        as_thousands = text.strip().replace(".", "")
         raise ValueError(f"'{text}' is {as_decimal} to some and {as_thousands} to others: write one of these")
     try:
         if "_" not in text:  # float() would accept 1_000
@@ -253,7 +254,9 @@ def quote_for_file(text: str, value_kind: Optional[Kind]) -> str:
 
 def _without_comment(line: str) -> str:
     """Return a line without its comment; `#` or `;` between quotes does not begin a comment."""
-    offset, single_quote_count, double_quote_count = 0, 0, 0
+    offset = 0
+    single_quote_count = 0
+    double_quote_count = 0
     for comment_match in _COMMENT_START.finditer(line):
         single_quote_count += line.count("'", offset, comment_match.start())
         double_quote_count += line.count('"', offset, comment_match.start())

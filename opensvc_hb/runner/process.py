@@ -133,7 +133,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         gc.freeze()  # keeps the garbage collector from dirtying memory pages shared with the workers
         gc.set_threshold(_GC_THRESHOLD)
         root = paths.root()
-        log_fd, permit_fd = int(options["--book"]), int(options["--leave"])
+        log_fd = int(options["--book"])
+        permit_fd = int(options["--leave"])
         for inherited_fd in (log_fd, permit_fd):
             os.set_inheritable(inherited_fd, False)
         settings = settings_of_this_process((root.locks, root.legacy_locks), soft_limit, log_fd, permit_fd)

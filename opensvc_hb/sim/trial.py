@@ -96,7 +96,8 @@ def execute_trial(spec: Spec, schedule: Sequence[ScriptLine], with_recovery: boo
         violation = Violation(CORE_EXCEPTION, f"{type(error).__name__}: {error}", world.now, log_lines(world))
     for line in world.log:
         world.trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
-    trace_hash, tally = world.trace.hexdigest(), _make_tally(world, checker, trial.steps_at_calm)
+    trace_hash = world.trace.hexdigest()
+    tally = _make_tally(world, checker, trial.steps_at_calm)
     liveness = (checker.in_liveness_phase, tuple(trial.liveness_script))
     return TrialResult(spec, tuple(schedule), violation, trace_hash, tally, dict(checker.rules), *liveness)
 

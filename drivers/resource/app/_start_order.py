@@ -30,7 +30,8 @@ def start_sort_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str
 
 def stop_sort_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str], ...]:
     """Return the sort key for a stop; without a `stop` number the start order is reversed."""
-    position, start_value = options.get("stop"), options.get("start")
+    position = options.get("stop")
+    start_value = options.get("start")
     if position is not None:
         return (position, rid)
     return (-LAST_SEQ if start_value is None else LAST_SEQ - start_value,)

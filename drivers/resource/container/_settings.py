@@ -76,7 +76,8 @@ def daemon_settings(
         try:
             conf = _read_daemon_json(node_file) if Path(node_file).exists() else {}
         except ValueError as error:
-            conf, warning = {}, f"{error}: its settings do not reach the service's docker daemon"
+            conf = {}
+            warning = f"{error}: its settings do not reach the service's docker daemon"
         conf = {key: value for key, value in conf.items() if key in _INHERITED_KEYS}
     given = {_JSON_KEY_OF_OPTION.get(name, name) for name in _option_names(args)}
     conf = {key: value for key, value in conf.items() if key not in given and key.rstrip("s") not in given}
@@ -90,7 +91,8 @@ def daemon_settings(
         warning = "firewall-backend is ignored: with nftables, all docker daemons would write the same table"
     bridge, args = pop_option(args, "--bridge", "-b")
     address, args = pop_option(args, "--bip")
-    bridge, address = bridge or str(conf.get("bridge", "")), address or str(conf.pop("bip", ""))
+    bridge = bridge or str(conf.get("bridge", ""))
+    address = address or str(conf.pop("bip", ""))
     conf["bridge"] = bridge or net_names.bridge
     fixed_cidr = pop_option(args, "--fixed-cidr")[0] or str(conf.get("fixed-cidr", ""))
     if fixed_cidr and not address:

@@ -92,16 +92,20 @@ class Project(Containers):
 
         Their volumes are kept. So are the containers of other profiles, and those that another file made.
         """
-        orphans = [ctr for ctr in self.existing() if service_of(ctr) not in (self.services or ())]
+        orphans = [
+            container for container in self.existing() if service_of(container) not in (self.services or ())
+        ]
         all_services = self.compose.config(all_profiles=True)["services"] if orphans else {}
         project_files = {Path(path).resolve() for path in self.compose.files}
-        for ctr in orphans:
-            ctr_files = {Path(path).resolve() for path in paths_of(ctr) if Path(path).exists()}
-            if service_of(ctr) not in all_services and ctr_files <= project_files:
-                self._context.info(f"docker rm {ctr.name}: {self.compose.file} no longer has its service")
-                if ctr.is_alive:
-                    self._docker.stop(ctr, declared.DEFAULT_GRACE_S)
-                self._docker.remove(ctr.id)
+        for container in orphans:
+            container_files = {Path(path).resolve() for path in paths_of(container) if Path(path).exists()}
+            if service_of(container) not in all_services and container_files <= project_files:
+                self._context.info(
+                    f"docker rm {container.name}: {self.compose.file} no longer has its service"
+                )
+                if container.is_alive:
+                    self._docker.stop(container, declared.DEFAULT_GRACE_S)
+                self._docker.remove(container.id)
 
 
 class ComposeProject(ExternallyManagedResource):
@@ -231,7 +235,9 @@ class ComposeProject(ExternallyManagedResource):
     def _restart_warnings(self) -> tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
-            return tuple(text for ctr in self.managed.existing() for text in restart_warnings(ctr))
+            return tuple(
+                text for container in self.managed.existing() for text in restart_warnings(container)
+            )
         return ()
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:

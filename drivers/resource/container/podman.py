@@ -125,7 +125,8 @@ class ManagedContainer(ExternallyManaged):
             inspect_json = self.inspect()
         except ActionError as error:
             return reply_without_manager(self, str(error))
-        podman_state, is_alive = _state_of(inspect_json), bool(self.processes())
+        podman_state = _state_of(inspect_json)
+        is_alive = bool(self.processes())
         if podman_state in _RUNNING_STATES:
             reason = "" if is_alive else f"podman calls it {podman_state}, and nothing of it runs"
             reported_state = ReportedState.UP if is_alive else ReportedState.DOWN

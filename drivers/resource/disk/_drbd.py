@@ -9,7 +9,9 @@ from __future__ import annotations
 from typing import Mapping, NamedTuple, Optional
 
 QUERY_TIMEOUT_S = 10.0
-UP_TO_DATE, OUTDATED, DISK_UNKNOWN = "UpToDate", "Outdated", "DUnknown"
+UP_TO_DATE = "UpToDate"
+OUTDATED = "Outdated"
+DISK_UNKNOWN = "DUnknown"
 STANDALONE = "StandAlone"  # DRBD stays disconnected until an operator reconnects it
 CONNECTED = "Connected"
 _DISK_PROBLEMS: Mapping[str, str] = {

@@ -44,7 +44,9 @@ def units_argv(name: str) -> Sequence[str]:
 def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
     """Yield problems with DRBD's units at boot or shutdown, each with whether it prevents a start."""
     units = parse_units(output)
-    drbd_svc, target, promote_unit = "drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service"
+    drbd_svc = "drbd.service"
+    target = f"drbd@{name}.target"
+    promote_unit = f"drbd-promote@{name}.service"
     enabled_units = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
     if drbd_svc in enabled_units:
         risk = "a boot waits until the other node is there, and a halt takes the disk away from the service"
@@ -60,7 +62,8 @@ def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
 
 def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iterator[tuple[str, bool]]:
     """Yield the bad settings in `drbdadm dump`, each with whether it prevents a start."""
-    conf, path = parse_dump(config_dump), f"/etc/drbd.d/{name}.res"
+    conf = parse_dump(config_dump)
+    path = f"/etc/drbd.d/{name}.res"
     if conf["protocol"] != "C":
         yield f"{path}: protocol {conf['protocol']} loses what was written last: net {{ protocol C; }}", True
     if conf["fencing"] != "resource-and-stonith":

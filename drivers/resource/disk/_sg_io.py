@@ -16,10 +16,12 @@ from typing import Callable, Optional
 SG_IO = 0x2285
 SG_DXFER_FROM_DEV = -3
 RESERVE_IN_OPCODE = 0x5E
-READ_KEYS, READ_RESERVATION = 0, 1
+READ_KEYS = 0
+READ_RESERVATION = 1
 REPLY_BYTES = 8192
 SENSE_BYTES = 64
-STATUS_GOOD, CHECK_CONDITION = 0x00, 0x02
+STATUS_GOOD = 0x00
+CHECK_CONDITION = 0x02
 UNIT_ATTENTION = 6
 MAX_TRIES = 5  # a command is retried after a Unit Attention, or if two replies differ in generation
 SG_IO_TIMEOUT_S = 5.0
@@ -101,7 +103,8 @@ def _sense_key(sense_data: bytes) -> int:
 def read_reservation(device: str, send_command: ReserveIn = reserve_in) -> ReservationState:
     """Read a disk's keys and holder, both of the same generation; raises OSError."""
     for _ in range(MAX_TRIES):
-        keys_reply, holder_reply = send_command(device, READ_KEYS), send_command(device, READ_RESERVATION)
+        keys_reply = send_command(device, READ_KEYS)
+        holder_reply = send_command(device, READ_RESERVATION)
         generation, keys_bytes = struct.unpack_from(">II", keys_reply)
         second_generation, reservation_bytes = struct.unpack_from(">II", holder_reply)
         if second_generation != generation:

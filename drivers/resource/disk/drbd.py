@@ -44,7 +44,7 @@ BRING_UP_RETRY_S = 30.0  # the interval between tries to bring DRBD up; at boot 
 DEMOTE_ATTEMPTS = 5
 EXIT_NO_GOOD_DATA = 17  # the exit status of `drbdadm primary` without an up-to-date copy; a retry is useless
 _PROVISION_KEYS = ("disk", "addr", "port", "network", "max_peers")
-parse_res_name = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
+parse_resource_name = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
 
 
 class DiskDrbd(Resource):
@@ -60,7 +60,7 @@ class DiskDrbd(Resource):
         required_word(
             "res",
             "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.",
-            parse_res_name,
+            parse_resource_name,
             names=Names.OTHER,
         ),
         scoped(
@@ -164,16 +164,18 @@ class DiskDrbd(Resource):
         self._wait_until_usable()
         deadline = time.monotonic() + PROMOTE_TIMEOUT_S
         while True:
-            res = run_logged(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
-            if res.status == 0:
+            result = run_logged(
+                self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start")
+            )
+            if result.status == 0:
                 return
-            if res.status == EXIT_NO_GOOD_DATA:
+            if result.status == EXIT_NO_GOOD_DATA:
                 raise PersonNeededError(
-                    f"{self.name} does not become primary: {self._start_obstacle() or res.error_text}"
+                    f"{self.name} does not become primary: {self._start_obstacle() or result.error_text}"
                 )
             if time.monotonic() >= deadline:
                 raise ActionError(
-                    f"{self.name} does not become primary: {res.error_text or f'status {res.status}'}"
+                    f"{self.name} does not become primary: {result.error_text or f'status {result.status}'}"
                 )
             time.sleep(self.retry_s)  # retry: DRBD refuses a promotion during another state change
 
@@ -183,12 +185,14 @@ class DiskDrbd(Resource):
             self.context.info(f"{self.name} is already secondary")
             return
         for attempts_left in reversed(range(DEMOTE_ATTEMPTS)):
-            res = run_logged(self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop"))
+            result = run_logged(
+                self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop")
+            )
             if not self.held():
                 return
             if attempts_left:
                 time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
-        raise ActionError(f"{self.name} stays primary: {res.error_text}")
+        raise ActionError(f"{self.name} stays primary: {result.error_text}")
 
     def take_up(self) -> None:
         """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""

@@ -72,7 +72,7 @@ class DiskScsireserv(Resource):
     def label(self) -> str:
         """The names of the disks if they are known, otherwise of the protected resource."""
         if self._found_disks is None:
-            return f"disks of {self._guarded_res.rid}"
+            return f"disks of {self._guarded_resource.rid}"
         return ", ".join(disk.device for disk in self._found_disks.disks) or NO_DISK_LABEL
 
     @property
@@ -204,7 +204,11 @@ class DiskScsireserv(Resource):
                     return Poll(False, str(error))
                 device_names = (name for disk in disks for name in (disk.name, *disk.paths))
                 sysfs_paths = {name: self._sysfs_path(name) for name in device_names}
-            return poll_disks(disks) if disks else Poll(False, f"no disk of {self._guarded_res.rid} is found")
+            return (
+                poll_disks(disks)
+                if disks
+                else Poll(False, f"no disk of {self._guarded_resource.rid} is found")
+            )
 
         return poll_once
 
@@ -228,13 +232,13 @@ class DiskScsireserv(Resource):
         return ""
 
     @property
-    def _guarded_res(self) -> Resource:
+    def _guarded_resource(self) -> Resource:
         protected_resource = self.options["protects"]
         assert isinstance(protected_resource, Resource), "the agent makes this resource for another one"
         return protected_resource
 
     def _find_disks(self) -> FoundDisks:
-        self._found_disks = disks_below(self._guarded_res.reservable_disks(), self.sys_path)
+        self._found_disks = disks_below(self._guarded_resource.reservable_disks(), self.sys_path)
         return self._found_disks
 
     def _reservations(self) -> Reservations:

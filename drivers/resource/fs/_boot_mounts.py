@@ -62,7 +62,8 @@ def _unit_mounts(root_dir: Path) -> Iterator[BootMount]:
         path = next((unit for unit in unit_paths if unit.exists()), None)
         if path is None:
             continue
-        source, target = _unit_setting(path, "What"), _unit_setting(path, "Where")
+        source = _unit_setting(path, "What")
+        target = _unit_setting(path, "Where")
         if source[0] and target[0]:
             remedy = f"systemctl disable {' '.join(dict.fromkeys(unit_names))}"
             yield BootMount(f"{path}:{source[1]}", source[0], target[0], remedy)

@@ -192,16 +192,22 @@ class DeviceFileSystem(FileSystem):
     def facts(self) -> Sequence[Fact]:
         """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
         disks = [it for it in self.context.service_resources() if it.group == "disk" and it.rid[-2:] != "pr"]
-        disks_visible = all(res.type_name in ("disk.vg", "disk.zpool") for res in disks)
-        paths = [path for res in disks or [self] if disks_visible for path in res.reservable_disks()]
+        disks_visible = all(resource.type_name in ("disk.vg", "disk.zpool") for resource in disks)
+        paths = [
+            path for resource in disks or [self] if disks_visible for path in resource.reservable_disks()
+        ]
         sys_dirs = [self.sys_path / "dev/block" / str(device_number(path)) for path in paths]
         if not paths:
             return ()
         uuids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
-        is_ro = "ro" not in self.mount_options and "1" in (text_of(res / "ro") for res in sys_dirs)
+        is_ro = "ro" not in self.mount_options and "1" in (text_of(resource / "ro") for resource in sys_dirs)
         fact_rows = (
             ("UUID of", " ".join(sorted(uuids.split())), "connect the same disk, or correct dev"),
-            ("sectors of", sum(int(text_of(res / "size") or 0) for res in sys_dirs), "rescan the disk"),
+            (
+                "sectors of",
+                sum(int(text_of(resource / "size") or 0) for resource in sys_dirs),
+                "rescan the disk",
+            ),
             ("disk of", "read-only" if is_ro else "writable", "allow writes there (storage, blockdev)"),
         )
         return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in fact_rows]
@@ -226,7 +232,8 @@ class DeviceFileSystem(FileSystem):
 
     def _is_our_disk(self, source: str) -> bool:
         """Tell whether `source`, a path or a tag, names the same device as `dev`."""
-        name, own_path = disk_name(source), self.device_path()
+        name = disk_name(source)
+        own_path = self.device_path()
         if mapper_name(source) == mapper_name(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
         path = source if name is None else name.link
@@ -319,7 +326,8 @@ class DeviceFileSystem(FileSystem):
         """Return a message if the device has pending requests and completes none for `hung_s`."""
         folder = self.sys_path / "dev/block" / mount.device
         completed_ios, pending_ios = read_io_counters(folder)
-        initial_ios, deadline = completed_ios, boottime() + self.hung_s
+        initial_ios = completed_ios
+        deadline = boottime() + self.hung_s
         while pending_ios and completed_ios == initial_ios:
             if boottime() >= deadline:
                 return f"{mount.source} does not answer: {pending_ios} requests wait for {self.hung_s:g} s"
@@ -335,7 +343,8 @@ class DeviceFileSystem(FileSystem):
 
     def _find_disks(self, force_refresh: bool = False) -> tuple[str, ...]:
         """Return the devices that have the name in `dev`, the one that is mounted here first."""
-        label, now = disk_name(self.dev), boottime()
+        label = disk_name(self.dev)
+        now = boottime()
         if label is not None and (force_refresh or now >= self._cache[0]):
             try:
                 disks = disks_with(self.context.run, label, self.sys_path)

@@ -182,7 +182,8 @@ class FileSystem(Resource):
             return self.report(Status.WARN, f"{covering_mount.source} is mounted over it")
         status, reason = self.health(top_mount)
         if not reason and "ro" in top_mount.options and "ro" not in self.mount_options:
-            status, reason = Status.WARN, "fs is not writable"
+            status = Status.WARN
+            reason = "fs is not writable"
         if reason:
             self.say(reason)
         return status
@@ -221,7 +222,8 @@ class FileSystem(Resource):
         self._pending_start = self._launch_mount()
 
     def start(self) -> None:
-        finish_mount, self._pending_start = self._pending_start or self._launch_mount(), None
+        finish_mount = self._pending_start or self._launch_mount()
+        self._pending_start = None
         self.activated = False
         finish_mount()
 

@@ -14,10 +14,13 @@ from typing import NamedTuple, Optional
 
 # A healthy disk answers within milliseconds; a disk in standby may take much longer.
 READ_LIMIT_S = 0.5
-_SUPERBLOCK_OFFSET, _SUPERBLOCK_BYTES, _MAGIC = 1024, 1024, 0xEF53
+_SUPERBLOCK_OFFSET = 1024
+_SUPERBLOCK_BYTES = 1024
+_MAGIC = 0xEF53
 _MOUNT_COUNTS = struct.Struct("<HhHH")  # at 0x34: mounts since the last check, their limit, magic, state
 _CHECK_TIMES = struct.Struct("<II")  # at 0x40: time of the last check, check interval in seconds
-_STATE_CLEAN, _STATE_ERRORS = 1, 2
+_STATE_CLEAN = 1
+_STATE_ERRORS = 2
 _HAS_JOURNAL = 4
 
 

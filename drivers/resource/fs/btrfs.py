@@ -29,7 +29,8 @@ class FsBtrfs(DeviceFileSystem):
         path = self.device_path()
         if path is None or not os.path.exists(path):  # noqa: PTH110
             return lambda mount: mount.fs_type == "btrfs" and mount.source == self.dev
-        disks, devno = {path, *self._member_disks(path)}, device_number(path)
+        disks = {path, *self._member_disks(path)}
+        devno = device_number(path)
         own_by_src: dict[str, bool] = {}
 
         def is_own(mount: Mount) -> bool:

@@ -139,6 +139,7 @@ class FsDirectory(Resource):
         for keyword, actual_names in (("user", path_info.users), ("group", path_info.groups)):
             if self.options.get(keyword) not in (None, *actual_names):
                 yield keyword, str(self.options[keyword]), actual_names[1]
-        wanted_value, actual_value = self.options.get("perm"), stat.S_IMODE(path_info.mode)
+        wanted_value = self.options.get("perm")
+        actual_value = stat.S_IMODE(path_info.mode)
         if wanted_value not in (None, actual_value):
             yield "perm", f"{wanted_value:o}", f"{actual_value:o}"

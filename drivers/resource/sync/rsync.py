@@ -194,7 +194,8 @@ class Rsync(RsyncCopy):
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
 
     def _back_up_replaced(self, peer: Peer, extra_args: Sequence[str], source_paths: Sequence[str]) -> str:
-        context, dst = self.context, self.options["dst"]
+        context = self.context
+        dst = self.options["dst"]
         args = [arg for arg in extra_args if arg not in ("-q", "--quiet")]
         args += ["--dry-run", "--existing", "--out-format=%i %n"]
         dry_run = self.rsync(args, source_paths, f"{peer.node}:{dst}")

@@ -121,7 +121,8 @@ class InternalSync(RsyncCopy):
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
         opts += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
         opts += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported
-        own, extra = self._service_files(), self._driver_files()
+        own = self._service_files()
+        extra = self._driver_files()
         if not self.top and not peer_root:
             return _backup_note(peer.node, backup, suffix, self.rsync(opts, [*own, *extra], f"{peer.node}:/"))
         result = self.rsync(opts, own, f"{peer.node}:{peer_root}/")

@@ -51,22 +51,24 @@ class ActionExecutor:
         self.progress = progress
         verbs_with_timeout = (START, STOP) if options.by_hand else ()
         timeouts_s = {verb: float(service.defaults[f"{verb}_timeout"]) for verb in verbs_with_timeout}
-        self._res_step = ResourceStep(log, options.dry_run, options.force, set(), set(), timeouts_s)
+        self._resource_step = ResourceStep(log, options.dry_run, options.force, set(), set(), timeouts_s)
         self._stray_apps: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
         self._idle_members: Sequence[ServiceResource] = ()
         # The cached results of `_steps_of`, by action, verb and resource group.
         self._step_cache: dict[tuple[str, str, str], list[Sequence[ServiceResource]]] = {}
-        self._rtypes = {kind for rsc in service.members for kind in (rsc.group, rsc.resource.type_name)}
+        self._rtypes = {
+            kind for member in service.members for kind in (member.group, member.resource.type_name)
+        }
 
     def passes_prechecks(self, action: str) -> bool:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
-        resources = [rsc for step in self._start_steps for rsc in step]
-        for rsc in resources if action in sequences.VETOABLE_ACTIONS else ():
-            veto_reason = self._res_step.veto(rsc)
+        resources = [member for step in self._start_steps for member in step]
+        for member in resources if action in sequences.VETOABLE_ACTIONS else ():
+            veto_reason = self._resource_step.veto(member)
             if veto_reason is not None:
-                rsc.resource.context.error(veto_reason)
-                self.log.error(f"start aborted due to resource {rsc.rid} conflict")
+                member.resource.context.error(veto_reason)
+                self.log.error(f"start aborted due to resource {member.rid} conflict")
                 return False
         return True
 
@@ -81,9 +83,9 @@ class ActionExecutor:
         trigger_names = ("pre_start", "blocking_pre_start")
         if len(first_step) == 1 and not any(name in first_step[0].triggers for name in trigger_names):
             with self.progress.step(f"{first_step[0].rid} start"):
-                self._res_step.probe_before_start(first_step[0])
+                self._resource_step.probe_before_start(first_step[0])
         if not self._was_started():
-            self._idle_members = [rsc for step in self._start_steps for rsc in step]
+            self._idle_members = [resource for step in self._start_steps for resource in step]
             was_killed = started_flag.was_killed_by_guardian(self.loader.root, self.service.name)
             self._stray_apps = early_processes.stray_apps(self._idle_members, was_killed)
 
@@ -94,18 +96,18 @@ class ActionExecutor:
             self.log.error(f"'{action}' not completed: {os_error_text(error)}")
             return 1
         finally:
-            for rsc in self.service.members:
+            for member in self.service.members:
                 with contextlib.suppress(*DRIVER_ERRORS):  # a failed cleanup must not fail the action
-                    rsc.resource.clear_up()
+                    member.resource.clear_up()
 
     def run(self, action: str) -> int:
         if action == "boot":
             return self._run_boot()
         if action == "shutdown":
-            self._res_step = self._res_step._replace(forced=True)
+            self._resource_step = self._resource_step._replace(forced=True)
         for verb, groups in sequences.ACTION_SEQUENCES[action]:
             if not self._run_sequence(action, verb, groups):
-                needs_person = any(rsc.resource.needs_person for rsc in self.service.members)
+                needs_person = any(member.resource.needs_person for member in self.service.members)
                 return NEEDS_A_PERSON if needs_person else 1
         return 0
 
@@ -126,19 +128,24 @@ class ActionExecutor:
         return exit_code
 
     def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
-        root, svcname = self.loader.root, self.service.name
+        root = self.loader.root
+        svcname = self.service.name
         to_roll_back: list[ServiceResource] = []
         is_all = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
         is_full_start = is_all and verb == START and action != "startstandby"
         if verb == START and self._was_started():  # a takeover skips this check
-            rscs = [res for group in self._groups(groups) for res in self._members_of(action, verb, group)]
-            refusal = early_processes.hidden_files_error(rscs, self.loader.started_version(svcname))
-            refusal = refusal or early_processes.remount_error(rscs, self.service)
+            resources = [
+                resource
+                for group in self._groups(groups)
+                for resource in self._members_of(action, verb, group)
+            ]
+            refusal = early_processes.hidden_files_error(resources, self.loader.started_version(svcname))
+            refusal = refusal or early_processes.remount_error(resources, self.service)
             if refusal:
                 self.log.error(refusal)
                 return False
         if is_full_start and not self._stray_apps:
-            rids = [rsc.rid for rsc in self.service.members]
+            rids = [member.rid for member in self.service.members]
             process_tags.forget(str(root.run), svcname, rids, unless=self._was_started)
         set_action_tag(verb)
         # Record the start before acting: a start that is killed half way may leave something running.
@@ -149,7 +156,7 @@ class ActionExecutor:
         try:
             if verb == START and not self.options.dry_run:
                 self._stop_stray_apps()
-            self._res_step = self._res_step._replace(stop_by=self._stop_deadline(action))
+            self._resource_step = self._resource_step._replace(stop_by=self._stop_deadline(action))
             for group_name in self._groups(groups):
                 self._run_group(action, verb, group_name, to_roll_back)
         except ActionAbortedError:
@@ -158,8 +165,8 @@ class ActionExecutor:
                 started_flag.clear_started(root, svcname)
                 saved_config.discard_config(root, svcname)
             return False
-        if verb == STOP and self._res_step.unstopped_rids:
-            self.log.error(f"not stopped: {', '.join(sorted(self._res_step.unstopped_rids))}")
+        if verb == STOP and self._resource_step.unstopped_rids:
+            self.log.error(f"not stopped: {', '.join(sorted(self._resource_step.unstopped_rids))}")
             return False
         if is_all and verb == STOP:
             started_flag.clear_started(root, svcname)
@@ -171,16 +178,17 @@ class ActionExecutor:
 
     def _stop_stray_apps(self) -> None:
         """Stop applications that were running before their data are mounted, so they start again."""
-        stray_apps, self._stray_apps = self._stray_apps, ()
+        stray_apps = self._stray_apps
+        self._stray_apps = ()
         early_processes.kill_hidden_data_users(self._idle_members)
         if stray_apps:
             set_action_tag(STOP)
             # stray applications get no time to save their data
-            self._res_step = self._res_step._replace(stop_by=None)
+            self._resource_step = self._resource_step._replace(stop_by=None)
             warning = "it runs already, and the data of the service are not here: it is started again"
-            for rsc in stray_apps:
-                rsc.resource.context.warning(warning)
-                self._act_on(STOP, [rsc], [])
+            for member in stray_apps:
+                member.resource.context.warning(warning)
+                self._act_on(STOP, [member], [])
             set_action_tag(START)
             early_processes.mark_resources_idle(stray_apps)
 
@@ -218,22 +226,26 @@ class ActionExecutor:
         if steps is None:
             steps = self._step_cache[action, verb, group_name] = []
             resources = self._members_of(action, verb, group_name)
-            for set_name in sorted({rsc.set_name for rsc in resources}, reverse=verb == STOP):
-                set_resources = sort_for_verb([rsc for rsc in resources if rsc.set_name == set_name], verb)
+            for set_name in sorted({resource.set_name for resource in resources}, reverse=verb == STOP):
+                set_resources = sort_for_verb(
+                    [resource for resource in resources if resource.set_name == set_name], verb
+                )
                 # Reserve disks one by one: competing nodes then collide on the first disk, not get one each.
                 is_parallel = set_name in self.service.parallel_sets and set_name != SCSIRESERV_TYPE
                 steps.extend([set_resources] if is_parallel else _split_batches(set_resources, verb))
         return steps
 
-    def _act_on(self, verb: str, rscs: Sequence[ServiceResource], acted_on: list[ServiceResource]) -> None:
-        if len(rscs) > 1 and not self.options.dry_run:
-            is_parallel = rscs[0].set_name in self.service.parallel_sets
-            with self.progress.step(f"{rscs[0].set_name} {verb}"):
-                (self._fork_set if is_parallel else self._batch)(verb, rscs, acted_on)
+    def _act_on(
+        self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
+    ) -> None:
+        if len(resources) > 1 and not self.options.dry_run:
+            is_parallel = resources[0].set_name in self.service.parallel_sets
+            with self.progress.step(f"{resources[0].set_name} {verb}"):
+                (self._fork_set if is_parallel else self._batch)(verb, resources, acted_on)
             return
-        for rsc in rscs:
-            with self.progress.step(f"{rsc.rid} {verb}"):
-                self._res_step.act(verb, rsc, acted_on)
+        for resource in resources:
+            with self.progress.step(f"{resource.rid} {verb}"):
+                self._resource_step.act(verb, resource, acted_on)
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
@@ -241,54 +253,62 @@ class ActionExecutor:
 
     def _members_of(self, action: str, verb: str, group_name: str) -> list[ServiceResource]:
         members = [m for m in self.service.members if _is_in_group(m, group_name) and self.options.selects(m)]
-        candidates = members if action != "startstandby" else [rsc for rsc in members if rsc.standby]
-        return [rsc for rsc in candidates if not (rsc.removed and verb == START)]
+        candidates = (
+            members if action != "startstandby" else [resource for resource in members if resource.standby]
+        )
+        return [resource for resource in candidates if not (resource.removed and verb == START)]
 
-    def _batch(self, verb: str, rscs: Sequence[ServiceResource], acted_on: list[ServiceResource]) -> None:
+    def _batch(
+        self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
+    ) -> None:
         """Begin all resources, then wait for each; a failure is raised after all have finished."""
-        for rsc in rscs:
-            self._res_step.begin(rsc)
+        for resource in resources:
+            self._resource_step.begin(resource)
         has_failed = False
-        for rsc in rscs:
+        for resource in resources:
             try:
-                self._res_step.act(verb, rsc, acted_on)
+                self._resource_step.act(verb, resource, acted_on)
             except ActionAbortedError:
                 has_failed = True
         if has_failed:
             raise ActionAbortedError
 
-    def _fork_set(self, verb: str, rscs: Sequence[ServiceResource], acted_on: list[ServiceResource]) -> None:
+    def _fork_set(
+        self, verb: str, resources: Sequence[ServiceResource], acted_on: list[ServiceResource]
+    ) -> None:
         """Act on all resources in parallel child processes; a failure is raised after all have ended."""
 
-        def act(rsc: ServiceResource) -> tuple[bool, bool, bool]:
+        def act(member: ServiceResource) -> tuple[bool, bool, bool]:
             """Return whether the resource has failed, was activated, and is left unstopped."""
-            activated_rscs: list[ServiceResource] = []
+            activated_resources: list[ServiceResource] = []
             try:
-                self._res_step.act(verb, rsc, activated_rscs)
+                self._resource_step.act(verb, member, activated_resources)
             except ActionAbortedError:
-                return True, bool(activated_rscs), verb == STOP
-            return False, bool(activated_rscs), rsc.rid in self._res_step.unstopped_rids
+                return True, bool(activated_resources), verb == STOP
+            return False, bool(activated_resources), member.rid in self._resource_step.unstopped_rids
 
         def log(index: int, pid: int) -> None:
-            rscs[index].resource.context.info(f"action {verb} started in child process {pid}")
+            resources[index].resource.context.info(f"action {verb} started in child process {pid}")
 
         try:
-            task_results = run_forked([functools.partial(act, each) for each in rscs], None, len(rscs), log)
+            task_results = run_forked(
+                [functools.partial(act, each) for each in resources], None, len(resources), log
+            )
         except OSError as error:
             self.log.error(os_error_text(error))
             raise ActionAbortedError from None
         any_failed = False
-        for rsc, task_result in zip(rscs, task_results):
+        for member, task_result in zip(resources, task_results):
             if task_result.problem:
-                rsc.resource.context.error(task_result.problem)
+                member.resource.context.error(task_result.problem)
                 self.log.trace(task_result.trace or task_result.problem)
-            crash_outcome = (not rsc.optional, False, verb == STOP)
+            crash_outcome = (not member.optional, False, verb == STOP)
             has_failed, is_activated, stop_failed = task_result.value or crash_outcome
             any_failed = any_failed or has_failed
             if is_activated:
-                acted_on.append(rsc)
+                acted_on.append(member)
             if stop_failed:
-                self._res_step.unstopped_rids.add(rsc.rid)
+                self._resource_step.unstopped_rids.add(member.rid)
         if any_failed:
             raise ActionAbortedError
 
@@ -300,13 +320,13 @@ class ActionExecutor:
         if self.options.disable_rollback:
             self.log.info("skip rollback start: as instructed by --disable-rollback")
             return False
-        self.log.info(f"trying to rollback start on {', '.join(rsc.rid for rsc in to_roll_back)}")
-        for rsc in reversed(to_roll_back):
+        self.log.info(f"trying to rollback start on {', '.join(resource.rid for resource in to_roll_back)}")
+        for resource in reversed(to_roll_back):
             with contextlib.suppress(ActionAbortedError):
-                self._res_step.act(STOP, rsc, [])
-            if rsc.rid in self._res_step.unstopped_rids:
-                self.log.error(f"rollback of {rsc.rid} failed: it may be left up")
-        return not self._res_step.unstopped_rids
+                self._resource_step.act(STOP, resource, [])
+            if resource.rid in self._resource_step.unstopped_rids:
+                self.log.error(f"rollback of {resource.rid} failed: it may be left up")
+        return not self._resource_step.unstopped_rids
 
 
 def _split_batches(resources: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
@@ -316,20 +336,20 @@ def _split_batches(resources: Sequence[ServiceResource], verb: str) -> list[Sequ
     """
     batches: list[Sequence[ServiceResource]] = []
     mnts: list[str] = []
-    for rsc in resources:
-        mnt_dir = "" if verb == STOP or rsc.triggers else rsc.resource.ground()
+    for member in resources:
+        mnt_dir = "" if verb == STOP or member.triggers else member.resource.ground()
         if mnt_dir and batches and mnts and not any(f"{mnt_dir}/".startswith(f"{mnt}/") for mnt in mnts):
-            batches[-1] = [*batches[-1], rsc]
+            batches[-1] = [*batches[-1], member]
         else:
-            batches.append([rsc])
+            batches.append([member])
             mnts = []
         mnts += [mnt_dir] if mnt_dir else []
     return batches
 
 
-def _is_in_group(rsc: ServiceResource, group_name: str) -> bool:
-    type_name = rsc.resource.type_name
-    return type_name == group_name or (rsc.group == group_name and type_name != SCSIRESERV_TYPE)
+def _is_in_group(member: ServiceResource, group_name: str) -> bool:
+    type_name = member.resource.type_name
+    return type_name == group_name or (member.group == group_name and type_name != SCSIRESERV_TYPE)
 
 
 def sort_for_verb(resources: Sequence[ServiceResource], verb: str) -> list[ServiceResource]:
@@ -340,10 +360,10 @@ def sort_for_verb(resources: Sequence[ServiceResource], verb: str) -> list[Servi
     """
     if verb == START:
         return list(resources)
-    reversed_rscs = list(reversed(resources))
-    if any(rsc.resource.stop_sort_key is None for rsc in resources):
-        return reversed_rscs
-    return sorted(reversed_rscs, key=lambda rsc: rsc.resource.stop_sort_key or ())
+    reversed_resources = list(reversed(resources))
+    if any(member.resource.stop_sort_key is None for member in resources):
+        return reversed_resources
+    return sorted(reversed_resources, key=lambda member: member.resource.stop_sort_key or ())
 
 
 def os_error_text(error: OSError) -> str:

@@ -31,69 +31,69 @@ class ResourceStep(NamedTuple):
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
 
-    def veto(self, rsc: ServiceResource) -> Optional[str]:
-        _tag_processes(rsc)
+    def veto(self, member: ServiceResource) -> Optional[str]:
+        _tag_processes(member)
         try:
-            return rsc.resource.may_start()
+            return member.resource.may_start()
         except ActionError as error:
             return str(error)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self.log.trace(traceback.format_exc())
             return f"unexpected error: {plain_text(error)}"
 
-    def probe_before_start(self, rsc: ServiceResource) -> None:
+    def probe_before_start(self, member: ServiceResource) -> None:
         """Probe a resource before its start; if the probe fails, the start repeats it."""
-        _tag_processes(rsc)
+        _tag_processes(member)
         try:
-            self._probe_resource(rsc)
+            self._probe_resource(member)
         except DRIVER_ERRORS:  # a driver may raise anything
-            rsc.resource.before_start = None
+            member.resource.before_start = None
 
-    def begin(self, rsc: ServiceResource) -> None:
+    def begin(self, member: ServiceResource) -> None:
         """Begin a resource's start, which `act` completes; skipped if its disks are not reserved."""
-        if rsc.rid not in self.unreserved_rids:
-            self.probe_before_start(rsc)
-            rsc.resource.begin()
+        if member.rid not in self.unreserved_rids:
+            self.probe_before_start(member)
+            member.resource.begin()
 
-    def act(self, verb: str, rsc: ServiceResource, to_roll_back: list[ServiceResource]) -> None:
+    def act(self, verb: str, member: ServiceResource, to_roll_back: list[ServiceResource]) -> None:
         """Run one verb on one resource, with its triggers.
 
         A resource that a start brought up, or that failed and left something, is added to `to_roll_back`.
         Raises ActionAbortedError if it failed and is not optional; the reason is logged.
         """
-        _tag_processes(rsc)
-        context = rsc.resource.context
-        if verb == STOP and rsc.standby and not self.forced:
+        _tag_processes(member)
+        context = member.resource.context
+        if verb == STOP and member.standby and not self.forced:
             context.info("skip 'stop' on standby resource (--force to override)")
             return
-        if verb == START and rsc.rid in self.unreserved_rids:
+        if verb == START and member.rid in self.unreserved_rids:
             context.error("not started: its disks are not reserved for this node")
             return
         if verb == STOP:
-            self.unstopped_rids.add(rsc.rid)
-        if not self._run_triggers("pre", verb, rsc):
+            self.unstopped_rids.add(member.rid)
+        if not self._run_triggers("pre", verb, member):
             return
         if self.dry_run:
-            context.info(f"{verb} {rsc.resource.label}")
-        elif not self._call_driver(verb, rsc, to_roll_back):
-            if not rsc.optional:
+            context.info(f"{verb} {member.resource.label}")
+        elif not self._call_driver(verb, member, to_roll_back):
+            if not member.optional:
                 raise ActionAbortedError
-            if rsc.resource.type_name == SCSIRESERV_TYPE:
-                self.unreserved_rids.add(rsc.resource.options["protects"].rid)
+            if member.resource.type_name == SCSIRESERV_TYPE:
+                self.unreserved_rids.add(member.resource.options["protects"].rid)
             return
-        self.unstopped_rids.discard(rsc.rid)
-        self._run_triggers("post", verb, rsc)
+        self.unstopped_rids.discard(member.rid)
+        self._run_triggers("post", verb, member)
 
-    def _run_triggers(self, trigger_phase: str, verb: str, rsc: ServiceResource) -> bool:
+    def _run_triggers(self, trigger_phase: str, verb: str, resource: ServiceResource) -> bool:
         """Run the triggers of a resource; tell whether the blocking one succeeded."""
-        if not rsc.triggers or run_triggers(rsc, trigger_phase, verb, self.dry_run):
+        if not resource.triggers or run_triggers(resource, trigger_phase, verb, self.dry_run):
             return True
-        if not rsc.optional:
+        if not resource.optional:
             raise ActionAbortedError
         return False
 
-    def _call_driver(self, verb: str, rsc: ServiceResource, to_roll_back: list[ServiceResource]) -> bool:
-        resource = rsc.resource
+    def _call_driver(self, verb: str, member: ServiceResource, to_roll_back: list[ServiceResource]) -> bool:
+        resource = member.resource
         resource.activated = None
         resource.limit_s = self.limits_s.get(verb)
         was_down = False
@@ -103,10 +103,10 @@ class ResourceStep(NamedTuple):
                 resource.stop()
                 return True
             if resource.before_start is None:
-                self._probe_resource(rsc)
+                self._probe_resource(member)
             was_up = resource.before_start is Status.UP
             was_down = resource.before_start is Status.DOWN
-            resource.ready_limit_s = min(rsc.ready_limit_s, (resource.limit_s or math.inf) / 2)
+            resource.ready_limit_s = min(member.ready_limit_s, (resource.limit_s or math.inf) / 2)
             resource.start()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             if not isinstance(error, ActionError):
@@ -115,31 +115,31 @@ class ResourceStep(NamedTuple):
             elif str(error):
                 resource.context.error(str(error))
             resource.needs_person = isinstance(error, PersonNeededError)
-            if (was_down or resource.activated) and _has_leftovers(rsc):
-                to_roll_back.append(rsc)
+            if (was_down or resource.activated) and _has_leftovers(member):
+                to_roll_back.append(member)
             return False
         finally:
             resource.before_start = None
         if resource.activated or (resource.activated is None and not was_up):
-            to_roll_back.append(rsc)
+            to_roll_back.append(member)
         return True
 
-    def _probe_resource(self, rsc: ServiceResource) -> None:
+    def _probe_resource(self, member: ServiceResource) -> None:
         """Record whether the resource is already up; both the start and a rollback need to know."""
-        resource = rsc.resource
-        resource.before_start = Status.UP if rsc.group == "hb" else resource.ask_before_start()
+        resource = member.resource
+        resource.before_start = Status.UP if member.group == "hb" else resource.ask_before_start()
         resource.messages.clear()
 
 
-def _tag_processes(rsc: ServiceResource) -> None:
-    if rsc.group != "hb" or rsc.triggers:  # an hb resource without triggers starts no process
-        set_resource_tag(rsc.rid)
+def _tag_processes(resource: ServiceResource) -> None:
+    if resource.group != "hb" or resource.triggers:  # an hb resource without triggers starts no process
+        set_resource_tag(resource.rid)
 
 
-def _has_leftovers(rsc: ServiceResource) -> bool:
+def _has_leftovers(member: ServiceResource) -> bool:
     """Tell whether a failed start may have left parts of a resource that was down before."""
-    rsc.resource.is_unstopped = True
+    member.resource.is_unstopped = True
     try:
-        return bool(rsc.resource.held())
+        return bool(member.resource.held())
     except DRIVER_ERRORS:  # a driver may raise anything
         return True

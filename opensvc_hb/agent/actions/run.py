@@ -60,8 +60,12 @@ def is_refused(loader: Loader, service: Service, action: str, options: Options, 
 
 
 def _select_error(service: Service, options: Options) -> str:
-    bad_rids = [rid for rid in options.rids if not any(rsc.is_named(rid) for rsc in service.members)]
+    bad_rids = [
+        rid for rid in options.rids if not any(resource.is_named(rid) for resource in service.members)
+    ]
     if bad_rids:
         return f"no resource and no family {', '.join(bad_rids)} in this service"
-    unknown_tags = [tag for tag in options.tags if not any(tag in rsc.tags for rsc in service.members)]
+    unknown_tags = [
+        tag for tag in options.tags if not any(tag in resource.tags for resource in service.members)
+    ]
     return f"no resource has the tag {', '.join(unknown_tags)} in this service" if unknown_tags else ""

@@ -36,6 +36,6 @@ def refusal_reason(service: Service, action: str, from_cluster: bool) -> str:
     hb_resources = service.of_group("hb")
     if not hb_resources or action in MANUAL_ACTIONS:
         return ""
-    if all(rsc.disable for rsc in hb_resources):
+    if all(resource.disable for resource in hb_resources):
         return MAINTENANCE_REFUSAL if from_cluster else ""
     return "" if from_cluster else refusal_text(service.name, action)

@@ -12,7 +12,8 @@ from typing import Container, Mapping, Sequence
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, ServiceResource
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S
 
-START, STOP = "start", "stop"
+START = "start"
+STOP = "stop"
 
 # SCSI reservations start first and stop last: no resource is active unless this node has reserved all disks.
 START_ORDER = (SCSIRESERV_TYPE, "ip", "disk", "fs", "share", "container", "app", "hb")
@@ -73,11 +74,11 @@ class Options:
     def selects_all(self) -> bool:
         return not self.rids and not self.tags
 
-    def selects(self, rsc: ServiceResource) -> bool:
+    def selects(self, resource: ServiceResource) -> bool:
         """Tell whether an action with these options applies to a resource."""
-        matches_rid = not self.rids or any(map(rsc.is_named, self.rids))
-        matches_tag = not self.tags or any(tag in rsc.tags for tag in self.tags)
-        return matches_rid and matches_tag and not rsc.disable and "noaction" not in rsc.tags
+        matches_rid = not self.rids or any(map(resource.is_named, self.rids))
+        matches_tag = not self.tags or any(tag in resource.tags for tag in self.tags)
+        return matches_rid and matches_tag and not resource.disable and "noaction" not in resource.tags
 
 
 def group_order(groups: Sequence[str], resource_kinds: Container[str]) -> Sequence[str]:

@@ -12,18 +12,18 @@ from opensvc_hb.agent.service.model import ServiceResource
 TRIGGER_LIMIT_S = 300.0  # time limit of a sync's trigger; the others use the start or stop timeout
 
 
-def run_triggers(rsc: ServiceResource, phase: str, verb: str, dry_run: bool = False) -> bool:
+def run_triggers(resource: ServiceResource, phase: str, verb: str, dry_run: bool = False) -> bool:
     """Run the triggers before (`pre`) or after (`post`) a verb; False if the blocking one failed."""
-    run_trigger(rsc, f"{phase}_{verb}", dry_run)
-    return run_trigger(rsc, f"blocking_{phase}_{verb}", dry_run)
+    run_trigger(resource, f"{phase}_{verb}", dry_run)
+    return run_trigger(resource, f"blocking_{phase}_{verb}", dry_run)
 
 
-def run_trigger(rsc: ServiceResource, name: str, dry_run: bool = False) -> bool:
+def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bool:
     """Run one trigger, such as `pre_start`, if the resource has it; tell whether it succeeded."""
-    argv = rsc.triggers.get(name, ())
+    argv = member.triggers.get(name, ())
     if not argv:
         return True
-    context = rsc.resource.context
+    context = member.resource.context
     if dry_run:
         context.info(f"exec trigger {list(argv)}")
         return True

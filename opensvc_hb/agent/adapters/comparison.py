@@ -66,7 +66,8 @@ def _file_head(*paths: str) -> bytes:
 @cache
 def _package(path: str) -> tuple[str, list[str]]:
     """Return the name and version of the package that has installed a file, and its configuration files."""
-    real, package_text = os.path.realpath(path), ""
+    real = os.path.realpath(path)
+    package_text = ""
     if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
         for name in re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]:
             package_text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
@@ -286,12 +287,19 @@ class _NodeComparison:
     """One service on this node; `key` keeps others from guessing a file's content by its digest."""
 
     def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], is_ours: bool, key: bytes) -> None:
-        self._loader, self._held, self._digest_key, self.config = loader, uses, key, loader.read_config(name)
+        self._loader = loader
+        self._held = uses
+        self._digest_key = key
+        self.config = loader.read_config(name)
         self.section = "DEFAULT" if is_ours else "env"
         resources = loader.service(name).members if is_ours else ()
-        self._resources = [res.resource for res in resources if not (res.disable or res.optional)]
-        self._scripts = [path for res in self._resources for _, path in res.programs() if path[0] == "/"]
-        self._driver_facts = {(res.rid, *fact[:2]): fact for res in self._resources for fact in res.facts()}
+        self._resources = [member.resource for member in resources if not (member.disable or member.optional)]
+        self._scripts = [
+            path for member in self._resources for _, path in member.programs() if path[0] == "/"
+        ]
+        self._driver_facts = {
+            (member.rid, *fact[:2]): fact for member in self._resources for fact in member.facts()
+        }
         self._accepted = read_paths(self.config, self.section, "accept_differences")
         self._mounts = [holding.name for holding in uses if holding.kind is HoldingKind.MOUNT_POINT]
         self._skipped_paths = [*self._mounts, *excluded_paths(self.config), str(loader.root.etc)]
@@ -318,7 +326,8 @@ class _NodeComparison:
     def _holding_facts(self) -> Iterator[tuple[str, Fact]]:
         """Yield each fact with its origin."""
         containers = Containers([item for item in self._held if item.kind in CONTAINER_KINDS], run).existing()
-        units, pids = units_of(self._held), service_pids(self._loader.root, self.config.svcname, self._held)
+        units = units_of(self._held)
+        pids = service_pids(self._loader.root, self.config.svcname, self._held)
         proc_status = {pid: text_of(f"/proc/{pid}/status") for pid in pids}
         # skip the processes that run inside a container
         pids = [pid for pid in pids if not re.search(r"\nNSpid:\s+\d+\t", proc_status[pid])]
@@ -350,7 +359,9 @@ class _NodeComparison:
         our_files = {path for _, fact in facts if fact.kind == "settings in" for path in _files_in(fact.name)}
         extra_files = filter(self._is_compared, sorted(our_files - {row[2] for row in rows}))
         for origin, fact in (*facts, *(("", Fact("file", path, "", "remove it")) for path in extra_files)):
-            kind, name, remote = fact.kind, fact.name, str(fact.value)
+            kind = fact.kind
+            name = fact.name
+            remote = str(fact.value)
             if kind not in (*KINDS, "settings in") and "#" not in origin:
                 yield False, name, f"{kind} {name}: not compared"
                 continue
@@ -370,10 +381,14 @@ class _NodeComparison:
 
     def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
         """Return an error for the differences that make a start fail here, and a warning for the others."""
-        differences, node, alarm_texts = list(self._differences(owner, rows)), self._loader.node, {}
-        if errors := [text for is_error, _, text in differences if is_error]:
+        differences = list(self._differences(owner, rows))
+        node = self._loader.node
+        alarm_texts = {}
+        errors = [text for is_error, _, text in differences if is_error]
+        if errors:
             alarm_texts["errors"] = f"a start on {node} would fail: {'; '.join(errors)}"
-        if minor := [diff[1:] for diff in differences if not (diff[0] or self._is_accepted(diff[1]))]:
+        minor = [diff[1:] for diff in differences if not (diff[0] or self._is_accepted(diff[1]))]
+        if minor:
             names, lines = zip(*minor[:DIFFS_MAX])
             words = " ".join(dict.fromkeys((*self._accepted, *(diff.replace(" ", "?") for diff in names))))
             alarm_texts["warnings"] = (

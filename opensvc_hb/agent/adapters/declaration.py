@@ -61,7 +61,8 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
         return None
     for section in _openha_sections(config):
         if _is_active(config, section):
-            timeouts_s, first_error = [], ""
+            timeouts_s = []
+            first_error = ""
             for keyword in ("start_timeout", "stop_timeout"):
                 try:
                     timeouts_s.append(read_timeout_s(config, keyword))

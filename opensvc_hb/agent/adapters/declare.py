@@ -78,7 +78,8 @@ def declare(loader: Loader, timeout_s: float = LOOKUP_LIMIT_S) -> Declarations:
             disabled_svcnames.extend([svcname] if is_hb_disabled(config) else [])
             continue
         validation = loader.check_file(config.svcname, config.file)
-        service, problems = validation.service, [str(error) for error in validation.errors]
+        service = validation.service
+        problems = [str(error) for error in validation.errors]
         run_rank = _run_rank(history, declaration)
         try:
             claimant = make_claimant(config.file, svcname, service, declaration.name, run_rank)
@@ -139,7 +140,8 @@ def _query_managers(
         app.graph = unit_graph
 
     def query_service(svcname: str) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
-        declaration, (config, service) = decls[svcname], parsed[svcname]
+        declaration = decls[svcname]
+        (config, service) = parsed[svcname]
         if belongings_of(service):
             unit_graph.fetch(units)  # one query to systemd serves all services
         started_service = loader.started_version(svcname)  # may have since removed resources

@@ -77,10 +77,10 @@ class EmbeddedAgent:
             if not can_prefetch(self._prefetched.build(self._loader, svcname)):
                 return
             service = self._loader.service(svcname, cluster=True)  # a fresh copy: probes alter resources
-            for rsc in service.enabled:
-                rsc.resource.ask_ahead()
-            for rsc in service.members:
-                rsc.resource.clear_up()  # close sockets, or this worker would not be reused for the start
+            for member in service.enabled:
+                member.resource.ask_ahead()
+            for member in service.members:
+                member.resource.clear_up()  # close sockets, or this worker would not be reused for the start
 
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
         """Stop the service as with --cluster, even if it is frozen; return the exit status.
@@ -108,14 +108,15 @@ class EmbeddedAgent:
         )
 
     def prepare(self, svcname: str) -> int:
-        log, run = self._loader.log(svcname), self._loader.run
+        log = self._loader.log(svcname)
+        run = self._loader.run
         keyword = "pre_monitor_action"
         return self._with_service(svcname, lambda svc: pre_monitor(svc.defaults[keyword], log, svcname, run))
 
     def announce(self, svcname: str) -> int:
         def run_action(service: Service) -> int:
-            for rsc in service.enabled:
-                rsc.resource.announce()
+            for member in service.enabled:
+                member.resource.announce()
             return 0
 
         return self._with_service(svcname, run_action)
@@ -138,8 +139,8 @@ class EmbeddedAgent:
         self._renew_loader()
         try:
             service = self._loader.running(svcname)
-            members = (rsc for rsc in service.members if rsc.group not in ("hb", "sync"))
-            resources = tuple(rsc._replace(with_alarms=False) for rsc in members)
+            members = (resource for resource in service.members if resource.group not in ("hb", "sync"))
+            resources = tuple(resource._replace(with_alarms=False) for resource in members)
             # After the guardian has killed the service, a script's check may trust a stale lock file.
             was_killed = started_flag.was_killed_by_guardian(self._root, svcname)
             if was_killed and probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN:
@@ -209,7 +210,7 @@ class EmbeddedAgent:
             status_doc["checks"] = None  # they have not run here, so their last results still hold
         has_started_flag = was_started or started_flag.is_started(self._root, svcname)
         health = health_of(probes_of(status_doc), has_started_flag)
-        ready_limit_by_rid = {rsc.rid: rsc.ready_limit_s for rsc in service.members}
+        ready_limit_by_rid = {resource.rid: resource.ready_limit_s for resource in service.members}
         probe_result = replace(_probe_result(service, health, has_started_flag), document=status_doc)
         if not was_started or not health.down:
             return probe_result
@@ -245,7 +246,9 @@ class EmbeddedAgent:
         except HbError as error:
             self._log_error(svcname, error)
             return 1
-        self.is_kept = all(rsc.resource.keeps_process and is_builtin(rsc.resource) for rsc in service.members)
+        self.is_kept = all(
+            member.resource.keeps_process and is_builtin(member.resource) for member in service.members
+        )
         return run_action(self._loader, service, action, options, may_begin=may_begin)
 
 

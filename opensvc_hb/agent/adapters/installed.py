@@ -257,7 +257,8 @@ class InstalledAdapter(InstalledServices):
 
     def _probe(self, svcname: str, has_started_flag: bool, awaits: bool = False) -> ProbeResult:
         try:
-            status_doc, external_use = self._status(svcname), self.look_up(svcname)
+            status_doc = self._status(svcname)
+            external_use = self.look_up(svcname)
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
@@ -265,13 +266,15 @@ class InstalledAdapter(InstalledServices):
         health = health_of(probes_of(status_doc), has_started_flag)
         awaited = tuple((report.rid, READY_TIMEOUT_S) for report in health.down) if awaits else ()
         # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
-        res = ProbeResult(health.avail)
+        result = ProbeResult(health.avail)
         if health.avail is Avail.DOWN:
-            res = external_use.probe_leftovers(self._root, svcname)
-        if res.avail is Avail.DOWN:
+            result = external_use.probe_leftovers(self._root, svcname)
+        if result.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
         up_text = f"{still_up(probes_of(status_doc))}; " if health.avail is Avail.MIXED and not awaits else ""
-        return ProbeResult(res.avail, res.because or up_text + summary(health.failed), awaited, status_doc)
+        return ProbeResult(
+            result.avail, result.because or up_text + summary(health.failed), awaited, status_doc
+        )
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""

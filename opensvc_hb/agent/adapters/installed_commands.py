@@ -24,7 +24,8 @@ _ERROR_LINE = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
 
 def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -> list[str]:
     """Return the agent's command line that starts or stops a service, or one resource, for the heartbeat."""
-    command, options = str(agent.command), ["--waitlock", WAITLOCK_S[verb], *(["--rid", rid] if rid else [])]
+    command = str(agent.command)
+    options = ["--waitlock", WAITLOCK_S[verb], *(["--rid", rid] if rid else [])]
     if agent.family is Family.V2:
         return [command, object_path(svcname), verb, "--local", *options]
     # Only a frozen service is stopped with --force, because --force also stops the `always_on` resources.
@@ -45,7 +46,8 @@ def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
 
 def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
     """Return the command line that prints a keyword of a service or volume with its references resolved."""
-    command, keyword_path = str(agent.command), f"{section}.{keyword}"
+    command = str(agent.command)
+    keyword_path = f"{section}.{keyword}"
     if agent.family is Family.V2:
         return [command, object_path(path), "get", "--kw", keyword_path.removeprefix("DEFAULT."), "--eval"]
     return [command, "-s", path, "get", "--param", keyword_path, "--eval"]
@@ -87,12 +89,16 @@ def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
         doc = doc.get(object_path(svcname))
     if not isinstance(doc, dict) or not isinstance(doc.get("resources"), dict):
         raise NoStatus(f"{svcname}: the agent did not tell its status: {_last_line(stderr + stdout)}")
-    resources = {str(rid): _parse_res(res) for rid, res in doc["resources"].items() if isinstance(res, dict)}
+    resources = {
+        str(rid): _parse_resource(resource)
+        for rid, resource in doc["resources"].items()
+        if isinstance(resource, dict)
+    }
     group_statuses = {name: value for name, value in doc.items() if isinstance(value, str)}
     return {**group_statuses, "frozen": bool(doc.get("frozen")), "resources": resources}
 
 
-def _parse_res(resource_json: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:
     log = resource_json.get("log") or ""
     raw_lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
     # OpenSVC 1.5 and similar releases begin a message with "# " and give no level, so "info" is assumed.

@@ -74,7 +74,8 @@ def holdings_of(
 
     def value(section: str, *keywords: str) -> str:
         for keyword in keywords:
-            text, entry = value_of(conf, section, keyword), conf.entry(section, scoped(keyword, ""))
+            text = value_of(conf, section, keyword)
+            entry = conf.entry(section, scoped(keyword, ""))
             if evaluator is not None and entry is not None and (not text or "{" in text) and entry.value:
                 text = evaluator(path or conf.svcname, section, keyword)
             if text:

@@ -112,8 +112,10 @@ class InstalledServices:
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""
         config = self._read_config(svcname)
-        start_max_s, stop_s = read_timeout_s(config, "start_timeout"), read_timeout_s(config, "stop_timeout")
-        digest, written_at = declaration.file_digest(config), declaration.file_mtime(config)
+        start_max_s = read_timeout_s(config, "start_timeout")
+        stop_s = read_timeout_s(config, "stop_timeout")
+        digest = declaration.file_digest(config)
+        written_at = declaration.file_mtime(config)
         service = Declaration(name, svcname, nodes, start_max_s, stop_s, file=digest, file_at=written_at)
         return self._with_holdings(declaration.with_relations(service, config), config)
 
@@ -146,7 +148,8 @@ class InstalledServices:
 
     def _unknown_service_reason(self, config: ResolvedConfig) -> str:
         """Return why the agent does not know a service whose file we can read; "" if it knows it."""
-        path, suffix = Path(config.file.path), installed_commands.config_suffix(self._agent)
+        path = Path(config.file.path)
+        suffix = installed_commands.config_suffix(self._agent)
         link_path = path.with_name(config.svcname)
         if path.suffix != suffix:
             problem_text = f"reads {config.svcname}{suffix} alone: mv {path} {link_path}{suffix}"

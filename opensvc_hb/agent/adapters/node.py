@@ -102,7 +102,9 @@ class NodeAdapter:
         ordered.update((name, declaration) for name, declaration in hb_decls.items() if name not in ordered)
         script_svcs = [name for name, svc in ordered.items() if svc.holds == (WHOLE_SCRIPT, UNKNOWN_HOLDING)]
         lookups = run_limited({name: partial(self.external_use, name) for name in script_svcs}, lookup_s)
-        ordered.update((name, replace(ordered[name], holds=res.holdings)) for name, res in lookups.items())
+        ordered.update(
+            (name, replace(ordered[name], holds=result.holdings)) for name, result in lookups.items()
+        )
         return Declarations(tuple(ordered.values()), tuple(errors), agent_decls.disabled)
 
     def external_use(self, svcname: str) -> ExternalUse:

@@ -45,7 +45,8 @@ def ignored_key_notices(root: Root, agent: Optional[InstalledAgent]) -> Iterator
     for _, file, hb_section in _service_files(root):
         for section in file.sections if hb_section or agent is None else ():
             for entry in file.entries(section) if section != "env" else ():
-                behaviour, value = _effect_of(entry, agent), parse_value(entry.value, Kind.WORD).text.lower()
+                behaviour = _effect_of(entry, agent)
+                value = parse_value(entry.value, Kind.WORD).text.lower()
                 if behaviour and value not in _DEFAULT_VALUES.get(entry.keyword, FALSE_WORDS):
                     yield Notice(file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {behaviour}")
 

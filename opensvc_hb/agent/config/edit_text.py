@@ -61,7 +61,8 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
     If the key is repeated, the last line is changed, since it takes effect. Raises an HbError on failure.
     """
     lines = _split_lines(text)
-    section, key = section_name(section), key.strip().lower()
+    section = section_name(section)
+    key = key.strip().lower()
     newline = "\r\n" if "\r\n" in text else "\n"
     value_text = _format_value(value, newline)
     key_indexes = [index for index, line in enumerate(lines) if (line.section, line.key) == (section, key)]
@@ -93,7 +94,8 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
 
 def unset_keyword(file_text: str, section: str, key: str) -> str:
     """Return the text without a keyword; raises MissingSectionError, MissingKeyError, ConfigurationErrors."""
-    section, key = section_name(section), key.strip().lower()
+    section = section_name(section)
+    key = key.strip().lower()
     lines = _split_lines(file_text)
     if not any(line.section == section for line in lines):
         raise MissingSectionError(section)

@@ -36,7 +36,8 @@ class FileCache:
 
     def get(self, path: str, read_file: Callable[[], T]) -> T:
         """Return the result of `read_file` for a file, cached while the file is unchanged."""
-        current_stamp, now = file_stamp(path), self._clock()
+        current_stamp = file_stamp(path)
+        now = self._clock()
         last_stamp, unchanged_since = self._file_stamps.get(path, (None, now))
         if current_stamp != last_stamp or path not in self._file_stamps:
             self._file_stamps[path] = (current_stamp, now)

@@ -59,7 +59,8 @@ def misnamed_files(root: Root) -> list[ConfigurationError]:
     """Return the files that look like services' files but define no service, with the reason."""
     errors: list[ConfigurationError] = []
     for path in sorted(root.etc.iterdir()) if root.etc.is_dir() else ():
-        name, suffix = path.name, path.suffix
+        name = path.name
+        suffix = path.suffix
         if not _SERVICE_SUFFIX.search(name) or name.startswith("."):
             continue
         problem_text = ""
@@ -145,7 +146,8 @@ def make_heartbeat_command(root: Root, svcname: str) -> None:
 
     If the link cannot be created, the action that follows still runs.
     """
-    command, cluster_link = root.etc / svcname, root.etc / f"{svcname}.cluster"
+    command = root.etc / svcname
+    cluster_link = root.etc / f"{svcname}.cluster"
     if command.is_symlink() and not os.path.lexists(cluster_link):
         with contextlib.suppress(OSError):
             cluster_link.symlink_to(command.readlink())

@@ -82,7 +82,8 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
             continue
         problem_text = f"'{text}' is not allowed (one of {', '.join(allowed_values)}){non_ascii_hint(text)}"
         errors.append(ConfigurationError(node_file.path, entry.line, f"{SECTION}.{keyword}", problem_text))
-    key, key_err = None, next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
+    key = None
+    key_err = next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
     if key_err is None:
         try:
             key = _reservation_key(node_file)

@@ -49,15 +49,15 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
 def holdings_fields(service: Service) -> dict[str, Any]:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
     with contextlib.suppress(*DRIVER_ERRORS):  # the status itself reports a failing driver or manager
-        restarted_rids = [rsc.rid for rsc in auto_restart_resources(service)]
+        restarted_rids = [resource.rid for resource in auto_restart_resources(service)]
         return {"holds": comparable_names(service_holdings(service)), "restarted": restarted_rids}
     return {}
 
 
 def _remind_resources(loader: Loader, service: Service) -> None:
-    for rsc in service.members:
+    for member in service.members:
         try:
-            if not rsc.disable:
-                rsc.resource.remind()
+            if not member.disable:
+                member.resource.remind()
         except DRIVER_ERRORS as error:  # a driver may raise anything
-            loader.log(service.name).trace(f"{rsc.rid}: {plain_text(error)}")
+            loader.log(service.name).trace(f"{member.rid}: {plain_text(error)}")

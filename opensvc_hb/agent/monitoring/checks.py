@@ -39,7 +39,8 @@ def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
     try:
         check_result = start_tool(check.argv, check.timeout_s, {CALL_VARIABLE: call_id}, kill_all)()
     except TimedOutError:
-        check_status, detail = "down", f"no answer within {check.timeout_s:g} s"
+        check_status = "down"
+        detail = f"no answer within {check.timeout_s:g} s"
     else:
         check_status = _STATUS_BY_EXIT.get(check_result.status, "down")
         last_line = (check_result.stderr.strip() or check_result.stdout.strip()).rpartition("\n")[2][:100]

@@ -52,10 +52,13 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     defaults = service.defaults
     return Monitoring(
         resources=(
-            *(Monitored(rsc.rid, rsc.restart_count_max) for rsc in monitored_resources(service)),
             *(
-                Monitored(rsc.rid, rsc.restart_count_max or CONTAINER_RESTARTS, moves=False)
-                for rsc in (auto_restart_resources(service) if query_managers else ())
+                Monitored(resource.rid, resource.restart_count_max)
+                for resource in monitored_resources(service)
+            ),
+            *(
+                Monitored(resource.rid, resource.restart_count_max or CONTAINER_RESTARTS, moves=False)
+                for resource in (auto_restart_resources(service) if query_managers else ())
             ),
         ),
         action=MonitorAction(defaults["monitor_action"]),
@@ -67,21 +70,23 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
 
 
 def monitored_resources(service: Service) -> tuple[ServiceResource, ...]:
-    start_order = group_order(START_ORDER, {rsc.group for rsc in service.members})
-    monitored_rscs = [m for m in service.members if m.monitor and not m.disable and m.group in start_order]
-    sorted_rscs = sorted(monitored_rscs, key=lambda rsc: start_order.index(rsc.group))
-    return tuple(rsc for rsc in sorted_rscs if rsc.group != "hb")
+    start_order = group_order(START_ORDER, {resource.group for resource in service.members})
+    monitored_resources = [
+        m for m in service.members if m.monitor and not m.disable and m.group in start_order
+    ]
+    sorted_resources = sorted(monitored_resources, key=lambda resource: start_order.index(resource.group))
+    return tuple(resource for resource in sorted_resources if resource.group != "hb")
 
 
 def auto_restart_resources(service: Service) -> Iterator[ServiceResource]:
     """Yield the resources without `monitor` whose containers the cluster restarts; may ask systemd."""
-    for rsc in service.of_group("container", "app"):
-        belongings = rsc.resource.belongings
-        if rsc.monitor or rsc.disable or "noaction" in rsc.tags:
+    for member in service.of_group("container", "app"):
+        belongings = member.resource.belongings
+        if member.monitor or member.disable or "noaction" in member.tags:
             continue
         has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
-        if rsc.resource.type_name == "container.compose" or has_containers:
-            yield rsc
+        if member.resource.type_name == "container.compose" or has_containers:
+            yield member
 
 
 def restart_resource(
@@ -96,23 +101,23 @@ def restart_resource(
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt_text}")
     options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
-    rsc = next((rsc for rsc in service.members if rsc.rid == rid), None)
-    if rsc is None:
+    member = next((member for member in service.members if member.rid == rid), None)
+    if member is None:
         log.error(f"no resource {rid} in this service")
         return 1
-    if rsc.group == "ip":  # wait for the link first: a network switch may be rebooting
-        _wait_until(lambda: not Prerequisites(loader, service).obstacle(rsc), rsc.ready_limit_s, sleep)
+    if member.group == "ip":  # wait for the link first: a network switch may be rebooting
+        _wait_until(lambda: not Prerequisites(loader, service).obstacle(member), member.ready_limit_s, sleep)
 
     def run_verb(verb: str) -> int:
-        if verb == "stop" and rsc.resource.can_resume():  # a stop would end the database that is awaited
+        if verb == "stop" and member.resource.can_resume():  # a stop would end the database that is awaited
             return 0
         return run_action(loader, service, verb, options, may_begin=may_begin)
 
     def is_up() -> bool:
-        rsc.resource.messages.clear()
-        return rsc.resource.status() is Status.UP
+        member.resource.messages.clear()
+        return member.resource.status() is Status.UP
 
-    exit_code = restart_until_up(rid, run_verb, is_up, rsc.ready_limit_s, log, sleep)
+    exit_code = restart_until_up(rid, run_verb, is_up, member.ready_limit_s, log, sleep)
     if exit_code == 0:
         log.info(f"monitored resource {rid} restarted. abording TOC.")
     return exit_code
@@ -201,30 +206,32 @@ class ResourceMonitorCommand:
             log.info(REFUSAL_TEXT)
             return 1
         svc_status = evaluate(self._loader, service)
-        has_heartbeat = any(not rsc.disable for rsc in service.of_group("hb"))
+        has_heartbeat = any(not member.disable for member in service.of_group("hb"))
         if not has_heartbeat or svc_status.totals.groups["hb"] is not Status.UP:
             return 0
         status_by_rid = {resource.rid: resource for resource in svc_status.resources}
-        rsc_probes = ((rsc, status_by_rid[rsc.rid]) for rsc in monitored_resources(service))
-        failed = next(((m, probe) for m, probe in rsc_probes if _status_of(probe) is ProbeStatus.DOWN), None)
+        resource_probes = ((member, status_by_rid[member.rid]) for member in monitored_resources(service))
+        failed = next(
+            ((m, probe) for m, probe in resource_probes if _status_of(probe) is ProbeStatus.DOWN), None
+        )
         if failed is None:
             return 0
-        rsc, probed_status = failed
-        for attempt_number in range(1, rsc.restart_count_max + 1):
+        member, probed_status = failed
+        for attempt_number in range(1, member.restart_count_max + 1):
             if attempt_number > 1 and not dry_run:
                 self._sleep(RESTART_PAUSE_S)
-            attempt_text = f"{attempt_number}/{rsc.restart_count_max}"
+            attempt_text = f"{attempt_number}/{member.restart_count_max}"
             if dry_run:
-                log.info(f"restart resource {rsc.rid}. try number {attempt_text}")
+                log.info(f"restart resource {member.rid}. try number {attempt_text}")
                 continue
-            if restart_resource(self._loader, service, rsc.rid, attempt_text, self._sleep) == 0:
+            if restart_resource(self._loader, service, member.rid, attempt_text, self._sleep) == 0:
                 return 0
         action = MonitorAction(service.defaults["monitor_action"])
         if action is MonitorAction.NONE:
             log.info("Would TOC but no (or unknown) resource monitor action set.")
             return 0
         message_text = f" ({', '.join(probed_status.messages)})" if probed_status.messages else ""
-        log.info(f"monitored resource {rsc.rid} is in state {probed_status.status.text}{message_text}")
+        log.info(f"monitored resource {member.rid} is in state {probed_status.status.text}{message_text}")
         log.info(f"start monitor action '{action.value}'")
         if not dry_run:
             self._report_to_daemon(service, svc_status)
@@ -232,7 +239,7 @@ class ResourceMonitorCommand:
 
     def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
         """Report the monitored resources' statuses to the daemon, which decides whether to move."""
-        mon_rids = {rsc.rid for rsc in monitored_resources(service)}
+        mon_rids = {resource.rid for resource in monitored_resources(service)}
         reports: list[list[str]] = [
             [r.rid, _status_of(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in mon_rids
         ]

@@ -95,7 +95,7 @@ class ServiceBuilder:
         """Build as much of the service as possible, for validation only; problems go to `errors`."""
         default_values = self._read_section(DEFAULT, declared_keywords.DEFAULT_SECTION)
         service_type = self._service_type(default_values)
-        rscs: list[ServiceResource] = []
+        resources: list[ServiceResource] = []
         subsets: set[str] = set()
         fence_commands: list[tuple[str, ...]] = []
         checks = {name: self._build_check(name) for name in self.file.sections if name.startswith("check#")}
@@ -109,17 +109,17 @@ class ServiceBuilder:
             if section.partition("#")[0] == sections.STONITH:
                 fence_commands.extend(filter(None, [self._fence_command(section)]))
                 continue
-            rsc = self._build_resource(section)
-            if rsc is not None:
-                rscs.append(rsc)
-                rscs.extend(self._reservation_for(rsc))
+            member = self._build_resource(section)
+            if member is not None:
+                resources.append(member)
+                resources.extend(self._reservation_for(member))
         if not self.errors:
-            rscs.extend(self._internal_syncs())
+            resources.extend(self._internal_syncs())
         self._check_default_keys()
         if self.node in self.drpnodes:  # a disaster recovery node has no heartbeat
-            rscs = [rsc for rsc in rscs if rsc.group != "hb"]
-        rscs.sort(key=lambda rsc: (rsc.set_name, rsc.resource.sort_key))
-        self.resources.extend(rsc.resource for rsc in rscs if not rsc.disable)
+            resources = [member for member in resources if member.group != "hb"]
+        resources.sort(key=lambda member: (member.set_name, member.resource.sort_key))
+        self.resources.extend(member.resource for member in resources if not member.disable)
         return Service(
             name=self.name,
             path=self.file.path,
@@ -127,8 +127,8 @@ class ServiceBuilder:
             nodes=self.nodes,
             drpnodes=self.drpnodes,
             service_type=service_type,
-            members=tuple(rscs),
-            parallel_sets=frozenset(m.set_name for m in rscs if not subsets.isdisjoint(subset_names(m))),
+            members=tuple(resources),
+            parallel_sets=frozenset(m.set_name for m in resources if not subsets.isdisjoint(subset_names(m))),
             defaults=default_values,
             notices=tuple(self.notices),
             fences=tuple(fence_commands),
@@ -148,17 +148,18 @@ class ServiceBuilder:
     def _build_resource(self, section: str) -> Optional[ServiceResource]:
         """Return the resource of a section; None if there is none, or if its driver fails."""
         try:
-            rsc = self._choose_and_build(section)
-            if rsc is not None:
-                hash(rsc.resource.sort_key)  # a driver's bad sort key must fail here, not in the sort
+            member = self._choose_and_build(section)
+            if member is not None:
+                hash(member.resource.sort_key)  # a driver's bad sort key must fail here, not in the sort
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self._error(self.file.section_lines[section], section, f"its driver fails: {format_fault(error)}")
             return None
-        return rsc
+        return member
 
     def _choose_and_build(self, section: str) -> Optional[ServiceResource]:
         line = self.file.section_lines[section]
-        family, reason = section.partition("#")[0], sections.section_name_error(section)
+        family = section.partition("#")[0]
+        reason = sections.section_name_error(section)
         if reason:
             self._error(line, section, reason)
             return None
@@ -185,7 +186,8 @@ class ServiceBuilder:
             reason = missing_reason or foreign_keywords.missing_section_reason(family) or driver.reason
         key_name = f"{section}.type" if type_entry else section
         if reason.startswith("type must be set"):
-            key_name, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
+            key_name = f"{section}.type"
+            reason = f"type must be set in section {section}{reason[16:]}"
         dup_key = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
         if dup_key is not None and dup_key.differs:
             reason += f". It says type on line {dup_key.first_line}, too: is a header missing between them?"
@@ -254,10 +256,10 @@ class ServiceBuilder:
         options = {name: str(key_values[name]) for name in keywords.options if key_values[name] is not None}
         return () if self._is_disabled(key_values) else fence_agent_args(fence_type, options)
 
-    def _reservation_for(self, rsc: ServiceResource) -> list[ServiceResource]:
+    def _reservation_for(self, member: ServiceResource) -> list[ServiceResource]:
         """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
-        section = rsc.rid
-        driver = type(rsc.resource)
+        section = member.rid
+        driver = type(member.resource)
         if not declared_keywords.has_disks(driver) or not self._value_of(section, RESERVATION_KEYWORDS[0]):
             return []
         rid = f"{section}pr"
@@ -268,9 +270,9 @@ class ServiceBuilder:
         reserve_driver = self.finder.internal("disk", "scsireserv")
         context = self.make_context(rid.upper(), self.nodes, self.drpnodes, self.default)
         no_preempt = self._value_of(section, RESERVATION_KEYWORDS[1])
-        resource = reserve_driver(rid, {"protects": rsc.resource, "no_preempt_abort": no_preempt}, context)
-        base_rsc = rsc._replace(subset="", restart_count_max=0, triggers={})
-        return [base_rsc._replace(resource=resource, set_name=resource.type_name)]
+        resource = reserve_driver(rid, {"protects": member.resource, "no_preempt_abort": no_preempt}, context)
+        base_resource = member._replace(subset="", restart_count_max=0, triggers={})
+        return [base_resource._replace(resource=resource, set_name=resource.type_name)]
 
     def _is_disabled(self, key_values: Mapping[str, Any]) -> bool:
         """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
@@ -289,7 +291,7 @@ class ServiceBuilder:
         driver = self.finder.internal("sync", "service_files")
         is_needed = [bool(len(self.nodes) + len(self.drpnodes) >= 2), bool(self.drpnodes)]
         syncs = [self._make_resource(rid, driver) for rid, needed in zip(IMPLICIT_SYNCS, is_needed) if needed]
-        return [rsc for rsc in syncs if rsc is not None]
+        return [resource for resource in syncs if resource is not None]
 
     def default(self, keyword: str) -> Any:
         """Return the value of a keyword of [DEFAULT]."""

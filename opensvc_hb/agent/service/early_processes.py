@@ -35,7 +35,7 @@ _UP = "up"
 
 
 def has_storage(resources: Sequence[ServiceResource]) -> bool:
-    return any(_is_storage(rsc) for rsc in resources)
+    return any(_is_storage(resource) for resource in resources)
 
 
 def stray_apps(members: Sequence[ServiceResource], was_killed: bool = False) -> tuple[ServiceResource, ...]:
@@ -43,11 +43,11 @@ def stray_apps(members: Sequence[ServiceResource], was_killed: bool = False) -> 
 
     If the guardian has killed the service, a script that reports "up" needs a stop to remove its lock file.
     """
-    workloads = [rsc for rsc in members if rsc.group in WORKLOAD_GROUPS]
+    workloads = [resource for resource in members if resource.group in WORKLOAD_GROUPS]
     if not has_storage(members):
         return tuple(filter(_is_running, workloads)) if was_killed else ()
-    running_apps = tuple(rsc for rsc in workloads if _is_running(rsc))
-    if running_apps and all(_is_up(rsc) for rsc in members if _is_storage(rsc)):
+    running_apps = tuple(resource for resource in workloads if _is_running(resource))
+    if running_apps and all(_is_up(resource) for resource in members if _is_storage(resource)):
         return ()  # not strays: an operator has started the storage and the applications by hand
     mark_resources_idle(workloads)
     return running_apps
@@ -55,11 +55,12 @@ def stray_apps(members: Sequence[ServiceResource], was_killed: bool = False) -> 
 
 def kill_hidden_data_users(resources: Sequence[ServiceResource]) -> None:
     """End processes that use old data below the mount points of a service to be started."""
-    for rsc in resources:
-        find_user_pids = functools.partial(stale_users, _mount_points(rsc))
-        if pids := find_user_pids():
+    for member in resources:
+        find_user_pids = functools.partial(stale_users, _mount_points(member))
+        pids = find_user_pids()
+        if pids:
             message = f"{pid_list(pids)} works on old data below its mount point: ended"
-            rsc.resource.context.warning(message)
+            member.resource.context.warning(message)
             end_after(find_user_pids, 0.0, GRACE_S, lambda _text: None)
 
 
@@ -70,15 +71,15 @@ def hidden_files_error(resources: Sequence[ServiceResource], started_service: Op
     files below a mount point that is new. Files below any other one are old data, unless a process has them
     open.
     """
-    for rsc in resources:
-        for mnt in unmounted(_real_mount_points((rsc,))):
+    for member in resources:
+        for mnt in unmounted(_real_mount_points((member,))):
             is_added = started_service is not None and mnt not in _real_mount_points(started_service.members)
             pids = stale_users((mnt,))
             if pids or (is_added and any(files for _, _, files in os.walk(mnt))):
                 user_text = f"that {pid_list(pids)} has open" if pids else "that the running service may use"
                 return (
-                    f"{rsc.rid} would hide the files in {mnt} {user_text}: nothing was mounted; stop the "
-                    f"application, copy them to {rsc.resource.options.get('dev')}, rename the directory, "
+                    f"{member.rid} would hide the files in {mnt} {user_text}: nothing was mounted; stop the "
+                    f"application, copy them to {member.resource.options.get('dev')}, rename the directory, "
                     "and try again"
                 )
     return ""
@@ -123,30 +124,34 @@ def _may_run(member: ServiceResource) -> bool:
         return True
 
 
-def _real_mount_points(rscs: Sequence[ServiceResource]) -> tuple[str, ...]:
-    holds = (holding for m in rscs if m.group == "fs" and not m.disable for holding in m.resource.holds())
+def _real_mount_points(resources: Sequence[ServiceResource]) -> tuple[str, ...]:
+    holds = (
+        holding for m in resources if m.group == "fs" and not m.disable for holding in m.resource.holds()
+    )
     return tuple(os.path.realpath(h.name) for h in holds if h.kind is HoldingKind.MOUNT_POINT)
 
 
-def hidden_data_warning(rsc: ServiceResource) -> str:
+def hidden_data_warning(resource: ServiceResource) -> str:
     """Return a warning about processes that use files below an unmounted mount point; "" for none."""
-    pids = stale_users(_mount_points(rsc))
+    pids = stale_users(_mount_points(resource))
     if not pids:
         return ""
-    message = f"{pid_list(pids)} works below {_mount_points(rsc)[0]}, where its data are not mounted"
+    message = f"{pid_list(pids)} works below {_mount_points(resource)[0]}, where its data are not mounted"
     return f"{message}: on old data, and until a start of the service here ends it; stop it now"
 
 
-def _mount_points(rsc: ServiceResource) -> tuple[str, ...]:
-    if rsc.group != "fs" or not _is_storage(rsc):
+def _mount_points(member: ServiceResource) -> tuple[str, ...]:
+    if member.group != "fs" or not _is_storage(member):
         return ()
-    return tuple(holding.name for holding in rsc.resource.holds() if holding.kind is HoldingKind.MOUNT_POINT)
+    return tuple(
+        holding.name for holding in member.resource.holds() if holding.kind is HoldingKind.MOUNT_POINT
+    )
 
 
 def mark_resources_idle(resources: Sequence[ServiceResource]) -> None:
     """Record in each resource that it is idle now, by setting its `idle_since`."""
-    for rsc in resources:
-        rsc.resource.idle_since = frozenset()
+    for member in resources:
+        member.resource.idle_since = frozenset()
 
 
 def is_probe_due(root: Root, svcname: str) -> bool:
@@ -167,25 +172,25 @@ def _probe_file(root: Root, svcname: str) -> str:
     return f"{root.run}/{svcname}.asked"
 
 
-def _is_storage(rsc: ServiceResource) -> bool:
-    return rsc.group in DATA_GROUPS and not rsc.standby and rsc.resource.type_name != SCSIRESERV_TYPE
+def _is_storage(member: ServiceResource) -> bool:
+    return member.group in DATA_GROUPS and not member.standby and member.resource.type_name != SCSIRESERV_TYPE
 
 
-def _is_running(rsc: ServiceResource) -> bool:
-    set_resource_tag(rsc.rid)
-    rsc.resource.is_unstopped = rsc.resource.is_elsewhere = True
+def _is_running(member: ServiceResource) -> bool:
+    set_resource_tag(member.rid)
+    member.resource.is_unstopped = member.resource.is_elsewhere = True
     try:
-        return bool(rsc.resource.held())
+        return bool(member.resource.held())
     except DRIVER_ERRORS:  # ignore a driver's error: the start probes this resource again
         return False
     finally:
-        rsc.resource.is_elsewhere = False
+        member.resource.is_elsewhere = False
 
 
-def _is_up(rsc: ServiceResource) -> bool:
+def _is_up(member: ServiceResource) -> bool:
     try:
-        return rsc.resource.status() is Status.UP
+        return member.resource.status() is Status.UP
     except DRIVER_ERRORS:  # a driver may raise anything
         return False
     finally:
-        rsc.resource.messages.clear()
+        member.resource.messages.clear()

@@ -19,29 +19,30 @@ from opensvc_hb.node.ownership import UNKNOWN_HOLDING, Holding, HoldingKind
 T = TypeVar("T")
 # The time limits for asking systemd and docker about all services. A starting daemon uses the short limit,
 # because it must renew its lease soon; it repeats the lookup if a status shows that something is missing.
-LOOKUP_LIMIT_S, QUICK_LOOKUP_S = 30.0, 1.5
+LOOKUP_LIMIT_S = 30.0
+QUICK_LOOKUP_S = 1.5
 
 
 def _movable_resources(service: Optional[Service]) -> list[ServiceResource]:
-    return [] if service is None else [rsc for rsc in service.enabled if not rsc.standby]
+    return [] if service is None else [resource for resource in service.enabled if not resource.standby]
 
 
 def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None) -> tuple[Holding, ...]:
     """Return the holdings that a service's sections declare, without any query; append to `errors`."""
     holds: dict[Holding, None] = {}
-    for rsc in _movable_resources(service):
-        holds.update(dict.fromkeys(_undeclared(rsc)))
+    for member in _movable_resources(service):
+        holds.update(dict.fromkeys(_undeclared(member)))
         try:
-            holdings = call_site_driver(type(rsc.resource).__module__, rsc.resource.holds)
+            holdings = call_site_driver(type(member.resource).__module__, member.resource.holds)
             if not all(isinstance(holding, Holding) for holding in holdings):
                 raise TypeError(f"holds() returns {holdings!r}, and not Holdings")
             holds.update(dict.fromkeys(holdings))
         except DRIVER_ERRORS as error:  # a driver may raise anything
-            holds[Holding(HoldingKind.UNSEEN, rsc.rid)] = None
+            holds[Holding(HoldingKind.UNSEEN, member.rid)] = None
             error_text = f"what is still active here is unknown: {format_fault(error)}"
-            rsc.resource.context.error(error_text)
+            member.resource.context.error(error_text)
             if errors is not None and service is not None:
-                errors.append(f"{service.path}: {rsc.rid}: {error_text}")
+                errors.append(f"{service.path}: {member.rid}: {error_text}")
     staying = _standby_devices(service)
     return tuple(holding for holding in holds if holding not in staying)
 
@@ -53,22 +54,22 @@ def _standby_devices(service: Optional[Service]) -> list[Holding]:
     return [Holding(HoldingKind.DEVICE, str(member.resource.options.get("dev"))) for member in staying]
 
 
-def _undeclared(rsc: ServiceResource) -> tuple[Holding, ...]:
+def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
     """Return a holding for a resource that may start more than `holds` names."""
-    overrides_holds = type(rsc.resource).holds is not Resource.holds
-    has_command = rsc.group == "app" and rsc.resource.options.get("start") is not None
-    if "noaction" in rsc.tags or rsc.group in ("hb", "sync"):
+    overrides_holds = type(member.resource).holds is not Resource.holds
+    has_command = member.group == "app" and member.resource.options.get("start") is not None
+    if "noaction" in member.tags or member.group in ("hb", "sync"):
         return ()
-    if rsc.group == "share" or not (overrides_holds or has_command or is_builtin(rsc.resource)):
-        return (Holding(HoldingKind.UNSEEN, rsc.rid),)
-    is_script = has_command and "unit" not in rsc.resource.options
-    return (Holding(HoldingKind.LAUNCHER, rsc.rid),) if is_script else ()
+    if member.group == "share" or not (overrides_holds or has_command or is_builtin(member.resource)):
+        return (Holding(HoldingKind.UNSEEN, member.rid),)
+    is_script = has_command and "unit" not in member.resource.options
+    return (Holding(HoldingKind.LAUNCHER, member.rid),) if is_script else ()
 
 
 def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
     """Return the belongings of a service's applications, by rid."""
-    resources = (rsc for rsc in _movable_resources(service) if "noaction" not in rsc.tags)
-    return {rsc.rid: app for rsc in resources if (app := rsc.resource.belongings) is not None}
+    resources = (member for member in _movable_resources(service) if "noaction" not in member.tags)
+    return {member.rid: app for member in resources if (app := member.resource.belongings) is not None}
 
 
 def all_holdings(from_file: Sequence[Holding], applications: Iterable[Belongings]) -> tuple[Holding, ...]:
@@ -104,6 +105,6 @@ def service_holdings(service: Service) -> tuple[Holding, ...]:
 
 def protect(service: Service) -> None:
     """Keep other managers from starting or blocking the parts of a service that runs here."""
-    for rsc in _movable_resources(service):
+    for member in _movable_resources(service):
         with contextlib.suppress(*DRIVER_ERRORS):  # the resource's status reports a driver's error
-            rsc.resource.protect()
+            member.resource.protect()

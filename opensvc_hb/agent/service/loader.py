@@ -233,7 +233,8 @@ class Loader:
     def _make_builder(
         self, svcname: str, config_file: Configuration, node: str, cluster: bool, force: bool
     ) -> ServiceBuilder:
-        log, is_conf = self.log(svcname), config_file.path.endswith(".conf")
+        log = self.log(svcname)
+        is_conf = config_file.path.endswith(".conf")
         dir_by_name = self._get_cached("directories", lambda: _directories_in(self.root))
 
         def make_context(
@@ -261,7 +262,8 @@ class Loader:
                 ask_daemon=self.ask_daemon,
             )
 
-        env, nodes = self.node_configuration.environment, self.cluster_nodes
+        env = self.node_configuration.environment
+        nodes = self.cluster_nodes
         builder = ServiceBuilder(svcname, config_file, node, self.finder, make_context, is_conf, env, nodes)
         environment = _ScriptVariables(svcname, builder.resources)
         return builder

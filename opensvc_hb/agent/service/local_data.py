@@ -39,13 +39,16 @@ def node_local_data(
     mount_points = [obj.name for obj in holdings if obj.kind is HoldingKind.MOUNT_POINT]
     mount_points += [str(root.outputs), str(root.log), *excluded_paths(config)]
     finder = DataFinder(read_mounts(), mount_points)
-    ctrs = Containers([p for p in holdings if p.kind in CONTAINER_KINDS], run).existing()
-    ctr_ids = [*(obj.id for obj in ctrs), *names_in(str(container_notes(str(root.run), config.svcname)))]
+    containers = Containers([p for p in holdings if p.kind in CONTAINER_KINDS], run).existing()
+    container_ids = [
+        *(obj.id for obj in containers),
+        *names_in(str(container_notes(str(root.run), config.svcname))),
+    ]
     vm_names = (p.name for p in holdings if p.kind is HoldingKind.MACHINE)
-    processes = [*(p for name in vm_names for p in machine_processes(name)), *processes_of(ctr_ids)]
+    processes = [*(p for name in vm_names for p in machine_processes(name)), *processes_of(container_ids)]
     pids = (*(obj.pid for obj in processes), *service_pids(root, config.svcname, holdings))
     places = [p for pid in pids for p in finder.of_process(pid)]
-    for obj in (obj for obj in ctrs if not obj.is_alive):
+    for obj in (obj for obj in containers if not obj.is_alive):
         places += (p for target, source in obj.writable.items() for p in finder.of_mount([source], target))
     return top_paths([data for data in (*places, *extra_paths) if not is_below(data.path, mount_points)])
 

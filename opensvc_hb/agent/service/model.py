@@ -83,7 +83,7 @@ class Service(NamedTuple):
 
     @property
     def enabled(self) -> list[ServiceResource]:
-        return [rsc for rsc in self.members if not rsc.disable]
+        return [resource for resource in self.members if not resource.disable]
 
     @property
     def autostart_nodes(self) -> tuple[str, ...]:
@@ -97,37 +97,43 @@ class Service(NamedTuple):
     @property
     def replicas(self) -> tuple[ServiceResource, ...]:
         """The service's enabled replicated disks."""
-        return tuple(rsc for rsc in self.enabled if rsc.resource.replicates)
+        return tuple(member for member in self.enabled if member.resource.replicates)
 
     def of_group(self, *groups: str) -> tuple[ServiceResource, ...]:
-        return tuple([rsc for rsc in self.members if rsc.resource.group in groups])
+        return tuple([member for member in self.members if member.resource.group in groups])
 
 
 def replica_names(service: Optional[Service]) -> tuple[str, ...]:
     replicas = () if service is None else service.replicas
-    return tuple(str(rsc.resource.options["res"]) for rsc in replicas)
+    return tuple(str(member.resource.options["res"]) for member in replicas)
 
 
 def can_prefetch(service: Optional[Service]) -> bool:
     """Tell whether a driver of the service has checks to run in advance of a start."""
     resources = () if service is None else service.members
-    return any(type(rsc.resource).ask_ahead is not Resource.ask_ahead for rsc in resources)
+    return any(type(member.resource).ask_ahead is not Resource.ask_ahead for member in resources)
 
 
 def with_removed(config: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
     enabled = config.enabled
     gone = [m._replace(removed=True) for m in started.enabled if not any(_stop_covers(e, m) for e in enabled)]
-    resources = sorted([*config.members, *gone], key=lambda rsc: (rsc.set_name, rsc.resource.sort_key))
+    resources = sorted(
+        [*config.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key)
+    )
     return config._replace(members=tuple(resources)) if gone else config
 
 
-def _stop_covers(new_rsc: ServiceResource, old_res: ServiceResource) -> bool:
+def _stop_covers(new_member: ServiceResource, old_member: ServiceResource) -> bool:
     """Tell whether stopping one resource also stops everything that the other resource started."""
-    new_resource, old = new_rsc.resource, old_res.resource
+    new_resource = new_member.resource
+    old = old_member.resource
     if (new_resource.rid, new_resource.type_name) != (old.rid, old.type_name):
         return False
-    if (new_rsc.standby, "noaction" in new_rsc.tags) != (old_res.standby, "noaction" in old_res.tags):
+    if (new_member.standby, "noaction" in new_member.tags) != (
+        old_member.standby,
+        "noaction" in old_member.tags,
+    ):
         return False
     # the same start script or unit stops the same things, even if other options differ
     is_launcher = new_resource.group == "app" and not new_resource.takes_more
@@ -145,6 +151,10 @@ def log_name(rid: str, type_name: str, subset: str) -> str:
     return f"{type_name}:{subset}#{rid.partition('#')[2]}".upper()
 
 
-def subset_names(rsc: ServiceResource) -> tuple[str, ...]:
+def subset_names(resource: ServiceResource) -> tuple[str, ...]:
     """Return the NAMEs by which a [subset#NAME] configures this set: `type:subset`, `family:subset`."""
-    return (rsc.set_name, f"{rsc.group}:{rsc.subset}") if rsc.subset else (rsc.set_name,)
+    return (
+        (resource.set_name, f"{resource.group}:{resource.subset}")
+        if resource.subset
+        else (resource.set_name,)
+    )

@@ -30,7 +30,7 @@ class PrefetchCache:
         """Build a service and keep it, unless it has a site's driver, which may have looked at the node."""
         files_version = _files_version(loader, svcname)
         service = loader.service(svcname, cluster=True)
-        if all(is_builtin(rsc.resource) for rsc in service.members):
+        if all(is_builtin(member.resource) for member in service.members):
             self._services[svcname] = (service, files_version, _drivers_version(loader, service))
         return service
 
@@ -52,4 +52,6 @@ def _files_version(loader: Loader, svcname: str) -> object:
 
 def _drivers_version(loader: Loader, service: Service) -> object:
     site_dir = f"{loader.root.etc}/drivers/resource"
-    return file_stamp(site_dir) and [file_stamp(f"{site_dir}/{rsc.group}") for rsc in service.members]
+    return file_stamp(site_dir) and [
+        file_stamp(f"{site_dir}/{resource.group}") for resource in service.members
+    ]

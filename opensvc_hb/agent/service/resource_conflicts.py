@@ -68,7 +68,8 @@ class Locator:
 
 def conflict_errors(config_file: Configuration, service: Service) -> list[ConfigurationError]:
     """Return contradictions in the file, on the node for which the service was built."""
-    locator, resources = Locator(config_file, service), service.enabled
+    locator = Locator(config_file, service)
+    resources = service.enabled
     mounts = _Mounts(resources)
     return [
         *_autostart_errors(locator, service),
@@ -109,15 +110,17 @@ def lint_notes(
     if not any(service.of_group("hb") for service in services):
         for line, problem_text in _unknown_nodes(file, services, cluster_nodes):
             notices.append(Notice(file.path, line, f"{DEFAULT}.nodes", problem_text))
-    resources = [rsc for service in services for rsc in service.members]
-    subset_names_used = {name for rsc in resources for name in subset_names(rsc)}
-    rsc_by_subset = {rsc.subset: rsc for rsc in resources if rsc.subset}
+    resources = [member for service in services for member in service.members]
+    subset_names_used = {name for member in resources for name in subset_names(member)}
+    resource_by_subset = {member.subset: member for member in resources if member.subset}
     for section, line in file.section_lines.items():
         name = subset_name(section)
         if name and name not in subset_names_used:
-            example_rsc = rsc_by_subset.get(name)
+            example_resource = resource_by_subset.get(name)
             problem_text = "no resource is in this subset: it has no effect"
-            problem_text += f": write [subset#{example_rsc.group}:{name}]" if example_rsc is not None else ""
+            problem_text += (
+                f": write [subset#{example_resource.group}:{name}]" if example_resource is not None else ""
+            )
             notices.append(Notice(file.path, line, section, problem_text))
     config_entry = file.own(DEFAULT, "autostart_node")
     for name in services[0].autostart_nodes:
@@ -126,7 +129,7 @@ def lint_notes(
             notices.append(Notice(file.path, config_entry.line, f"{DEFAULT}.autostart_node", problem_text))
     for key in ("scsireserv", "scsi_reserve"):
         config_entry = file.own(DEFAULT, key)
-        has_reservation = any(rsc.resource.type_name == "disk.scsireserv" for rsc in resources)
+        has_reservation = any(member.resource.type_name == "disk.scsireserv" for member in resources)
         if config_entry is not None and boolean(config_entry.value) and not has_reservation:
             problem_text = "no resource of this service is on disks: nothing is reserved"
             notices.append(Notice(file.path, config_entry.line, f"{DEFAULT}.{key}", problem_text))
@@ -135,59 +138,63 @@ def lint_notes(
 
 def _autostart_errors(locator: Locator, service: Service) -> Iterator[ConfigurationError]:
     """Refuse `autostart_node` next to an hb resource: boot and heartbeat would both start the service."""
-    hb_res = next((rsc for rsc in service.enabled if rsc.group == "hb"), None)
-    if hb_res is not None and service.autostart_nodes:
+    hb_resource = next((resource for resource in service.enabled if resource.group == "hb"), None)
+    if hb_resource is not None and service.autostart_nodes:
         location = locator.locate(DEFAULT, "autostart_node")
-        text = f"remove it: {hb_res.rid} hands the service to the heartbeat, which decides where it starts"
+        text = (
+            f"remove it: {hb_resource.rid} hands the service to the heartbeat, which decides where it starts"
+        )
         yield locator.error(location, text)
 
 
 def unique_values(resources: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
     """Yield values that only one resource can have: role, keyword, resource, value."""
     for group, type_name, keywords, value_role in _UNIQUE_KEYWORDS:
-        for rsc in resources:
-            if rsc.group == group and rsc.resource.type_name == type_name:
-                keyword = next((name for name in keywords if _option_text(rsc, name)), "")
-                value = _option_text(rsc, keyword)
-                if keyword and (keyword != "dev" or not _may_be_shared(rsc, value)):
-                    yield value_role, keyword, rsc, value
+        for member in resources:
+            if member.group == group and member.resource.type_name == type_name:
+                keyword = next((name for name in keywords if _option_text(member, name)), "")
+                value = _option_text(member, keyword)
+                if keyword and (keyword != "dev" or not _may_be_shared(member, value)):
+                    yield value_role, keyword, member, value
 
 
-def _missing_containers(locator: Locator, rscs: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+def _missing_containers(
+    locator: Locator, resources: Sequence[ServiceResource]
+) -> Iterator[ConfigurationError]:
     """Report references to a container that is missing or disabled in the service."""
-    rids = {rsc.rid for rsc in rscs}
-    for rsc in rscs if any(rid.startswith("container#") for rid in rids) else ():
-        for keyword, value in rsc.resource.options.items():
+    rids = {member.rid for member in resources}
+    for member in resources if any(rid.startswith("container#") for rid in rids) else ():
+        for keyword, value in member.resource.options.items():
             if str(value).startswith("container#") and value not in rids:
                 problem_text = f"there is no enabled {value} in this service"
-                yield locator.error(locator.locate(rsc.rid, keyword), problem_text)
+                yield locator.error(locator.locate(member.rid, keyword), problem_text)
 
 
 def _netmask_errors(locator: Locator, resources: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
-    for rsc in resources:
-        netmask = str(rsc.resource.options.get("netmask") or "")
-        is_ipv4 = _IPV4_CHARS.match(str(rsc.resource.options.get("ipname") or "")) is not None
-        if rsc.group == "ip" and is_ipv4 and netmask.isdigit() and int(netmask) > IPV4_BITS:
+    for member in resources:
+        netmask = str(member.resource.options.get("netmask") or "")
+        is_ipv4 = _IPV4_CHARS.match(str(member.resource.options.get("ipname") or "")) is not None
+        if member.group == "ip" and is_ipv4 and netmask.isdigit() and int(netmask) > IPV4_BITS:
             problem_text = f"'{netmask}' is no netmask of an IPv4 address, which has {IPV4_BITS} bits"
-            yield locator.error(locator.locate(rsc.rid, "netmask"), problem_text)
+            yield locator.error(locator.locate(member.rid, "netmask"), problem_text)
 
 
 def _duplicate_errors(locator: Locator, resources: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
     """Report values that two resources claim, at the line of the later resource."""
     first_uses: dict[tuple[str, str], tuple[str, _Location]] = {}
     located_values = [
-        (locator.locate(rsc.rid, keyword), value_role, rsc, value)
-        for value_role, keyword, rsc, value in unique_values(resources)
+        (locator.locate(resource.rid, keyword), value_role, resource, value)
+        for value_role, keyword, resource, value in unique_values(resources)
     ]
-    for location, role, rsc, value in sorted(located_values, key=lambda row: row[0].line):
-        owner = first_uses.setdefault((role, value), (rsc.rid, location))
-        if owner[0] != rsc.rid:
+    for location, role, resource, value in sorted(located_values, key=lambda row: row[0].line):
+        owner = first_uses.setdefault((role, value), (resource.rid, location))
+        if owner[0] != resource.rid:
             yield locator.error(location, f"'{value}' is {role} of {owner[0]} already (line {owner[1].line})")
 
 
-def _may_be_shared(rsc: ServiceResource, device: str) -> bool:
+def _may_be_shared(member: ServiceResource, device: str) -> bool:
     """Tell whether several file systems may use a device: pseudo, network, or with subvolumes."""
-    fs_type = str(rsc.resource.options.get("type") or "").lower()
+    fs_type = str(member.resource.options.get("type") or "").lower()
     return fs_type in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
 
 
@@ -207,25 +214,27 @@ def _hidden_mount_errors(locator: Locator, service: Service, mounts: _Mounts) ->
 
 def _files_on_later_mounts(locator: Locator, svc: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
-    path_uses = [(index, rsc, "dev") for index, rsc in enumerate(mounts.order)]
-    path_uses += [(-1, rsc, "file") for rsc in svc.enabled if rsc.resource.type_name == "disk.loop"]
-    for index, rsc, keyword in path_uses:  # `index` is the position in the mount order
-        path = str(rsc.resource.options.get(keyword) or "")
+    path_uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
+    path_uses += [(-1, member, "file") for member in svc.enabled if member.resource.type_name == "disk.loop"]
+    for index, member, keyword in path_uses:  # `index` is the position in the mount order
+        path = str(member.resource.options.get(keyword) or "")
         later_indexes = [position for position, _ in mounts.parents(path) if position > index]
         if path.startswith("/") and later_indexes:
             later_fs = mounts.order[min(later_indexes)]
-            text = f"lies on {_mount_point(later_fs)}, which {later_fs.rid} mounts after {rsc.rid} needs it"
-            yield locator.error(locator.locate(rsc.rid, keyword), f"'{path}' {text}")
+            text = (
+                f"lies on {_mount_point(later_fs)}, which {later_fs.rid} mounts after {member.rid} needs it"
+            )
+            yield locator.error(locator.locate(member.rid, keyword), f"'{path}' {text}")
 
 
 class _Mounts:
     """A service's file systems indexed by mount point, to find parent mounts without a full scan."""
 
     def __init__(self, members: Sequence[ServiceResource]) -> None:
-        self.order = [rsc for rsc in members if rsc.group == "fs" and _mount_point(rsc)]
+        self.order = [resource for resource in members if resource.group == "fs" and _mount_point(resource)]
         self._by_mount_point: dict[str, list[int]] = {}
-        for index, rsc in enumerate(self.order):
-            self._by_mount_point.setdefault(_mount_point(rsc), []).append(index)
+        for index, resource in enumerate(self.order):
+            self._by_mount_point.setdefault(_mount_point(resource), []).append(index)
 
     def parents(self, path: str) -> Iterator[tuple[int, ServiceResource]]:
         """Yield the file systems that contain a path, each with its position in the order."""
@@ -236,10 +245,10 @@ class _Mounts:
             parent_dir = parent_dir.rpartition("/")[0]
 
 
-def _mount_point(rsc: ServiceResource) -> str:
-    return _option_text(rsc, "mnt").rstrip("/")
+def _mount_point(resource: ServiceResource) -> str:
+    return _option_text(resource, "mnt").rstrip("/")
 
 
-def _option_text(rsc: ServiceResource, keyword: str) -> str:
-    option_value = rsc.resource.options.get(keyword)
+def _option_text(member: ServiceResource, keyword: str) -> str:
+    option_value = member.resource.options.get(keyword)
     return "" if option_value is None else str(option_value)

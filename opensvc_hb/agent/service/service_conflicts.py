@@ -18,7 +18,8 @@ from opensvc_hb.node.ownership import HoldingKind, identity_of
 from opensvc_hb.node.run_history import NEVER_RAN, ConflictRank
 from opensvc_hb.parsing.ini import Configuration
 
-SCRIPT_ROLE, MOUNT_ROLE = "the launcher", "the mount point"
+SCRIPT_ROLE = "the launcher"
+MOUNT_ROLE = "the mount point"
 # For each kind of container or VM: how messages name it, and the keyword that holds its name.
 _MANAGED_ROLES = {
     HoldingKind.CONTAINER: ("the container", "name"),
@@ -74,35 +75,36 @@ def make_claimant(
     if service is None:
         return Claimant(svcname, tuple(claims), hb_name is not None, standing)
     locator = Locator(file, service)
-    for role, keyword, rsc, value in unique_values(service.enabled):
-        if not rsc.standby:
-            claims.append(ExclusiveUse(role, value, locator.describe(rsc.rid, keyword)))
-    for rsc in service.of_group("app"):
-        script = str(rsc.resource.options.get("script") or "")
-        if script.startswith("/") and not rsc.disable:  # a relative path is in the service's own directory
-            claims.append(ExclusiveUse(SCRIPT_ROLE, script, locator.describe(rsc.rid, "script")))
+    for role, keyword, member, value in unique_values(service.enabled):
+        if not member.standby:
+            claims.append(ExclusiveUse(role, value, locator.describe(member.rid, keyword)))
+    for member in service.of_group("app"):
+        script = str(member.resource.options.get("script") or "")
+        if script.startswith("/") and not member.disable:  # a relative path is in the service's own directory
+            claims.append(ExclusiveUse(SCRIPT_ROLE, script, locator.describe(member.rid, "script")))
     starts_at_boot = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or starts_at_boot, standing)
 
 
 def container_claims(config_file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
     """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
-    for rsc in service.of_group("container", "app"):
-        if rsc.disable or rsc.standby:
+    for member in service.of_group("container", "app"):
+        if member.disable or member.standby:
             continue
-        belongings = rsc.resource.belongings
-        for holding in rsc.resource.holds() if belongings is None else belongings.own_containers:
+        belongings = member.resource.belongings
+        for holding in member.resource.holds() if belongings is None else belongings.own_containers:
             if holding.kind in _MANAGED_ROLES:
                 role, keyword = _MANAGED_ROLES[holding.kind]
                 if belongings is not None:
-                    keyword = "containers" if holding in rsc.resource.options["containers"] else "unit"
-                location = Locator(config_file, service).describe(rsc.rid, keyword)
+                    keyword = "containers" if holding in member.resource.options["containers"] else "unit"
+                location = Locator(config_file, service).describe(member.rid, keyword)
                 yield ExclusiveUse(role, identity_of(holding).name, location)
 
 
 def may_conflict(raw_values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
     """Tell whether a file with these values may conflict with these claims; saves building the service."""
-    roles, used_values = {claim.role for claim in claims}, {claim.value for claim in claims}
+    roles = {claim.role for claim in claims}
+    used_values = {claim.value for claim in claims}
     return any(role in roles for role, _ in _MANAGED_ROLES.values()) or any(
         value in used_values or set("{\"'#;") & set(value) or (MOUNT_ROLE in roles and value.startswith("/"))
         for value in raw_values

@@ -54,11 +54,11 @@ def _service_programs(service: Service) -> Iterator[tuple[str, str, str]]:
     pre_monitor_argv: Sequence[str] = service.defaults["pre_monitor_action"]
     if pre_monitor_argv:
         yield DEFAULT, "pre_monitor_action", pre_monitor_argv[0]
-    for rsc in service.enabled:
-        for keyword, program in rsc.resource.programs():
-            yield rsc.rid, keyword, program
-        for keyword, argv in rsc.triggers.items():
-            yield rsc.rid, keyword, argv[0]
+    for member in service.enabled:
+        for keyword, program in member.resource.programs():
+            yield member.rid, keyword, program
+        for keyword, argv in member.triggers.items():
+            yield member.rid, keyword, argv[0]
 
 
 def writable_warning(program: str) -> str:

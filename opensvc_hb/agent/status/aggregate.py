@@ -37,8 +37,14 @@ class Merged(enum.IntEnum):
 _SHOWN_STATUSES = (*(Status(int(merged)) for merged in Merged if merged < 8), Status.UP, Status.STDBY_UP)
 _MERGED_BY_VALUE = tuple(Merged)
 
-_U, _D, _W, _T = Merged.UP, Merged.DOWN, Merged.WARN, Merged.TODO
-_SU, _SD, _8, _9 = Merged.STDBY_UP, Merged.STDBY_DOWN, Merged.STDBY_UP_WITH_UP, Merged.STDBY_UP_WITH_DOWN
+_U = Merged.UP
+_D = Merged.DOWN
+_W = Merged.WARN
+_T = Merged.TODO
+_SU = Merged.STDBY_UP
+_SD = Merged.STDBY_DOWN
+_8 = Merged.STDBY_UP_WITH_UP
+_9 = Merged.STDBY_UP_WITH_DOWN
 
 _TABLE_COLUMNS = (_U, _D, _T, _SU, _SD, _8, _9)
 # The result of merging two statuses; rows and columns are in the order of `_TABLE_COLUMNS`.
@@ -133,15 +139,17 @@ def aggregate(resources: Iterable[ResourceStatus]) -> StatusTotals:
 
 
 @functools.lru_cache(maxsize=64)
-def _cached_aggregate(rsc_keys: tuple[_ResourceKey, ...]) -> StatusTotals:
+def _cached_aggregate(resource_keys: tuple[_ResourceKey, ...]) -> StatusTotals:
     """Compute `aggregate`; cached, because most services of a node have the same few inputs."""
-    status_by_group = _merge_groups(rsc_keys)
+    status_by_group = _merge_groups(resource_keys)
     avail = merge_all((status_by_group[group] for group in AVAIL_GROUPS), start=Merged.NA)
     shown = {group: status.shown for group, status in status_by_group.items()}
     if avail is Merged.STDBY_UP_WITH_UP:
         avail = Merged.UP
         shown = {g: Status.UP if s is Status.STDBY_UP and g in AVAIL_GROUPS else s for g, s in shown.items()}
-    syncs = (status for group, _, status, is_disabled, _ in rsc_keys if group == "sync" and not is_disabled)
+    syncs = (
+        status for group, _, status, is_disabled, _ in resource_keys if group == "sync" and not is_disabled
+    )
     return StatusTotals(avail.shown, overall_status(avail.shown, shown["hb"], syncs), shown)
 
 
@@ -158,7 +166,7 @@ def overall_status(avail: Status, hb_status: Status, sync_statuses: Iterable[Sta
 
 def infra_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status without app, sync and hb, which all depend on the other resources."""
-    return aggregate(res for res in resources if res.group not in ("app", "sync", "hb")).avail
+    return aggregate(resource for resource in resources if resource.group not in ("app", "sync", "hb")).avail
 
 
 def _merge_groups(resource_keys: tuple[_ResourceKey, ...]) -> dict[str, Merged]:

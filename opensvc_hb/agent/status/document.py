@@ -122,15 +122,21 @@ def with_live_heartbeat(
         resources[rid].update(status=hb_state.text, log=log_text)
     hb_states = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(status_doc))
     hb_status = aggregate.merge_all((Merged(hb_state) for hb_state in hb_states), start=Merged.NA).shown
-    syncs = (res for rid, res in resources.items() if rid.startswith("sync#") and not res.get("disable"))
-    sync_statuses = [status_of_text(str(res.get("status"))) for res in syncs]
+    syncs = (
+        resource
+        for rid, resource in resources.items()
+        if rid.startswith("sync#") and not resource.get("disable")
+    )
+    sync_statuses = [status_of_text(str(resource.get("status"))) for resource in syncs]
     overall = aggregate.overall_status(status_of_text(str(status_doc.get("avail"))), hb_status, sync_statuses)
     return {**status_doc, "resources": resources, "hb": hb_status.text, "overall": overall.text}
 
 
 def heartbeat_rids(status_doc: Mapping[str, Any]) -> tuple[str, ...]:
     resources = status_doc.get("resources", {})
-    return tuple(rid for rid, res in resources.items() if rid.startswith("hb#") and not res.get("disable"))
+    return tuple(
+        rid for rid, resource in resources.items() if rid.startswith("hb#") and not resource.get("disable")
+    )
 
 
 def status_of_text(text: str) -> Status:

@@ -23,18 +23,18 @@ def probe_leftovers(
     service: Service, limit_s: float = STATUS_LIMIT_S, stop_failed: bool = False
 ) -> ProbeResult:
     """Return DOWN if no part of the service is active here; else name the active parts or failed checks."""
-    resources = [rsc for rsc in service.members if _may_be_active(rsc)]
-    for rsc in resources:
-        rsc.resource.is_unstopped = stop_failed
-    task_results = run_in_threads([partial(_active_objects, rsc) for rsc in resources], limit_s)
+    resources = [member for member in service.members if _may_be_active(member)]
+    for member in resources:
+        member.resource.is_unstopped = stop_failed
+    task_results = run_in_threads([partial(_active_objects, member) for member in resources], limit_s)
     active_names: list[str] = []
     probe_errors: list[str] = []
-    for rsc, task_result in zip(resources, task_results):
+    for member, task_result in zip(resources, task_results):
         object_names, problem_text = ((), task_result.problem) if task_result.problem else task_result.value
         if problem_text:
-            probe_errors.append(f"{rsc.rid} cannot tell ({problem_text})")
+            probe_errors.append(f"{member.rid} cannot tell ({problem_text})")
         elif object_names:
-            active_names.append(f"{rsc.rid} holds {', '.join(object_names)}")
+            active_names.append(f"{member.rid} holds {', '.join(object_names)}")
     if stop_failed and resources and not active_names:
         undeclared = observed.read(resources[0].resource.context.runtime, service.name)
         active_names += [f"perhaps the {work}, as no stop has succeeded" for work in undeclared]
@@ -42,13 +42,13 @@ def probe_leftovers(
     return ProbeResult(avail, "; ".join([*active_names, *probe_errors]))
 
 
-def _may_be_active(rsc: ServiceResource) -> bool:
-    is_movable = not rsc.disable and not rsc.standby and "noaction" not in rsc.tags
-    return is_movable and rsc.group not in ("hb", "sync")
+def _may_be_active(resource: ServiceResource) -> bool:
+    is_movable = not resource.disable and not resource.standby and "noaction" not in resource.tags
+    return is_movable and resource.group not in ("hb", "sync")
 
 
-def _active_objects(rsc: ServiceResource) -> tuple[tuple[str, ...], str]:
+def _active_objects(member: ServiceResource) -> tuple[tuple[str, ...], str]:
     try:
-        return tuple(rsc.resource.held()), ""
+        return tuple(member.resource.held()), ""
     except ActionError as error:
         return (), " ".join(str(error).split()) or "no reason given"

@@ -11,7 +11,10 @@ from opensvc_hb.parsing.printable import sanitize
 if TYPE_CHECKING:
     from opensvc_hb.agent.status.document import ServiceRow
 
-FLAGS_COL, STATUS_COL, LABEL_COL, TREE_WIDTH = 21, 26, 35, 78
+FLAGS_COL = 21
+STATUS_COL = 26
+LABEL_COL = 35
+TREE_WIDTH = 78
 STATUS_WIDTH = 8
 
 TABLE_WIDTHS: tuple[int, ...] = (7, 9, 9, 9, 10, 10, 10, 10, 9, 9, 10, 10, 6)

@@ -10,7 +10,10 @@ from opensvc_hb.agent.status.document import ServiceRow, message_level
 from opensvc_hb.agent.status.render import flags
 from opensvc_hb.parsing.printable import sanitize
 
-FLAGS_COL, STATUS_COL, LABEL_AT, STATUS_WIDTH = 21, 26, 37, 10
+FLAGS_COL = 21
+STATUS_COL = 26
+LABEL_AT = 37
+STATUS_WIDTH = 10
 GROUP_ORDER = ("ip", "disk", "fs", "container", "share", "app", "sync", "hb")
 ACCESSORY_GROUPS = ("sync", "hb")
 ACCESSORY_HEADING = "'- accessory"
@@ -21,7 +24,9 @@ COLOR_RESET = "\x1b[000m"  # the escape code before each message line, also with
 
 def render_tree(svc_status: ServiceStatus) -> str:
     status_totals = svc_status.totals
-    sorted_resources = sorted(svc_status.resources, key=lambda res: (GROUP_ORDER.index(res.group), res.rid))
+    sorted_resources = sorted(
+        svc_status.resources, key=lambda resource: (GROUP_ORDER.index(resource.group), resource.rid)
+    )
     accessory_resources = [resource for resource in sorted_resources if resource.group in ACCESSORY_GROUPS]
     avail_resources = [resource for resource in sorted_resources if resource.group not in ACCESSORY_GROUPS]
     frozen_text = "frozen" if svc_status.frozen else ""

@@ -165,11 +165,13 @@ class _ChildPool:
         if chunk and not chunk.endswith(b"\n"):
             return
         if not chunk:
-            index, status = child.index, self._reap_child(child)
+            index = child.index
+            status = self._reap_child(child)
             if index is not None:
                 self._results[index] = TaskResult(problem=f"ended without an answer (exit status {status})")
             return
-        reply, child.received = json.loads(child.received), b""
+        reply = json.loads(child.received)
+        child.received = b""
         assert child.index is not None, "an answer without a question"
         self._results[child.index] = TaskResult(*reply["answer"])
         child.index = None

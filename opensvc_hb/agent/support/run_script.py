@@ -104,7 +104,8 @@ class _OutputReader:
 
     def close(self) -> None:
         """Pass on the last line, even without a line end."""
-        partial_line, self._partial_line = self._partial_line, b""
+        partial_line = self._partial_line
+        self._partial_line = b""
         self._log_line(partial_line)
 
     def _log_line(self, line: bytes) -> None:

@@ -31,11 +31,12 @@ class tagged:  # noqa: N801  # used like a function after `with`; a class is fas
         self._saved_env: dict[str, str] = {}
 
     def __enter__(self) -> None:
-        global _runtime_dir, _tagged_rid  # the tags are process-wide, like the environment
+        global _runtime_dir, _tagged_rid  # noqa: PLW0603  # process-wide, like the environment
         if os.getenv(SERVICE_TAG) is not None:
             self._saved_env = {name: os.environ[name] for name in TAGS if name in os.environ}
         os.environ.update(self._tag_variables)
-        _runtime_dir, _tagged_rid = self._run_dir, ""
+        _runtime_dir = self._run_dir
+        _tagged_rid = ""
         if not self._tags_per_resource:
             _update_tag()
 

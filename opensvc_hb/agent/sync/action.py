@@ -135,21 +135,21 @@ class _SyncRun:
     def run(self, action: str) -> int:
         target_kinds = TARGETS_OF_ACTION[action]
         evaluate(self.loader, self.service)  # tells each sync resource whether the service is up here
-        for rsc in self.service.of_group("container"):
-            if not (self.options.dry_run or rsc.disable):
-                rsc.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        sync_rscs = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
-        selected_syncs = filter(self.options.selects, sync_rscs)
+        for member in self.service.of_group("container"):
+            if not (self.options.dry_run or member.disable):
+                member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
+        sync_resources = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
+        selected_syncs = filter(self.options.selects, sync_resources)
         due = [m for m in selected_syncs if any(map(_as_sync(m).targets, target_kinds)) and self._may_send(m)]
         if self._was_refused and not due and not self.quiet:
             return 1
         for target_kind in target_kinds:
-            self._sync_to(target_kind, [rsc for rsc in due if _as_sync(rsc).targets(target_kind)])
+            self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])
         return 1 if self.failed else 0
 
-    def _may_send(self, rsc: ServiceResource) -> bool:
+    def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
-        resource = _as_sync(rsc)
+        resource = _as_sync(member)
         skip_reasons: list[str] = []
         if not self.options.force:
             not_due_text = resource.held_back()
@@ -171,25 +171,25 @@ class _SyncRun:
 
     def _sync_to(self, target_kind: str, resources: Sequence[ServiceResource]) -> None:
         """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
-        nodes = sorted({node for rsc in resources for node in _as_sync(rsc).targets(target_kind)})
+        nodes = sorted({node for member in resources for node in _as_sync(member).targets(target_kind)})
         if self.options.dry_run:
-            for rsc in resources:
-                self._run_triggers("pre", target_kind, rsc)
-                for node in _as_sync(rsc).targets(target_kind):
-                    rsc.resource.context.info(f"send {rsc.resource.label} to {node}")
-                self._run_triggers("post", target_kind, rsc)
+            for member in resources:
+                self._run_triggers("pre", target_kind, member)
+                for node in _as_sync(member).targets(target_kind):
+                    member.resource.context.info(f"send {member.resource.label} to {node}")
+                self._run_triggers("post", target_kind, member)
             return
         peers = self._identify_peers(nodes)
         sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
-        for rsc in resources:
-            for node, sync_stamp in self._send_sync(target_kind, rsc, peers).items():
-                sent_stamps[node][rsc.rid] = sync_stamp
+        for member in resources:
+            for node, sync_stamp in self._send_sync(target_kind, member, peers).items():
+                sent_stamps[node][member.rid] = sync_stamp
         self._finish_on_peers([(peer, sent_stamps[peer.node]) for peer in peers if sent_stamps[peer.node]])
-        for rsc in resources:
-            target_nodes = _as_sync(rsc).targets(target_kind)
-            if all(rsc.rid in sent_stamps.get(node, ()) for node in target_nodes):
-                name = last_sent_name(self.service.name, rsc.rid)
-                self._write_stamp(self.loader.root.var / name, sent_stamps[target_nodes[0]][rsc.rid])
+        for member in resources:
+            target_nodes = _as_sync(member).targets(target_kind)
+            if all(member.rid in sent_stamps.get(node, ()) for node in target_nodes):
+                name = last_sent_name(self.service.name, member.rid)
+                self._write_stamp(self.loader.root.var / name, sent_stamps[target_nodes[0]][member.rid])
 
     # -- the three exchanges with other nodes -----------------------------------------------
 
@@ -220,28 +220,28 @@ class _SyncRun:
             return f"incompatible remote node '{node}' host mode: '{node_facts.environment}' {expected_text}"
         return Peer(node, node_facts.top)
 
-    def _send_sync(self, target_kind: str, rsc: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
+    def _send_sync(self, target_kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
         """Send one resource to its nodes in parallel; return the stamp of each node that received it."""
-        resource = _as_sync(rsc)
+        resource = _as_sync(member)
         target_peers = [peer for peer in peers if peer.node in resource.targets(target_kind)]
-        if not target_peers or not self._run_triggers("pre", target_kind, rsc):
+        if not target_peers or not self._run_triggers("pre", target_kind, member):
             return {}
         sync_stamp = resource.stamp()  # timestamp first: later changes may be missing from the copy
 
         timeout_s = 2 * resource.transfer_limit_s + remote.ANSWER_LIMIT_S
         stamp_by_node: dict[str, str] = {}
-        with self.progress.step(f"{rsc.rid} to {', '.join(peer.node for peer in target_peers)}"):
+        with self.progress.step(f"{member.rid} to {', '.join(peer.node for peer in target_peers)}"):
             results = self._run_parallel([partial(resource.send, peer) for peer in target_peers], timeout_s)
         for peer, task_result in zip(target_peers, results):
             if task_result.problem:
                 resource.context.error(_failure_text(peer.node, task_result.problem, resource.route))
-                self.failed = self.failed or not rsc.optional
+                self.failed = self.failed or not member.optional
                 continue
             stamp_by_node[peer.node] = sync_stamp
             if task_result.value:
                 resource.context.info(str(task_result.value))
         if len(stamp_by_node) == len(target_peers):
-            self._run_triggers("post", target_kind, rsc)
+            self._run_triggers("post", target_kind, member)
         return stamp_by_node
 
     def _finish_on_peers(self, reached_peers: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
@@ -313,12 +313,12 @@ class _SyncRun:
                 self.log.trace(task_result.trace)
         return [result if result.problem else TaskResult(*result.value) for result in results]
 
-    def _run_triggers(self, phase: str, target_kind: str, rsc: ServiceResource) -> bool:
-        if rsc.rid in IMPLICIT_SYNCS:
+    def _run_triggers(self, phase: str, target_kind: str, resource: ServiceResource) -> bool:
+        if resource.rid in IMPLICIT_SYNCS:
             return True
-        if run_triggers(rsc, phase, TRIGGER_ACTIONS[target_kind], self.options.dry_run):
+        if run_triggers(resource, phase, TRIGGER_ACTIONS[target_kind], self.options.dry_run):
             return True
-        self.failed = self.failed or not rsc.optional
+        self.failed = self.failed or not resource.optional
         return False
 
     def _write_stamp(self, path: Path, stamp_text: str) -> None:
@@ -333,9 +333,9 @@ class _SyncRun:
         self.failed = True
 
 
-def _as_sync(rsc: ServiceResource) -> SyncResource:
-    assert isinstance(rsc.resource, SyncResource), "only these are selected"
-    return rsc.resource
+def _as_sync(member: ServiceResource) -> SyncResource:
+    assert isinstance(member.resource, SyncResource), "only these are selected"
+    return member.resource
 
 
 def _failure_text(node: str, reason: str, route_text: str = "") -> str:

@@ -50,7 +50,9 @@ def apply_changes(
     started_service = loader.started_version(service.name)
     if started_service is None:
         return _catch_up(loader, service, options.dry_run, progress)
-    log, before, after = loader.log(service.name), _active_members(started_service), _active_members(service)
+    log = loader.log(service.name)
+    before = _active_members(started_service)
+    after = _active_members(service)
     redo_rids = [rid for rid in before if rid in after and _identity(before[rid]) != _identity(after[rid])]
     refusal = hidden_files_error(tuple(after.values()), started_service)
     if refusal:

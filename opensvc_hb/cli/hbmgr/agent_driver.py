@@ -172,7 +172,8 @@ def _link_etc_to_agent(root: Root, agent: InstalledAgent) -> None:
 
     Skipped if `/etc/opensvc` has more than `hb_dir`: `hbmgr check` reports that for the operator to resolve.
     """
-    etc_dir, hb_dir = root.etc, root.etc / "hb"
+    etc_dir = root.etc
+    hb_dir = root.etc / "hb"
     if etc_dir.is_symlink() or agent.etc == etc_dir or not agent.etc.is_dir():
         return
     if etc_dir.is_dir():

@@ -399,7 +399,9 @@ def reorder_arguments(argv: Sequence[str], command_names: Collection[str]) -> li
         i += 2 if argv[i] in _VALUE_OPTS else 1
     if i >= len(argv) or argv[i].startswith("-"):
         return list(argv)
-    command, args_before, args_after = argv[i], argv[:i], argv[i + 1 :]
+    command = argv[i]
+    args_before = argv[:i]
+    args_after = argv[i + 1 :]
     if command == "help":
         return [*(reorder_arguments(args_after[:1], command_names) if args_after else ()), "--help"]
     if command not in command_names:

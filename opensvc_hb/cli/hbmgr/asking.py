@@ -15,7 +15,8 @@ from opensvc_hb.node.paths import Root
 # The wait for the daemon's reply is practically unlimited: the actions that it runs have their own timeouts.
 COMMAND_LIMIT_S = 7 * 86400.0
 NO_CLUSTER_TEXT = "this node is in no cluster yet: hbmgr setup NODE"
-WIDTH, MIN_WIDTH = 80, 50
+WIDTH = 80
+MIN_WIDTH = 50
 
 
 class NoCluster(HbError):
@@ -65,7 +66,8 @@ def has_package(root: Root) -> bool:
 
 def stale_daemon_text(root: Root, status: Mapping[str, Any]) -> str:
     """Return a line with the remedy if the daemon runs another version than this command; else ""."""
-    if (running_version := status.get("version", "an older version")) == __version__:
+    running_version = status.get("version", "an older version")
+    if running_version == __version__:
         return ""
     remedy = "install all its packages, then: systemctl restart opensvc-hb"
     remedy = remedy if has_package(root) else "hbmgr install"
@@ -74,7 +76,8 @@ def stale_daemon_text(root: Root, status: Mapping[str, Any]) -> str:
 
 def require_current_daemon(root: Root, status: Mapping[str, Any]) -> None:
     """Refuse a planned move while the daemon's files are replaced, because its stops may then fail."""
-    if stale_text := stale_daemon_text(root, status):
+    stale_text = stale_daemon_text(root, status)
+    if stale_text:
         raise DaemonRefused({"code": ExitCode.REFUSED, "error": f"nothing was stopped: {stale_text}"})
 
 
@@ -120,7 +123,8 @@ def wrap_text(text: str, width: int = WIDTH) -> str:
     """Return lines wrapped for a terminal; the text after the first column stays aligned."""
     import textwrap
 
-    text_wrapper, lines = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False), []
+    text_wrapper = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False)
+    lines = []
     for line in text.split("\n"):
         column_match = re.match(r"  \S.*?  +(?=\S)", line)
         text_wrapper.subsequent_indent = " " * (column_match.end() if column_match else 4)

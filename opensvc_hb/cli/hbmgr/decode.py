@@ -65,7 +65,8 @@ def _decode(raw_bytes: bytes, key_path: Path, keyring: Optional[Keyring]) -> Dec
     packet_bytes, hb_beat_bytes = openha_packet.split(raw_bytes)
     is_slot = len(raw_bytes) in (openha_packet.SLOT_BYTES, openha_packet.SLOT_BYTES + SLOT_BYTES)
     if is_slot:
-        packet_bytes, hb_beat_bytes = raw_bytes[:PACKET_BYTES], raw_bytes[openha_packet.SLOT_BYTES :] or None
+        packet_bytes = raw_bytes[:PACKET_BYTES]
+        hb_beat_bytes = raw_bytes[openha_packet.SLOT_BYTES :] or None
     packet = openha_packet.decode(packet_bytes)
     if isinstance(packet, Rejected):
         return packet
@@ -172,7 +173,8 @@ def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyri
     raw_lease = parse_unverified(slot.lease)
     if isinstance(raw_lease, NoLease):
         return {"problem": raw_lease.reason}
-    lease_block, problem = raw_lease.block, "not checked, for want of the key"
+    lease_block = raw_lease.block
+    problem = "not checked, for want of the key"
     if keyring is not None:
         verified_block = LeaseSeal(keyring, header.sender, header.link_tag).decode(slot.lease, slot.datagram)
         problem = verified_block.reason if isinstance(verified_block, NoLease) else ""

@@ -69,7 +69,8 @@ def _answers(port: str, address: str) -> bool:
 
 def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
-    deadline, stale_ports = time.monotonic() + PORTS_LIMIT_S, []
+    deadline = time.monotonic() + PORTS_LIMIT_S
+    stale_ports = []
     for port, address in ports:
         failure_text = f"port {port} of {address} answered before the move, and does not answer on {node}"
         while not _answers(port, address):

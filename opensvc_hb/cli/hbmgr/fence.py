@@ -47,11 +47,14 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def _list_devices(options: argparse.Namespace, root: Root) -> ExitCode:
-    fence_agents, status = installed_agents(), ask_daemon(root, {"request": "status"}).get("status", {})
+    fence_agents = installed_agents()
+    status = ask_daemon(root, {"request": "status"}).get("status", {})
     try:
-        configured_devices, problem = _configured_devices(root), ""
+        configured_devices = _configured_devices(root)
+        problem = ""
     except HbError as error:  # still list the agents: that helps to fix hb.conf
-        configured_devices, problem = (), str(error).splitlines()[0]
+        configured_devices = ()
+        problem = str(error).splitlines()[0]
     devices = known_devices(configured_devices, node_name(), status)
     if options.format == "json":
         print(json.dumps({"agents": fence_agents, "devices": devices}))
@@ -83,7 +86,8 @@ def device_lines(node_entries: Sequence[Mapping[str, Any]]) -> list[str]:
     """Return a line for each node: its fence devices and the result of their last test."""
     lines = []
     for node_entry in node_entries:
-        node, device_names = node_entry["node"], ", ".join(node_entry["devices"])
+        node = node_entry["node"]
+        device_names = ", ".join(node_entry["devices"])
         if not device_names:
             state_text = "no device powers it off: docs/fencing.md"
         elif node_entry["is_own"]:
@@ -136,7 +140,8 @@ def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:
         nodes = ", ".join(sorted({device.node for device in all_devices})) or "none"
         raise NoFenceDevice(f"{node}: no [fence#N] section of {root.hb}/hb.conf powers it off (have {nodes})")
     power_info = perform("check", devs)
-    fence_log, heard_at = FenceLog(root.var), partial(last_heard_at, root, node)
+    fence_log = FenceLog(root.var)
+    heard_at = partial(last_heard_at, root, node)
     if options.off:
         power_info = _power_off(with_limits(devs, power_info.needs_s), fence_log, heard_at, power_info.is_on)
     else:
@@ -169,7 +174,8 @@ def _power_off(
     devices: Sequence[Device], fence_log: FenceLog, read_heard_at: Callable[[], Optional[float]], was_on: bool
 ) -> PowerState:
     """Power a node off, and record whether that proved that its fence devices work."""
-    power_off_at, last_heard_at_s = boottime(), read_heard_at()
+    power_off_at = boottime()
+    last_heard_at_s = read_heard_at()
     was_on = was_on or (last_heard_at_s is not None and power_off_at - last_heard_at_s < HEARD_WITHIN_S)
     power_state = perform("off", devices)
     power_off_s = boottime() - power_off_at

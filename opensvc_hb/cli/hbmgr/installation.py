@@ -35,9 +35,12 @@ Content = Union[bytes, Path, None]  # a file's data, a link's target, or no file
 SITE_FOLDER = Path(__file__).resolve().parents[3]
 SHIPPED = SITE_FOLDER / "opensvc_hb/conf_d"
 HBMGR = (sys.executable, "-m", "opensvc_hb.cli.hbmgr")
-UNITS, SHARE = "etc/systemd/system", "usr/local/share"
+UNITS = "etc/systemd/system"
+SHARE = "usr/local/share"
 RECORD = f"{SHARE}/opensvc-hb/installed"  # a digest and a path for each file of the last installation
-DAEMON, WEB, TIMER = "opensvc-hb.service", "opensvc-hb-web.service", "opensvc-hb-sync.timer"
+DAEMON = "opensvc-hb.service"
+WEB = "opensvc-hb-web.service"
+TIMER = "opensvc-hb-sync.timer"
 _EMBEDDED_AGENT_FILE = re.compile(r"svc|all\w*services|opensvc-hb-(boot|sync)")
 # The links that enable our units, the drop-ins of services' units, and the one that keeps OpenHA off.
 _LATER_FILES = ("*.wants/opensvc-hb*", "*.d/zz-opensvc-hb.conf", "opensvc-openha.service.d/opensvc-hb.conf")
@@ -58,7 +61,9 @@ class Installation:
         if (has_package(root) and not allows_package) or pip_record is None:
             reason = "the deb or the rpm is installed" if has_package(root) else f"{SITE_FOLDER} is a clone"
             raise InstallRefused(f"this command is only for an installation with pip, but {reason}")
-        self._root, self._units, self._choice = root, root.top / UNITS, choose_agent(root)
+        self._root = root
+        self._units = root.top / UNITS
+        self._choice = choose_agent(root)
         self.wanted = dict(self._wanted_files(pip_record))
         if self._choice.agent and self._choice.driver is not Driver.EMBEDDED:  # ours would hide its commands
             self.wanted = {p: c for p, c in self.wanted.items() if not _EMBEDDED_AGENT_FILE.match(p.name)}
@@ -74,7 +79,8 @@ class Installation:
         self.is_due = bool(self.outdated) or text_of(root.top / RECORD) != self._record
 
     def install_steps(self) -> Iterator[Step]:
-        root, units = self._root, self._units
+        root = self._root
+        units = self._units
         changes = {path: self.wanted.get(path) for path in self.outdated}
         # The settings and the links that enable units are written once; then they are the administrator's.
         if not any(root.hb.glob("*")):
@@ -98,7 +104,8 @@ class Installation:
             yield _tool_step("hbmgr agent install")
 
     def removal_steps(self) -> Iterator[Step]:
-        root, units = self._root, self._units
+        root = self._root
+        units = self._units
         yield from _leave_steps(root)
         if self._choice.agent and has_our_driver(self._choice.agent, root):
             yield _tool_step("hbmgr agent remove")
@@ -141,7 +148,8 @@ class Installation:
 
 
 def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
-    procedure, is_install = Procedure(options), options.command == "install"
+    procedure = Procedure(options)
+    is_install = options.command == "install"
 
     def check_and_act() -> ExitCode:
         installation = Installation(root, allows_package=not is_install and (root.top / RECORD).exists())
@@ -188,7 +196,8 @@ def incomplete_units(root: Root) -> Iterator[str]:
 def _leave_steps(root: Root) -> Iterator[Step]:
     """Yield the step that hands the services over; without it a peer would start those that run here."""
     if is_locked(str(root.lock)):
-        if lost_services := downtime_warnings(query(root, {"request": "status"})["status"], "leave", None):
+        lost_services = downtime_warnings(query(root, {"request": "status"})["status"], "leave", None)
+        if lost_services:
             remedy = "nothing was removed; to accept that: hbmgr leave"
             raise InstallRefused("\n".join([*lost_services, remedy]))
         yield _tool_step("hbmgr leave")

@@ -32,7 +32,8 @@ def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
         level = verdict_of(status)["level"]
         plugin_state, reasons = _health_of(status)
     except HbError as error:
-        plugin_state, reasons = "UNKNOWN" if isinstance(error, DaemonForbidden) else "CRITICAL", [str(error)]
+        plugin_state = "UNKNOWN" if isinstance(error, DaemonForbidden) else "CRITICAL"
+        reasons = [str(error)]
     # Nagios reads everything after a "|" as performance data.
     plugin_text = "\n".join(printable(reason, 400) for reason in reasons).replace("|", "/")
     document = {"state": plugin_state, "reasons": reasons, "level": level}
@@ -57,10 +58,12 @@ def send_test(options: argparse.Namespace, root: Root) -> ExitCode:
     test_record = JournalRecord(0.0, format_wall_time(), node_name(), "", ALARM, "", "", "")
     alarm = make_event(ALARM, test_record, "", "this is a test, sent by hbmgr notify test")
     alarm.update(alarm="notify-test", severity="warning", id=f"test-{test_record.wall}", attempt=1, dropped=0)
-    command, user = str(settings.notify), settings.notify_user
+    command = str(settings.notify)
+    user = settings.notify_user
     for event in (alarm, {**summary_of([alarm]), "id": f"{alarm['id']}-summary"}):
         request = Request("", "", 0, ActionVerb.NOTIFY, LIMIT_S, user=user, command=command, event=event)
-        if problem := run_notify_command(request):
+        problem = run_notify_command(request)
+        if problem:
             raise HbError(f"{command}: {problem}")
     result_text = f"{command} accepted a test: see whether it arrives. If notify has an alarm: hbmgr reload"
     print_result(options, {"ok": True, "text": result_text}, f"{result_text}\n")

@@ -83,7 +83,8 @@ class Procedure:
             with _handle_signals(signal.default_int_handler):
                 for step in steps:
                     self.report(f"[{started_count + 1}/{len(steps)}] {step.text}")
-                    started_count, self.changed = started_count + 1, True
+                    started_count = started_count + 1
+                    self.changed = True
                     step.do()
         except (HbError, OSError, KeyboardInterrupt) as error:
             with _handle_signals(lambda _signum, _frame: self.report("wait: the steps are being undone")):

@@ -28,7 +28,8 @@ from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.ini import read_tolerant
 
 FILE_BYTES_MAX, ANSWER_BYTES_MAX = 5 << 20, 256 << 20  # a longer file is cut to its end
-COMMAND_LIMIT_S, NODE_LIMIT_S = 30.0, 600.0
+COMMAND_LIMIT_S = 30.0
+NODE_LIMIT_S = 600.0
 _OWN_COMMANDS = ("--version", "status --all", "status --format json", "links", "check --all", "agent")
 _SYSTEM_COMMANDS = ("uname -a", "cat /etc/os-release", "ip address", "journalctl -u opensvc-hb -n 5000")
 
@@ -42,11 +43,13 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     path = (options.output or Path(f"{stem}.tar.gz")).absolute()
     if path.exists():
         raise HbError(f"{path}: exists already: name a new file after --output")
-    tar_buffer, missing = io.BytesIO(), []
+    tar_buffer = io.BytesIO()
+    missing = []
     try:
         nodes = {node_name(), *read_nodes(root.hb / "nodes")}
     except HbError as error:
-        nodes, missing = {node_name()}, [f"the other nodes are missing: {error}"]
+        nodes = {node_name()}
+        missing = [f"the other nodes are missing: {error}"]
     with tarfile.open(fileobj=tar_buffer, mode="w:gz") as archive:
         for node in sorted(nodes):
             try:
@@ -55,8 +58,11 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
                 missing.append(f"{node} is missing ({error}): type hbmgr support there as root")
                 text_by_file = {"missing.txt": missing[-1]}
             for file, text in text_by_file.items():
-                file_bytes, member = text.encode("utf-8", "replace"), tarfile.TarInfo(f"{stem}/{node}/{file}")
-                member.size, member.mode, member.mtime = len(file_bytes), 0o600, int(wall_clock_s())
+                file_bytes = text.encode("utf-8", "replace")
+                member = tarfile.TarInfo(f"{stem}/{node}/{file}")
+                member.size = len(file_bytes)
+                member.mode = 0o600
+                member.mtime = int(wall_clock_s())
                 archive.addfile(member, io.BytesIO(file_bytes))
     replace_file(path, tar_buffer.getvalue())
     lines = [f"{path}: written; keys and passwords are masked, host names and addresses are not", *missing]

@@ -31,7 +31,11 @@ NAME_QUERY = "call of a machine just switched on"
 
 _OWNING_STATES = frozenset({"STARTED", "FROZEN_START", "STARTING", "START_READY"})
 
-_RED, _GREEN, _YELLOW, _BOLD, _RESET = "\033[31m", "\033[32m", "\033[33m", "\033[1m", "\033[0m"
+_RED = "\033[31m"
+_GREEN = "\033[32m"
+_YELLOW = "\033[33m"
+_BOLD = "\033[1m"
+_RESET = "\033[0m"
 _STATE_COLOURS = {
     "STARTED": _GREEN,
     "UP": _GREEN,
@@ -61,7 +65,8 @@ def status_text(
         lines += wrap_lines("note  ", 6, upgrade_note)
     alarms = alarm_lines(document, colours)
     lines += [*alarms, *note_lines(document)]
-    links, peers = document["links"], document["peers"]
+    links = document["links"]
+    peers = document["peers"]
     links_up = all(link["status"] == "UP" for link in links) and all(p["hears_us"] for p in peers.values())
     if shows_all or alarms or not links_up:
         lines += ["", *node_lines(document)]
@@ -262,7 +267,8 @@ def services_lines(
 
 def _nodes(service: st.ServiceStatus) -> list[str]:
     """Return a service's nodes, rotated so that the node that runs the service comes first."""
-    nodes, states = service["nodes"], st.states_of(service)
+    nodes = service["nodes"]
+    states = st.states_of(service)
     owner_index = next((index for index, node in enumerate(nodes) if states.get(node) in _OWNING_STATES), 0)
     return [*nodes[owner_index:], *nodes[:owner_index]]
 
@@ -286,7 +292,8 @@ def detail_texts(
         details.insert(0, _origin_text(origin, zone))
     if shows_all and len(service.get("readiness", ())) > 1:  # a single spare node is obvious
         details.append(_successors_text(service))
-    if (target := service.get("wish")) and (shows_all or target["word"] != "on"):
+    target = service.get("wish")
+    if target and (shows_all or target["word"] != "on"):
         details.append(f"target: {target['word']}{order_origin_text(target, zone)}")
     freeze_order = own_instance.get("frozen")
     if freeze_order and not _is_same_order(target, freeze_order):
@@ -297,7 +304,8 @@ def detail_texts(
         if resource["rule"]["id"] != RESOURCE_UP_RULE
     ]
     details += [rel["text"] for rel in service.get("relations", ()) if shows_all or not rel["holds"]]
-    if action := own_instance.get("action"):
+    action = own_instance.get("action")
+    if action:
         details.append(_action_text(action))
     if not own_instance.get("confirmed", True):
         details.append("unconfirmed: this node was paused and no peer has answered since")

@@ -58,7 +58,8 @@ def refusal_text(action: Action, target: ServiceSnapshot) -> str:
     """Return OpenHA's error message if the current states forbid the action, else ""."""
     own_state = target.own
     name, peer, own_state_name = target.names
-    we_are, may_start = f"we are {own_state_name}", target.peer in _PEER_ALLOWS_START
+    we_are = f"we are {own_state_name}"
+    may_start = target.peer in _PEER_ALLOWS_START
     refusal = f"Cannot {action.value} {name}: service not in correct state (partner node is {peer}, {we_are})"
     if action is Action.START:
         is_allowed = own_state in (State.STOPPED, State.UNKNOWN) and may_start
@@ -182,7 +183,9 @@ class ActionRunner:
         return self._show_failure(action, target, str(answer.get("error") or answer.get("text") or "failed"))
 
     def _report_success(self, action: Action, target: ServiceSnapshot) -> None:
-        console, service, name = self.console, target.service, target.service.name
+        console = self.console
+        service = target.service
+        name = target.service.name
         if _is_start(action, target):
             if service.check_script:
                 console.info(f"Check script for service {name} OK")
@@ -235,7 +238,8 @@ class ActionRunner:
 
     def _report_rollback(self, action: Action, target: ServiceSnapshot, current_view: ServiceView) -> int:
         """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
-        old_state, new_state = target.peer.openha.name, current_view.peer_state(self.node).openha.name
+        old_state = target.peer.openha.name
+        new_state = current_view.peer_state(self.node).openha.name
         if old_state != new_state:
             change = f"has changed on partner node from {old_state} to {new_state} during the grace period"
             self.console.info(f"service {current_view.name} state {change}")

@@ -98,7 +98,8 @@ def command_environment() -> tuple[Root, Console, DaemonQuery]:
     """Return the first arguments of each `Command`; the query waits if the daemon is starting."""
     root = paths.root()
     console = Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
-    socket_path, lock_path = str(root.socket), str(root.lock)
+    socket_path = str(root.socket)
+    lock_path = str(root.lock)
     return root, console, lambda message, timeout_s: request(socket_path, dict(message), timeout_s, lock_path)
 
 

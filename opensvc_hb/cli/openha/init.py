@@ -62,7 +62,8 @@ class ScriptTexts(NamedTuple):
     kill_verb: str
 
 
-EZHA_TEXTS, OPENHA_TEXTS = ScriptTexts("EZ-HA", "Stopping"), ScriptTexts("OpenHA", "Killing")
+EZHA_TEXTS = ScriptTexts("EZ-HA", "Stopping")
+OPENHA_TEXTS = ScriptTexts("OpenHA", "Killing")
 
 
 class DaemonNotStarted(HbError):
@@ -120,7 +121,8 @@ def await_daemon(daemon_starter: DaemonStarter, ask_daemon: DaemonQuery) -> Node
     # Raises NotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
-        if problem := daemon_starter.problem():
+        problem = daemon_starter.problem()
+        if problem:
             raise DaemonNotStarted(problem)
         try:
             answer = ask_daemon({"request": "status"}, ANSWER_LIMIT_S)
@@ -243,7 +245,8 @@ def init(argv: Sequence[str]) -> int:
     path = os.environ.get(ARGV0_ENV) or sys.argv[0]
     script_texts = OPENHA_TEXTS if Path(path).name.partition(".")[0] == "openha" else EZHA_TEXTS
     device = Path("/dev/console") if root.top == Path("/") else None
-    starter, tunables = DaemonStarter(root), read_tunables(root.top)
+    starter = DaemonStarter(root)
+    tunables = read_tunables(root.top)
     return InitCommand(root, console, ask_daemon, path, starter, script_texts, tunables, device).run(argv)
 
 

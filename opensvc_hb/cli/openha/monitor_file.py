@@ -21,8 +21,10 @@ from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.text_file import split_columns
 
-TIMEOUT_MIN_S, TIMEOUT_MAX_S = 2, 120
-PORT_MIN, PORT_MAX = 1026, 65534
+TIMEOUT_MIN_S = 2
+TIMEOUT_MAX_S = 120
+PORT_MIN = 1026
+PORT_MAX = 65534
 
 
 @dataclass(frozen=True)

@@ -54,7 +54,8 @@ class OpenhaCommand(Command):
         if not argv or argv[0] in ("-h", "--help"):
             usage_lines = ("hb|service [options]", "kill", "ps", "status")
             return self.complain(*(f"{self.path} {usage}" for usage in usage_lines), code=EXIT_ERR)
-        subcommand, subcommand_args = argv[0], argv[1:]
+        subcommand = argv[0]
+        subcommand_args = argv[1:]
         if subcommand in ("hb", "service"):
             return self.hb(subcommand_args) if subcommand == "hb" else self.service(subcommand_args)
         if subcommand == "status":

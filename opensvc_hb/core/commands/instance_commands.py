@@ -78,13 +78,15 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
     if turn.is_stopping:
         _reply_error(turn, event, ExitCode.REFUSED, "this daemon is stopping")
         return
-    if children := _blocking_children(turn, instance, event):
+    children = _blocking_children(turn, instance, event)
+    if children:
         _reply_error(turn, event, ExitCode.REFUSED, f"it keeps running, because {children}")
         return
     if event.verb in TARGET_VERBS:
         target_commands.set_target(turn, instance, event)
         return
-    if conflict_text := _target_conflict(instance, event.verb):
+    conflict_text = _target_conflict(instance, event.verb)
+    if conflict_text:
         _reply_error(turn, event, ExitCode.REFUSED, conflict_text)
         return
     # If the service is already in the state that the command asks for, no action is needed.
@@ -116,7 +118,9 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
 
 def _blocking_children(turn: Turn, instance: Instance, event: CommandGiven) -> str:
     """Return which running children forbid a stop, with the remedy; "" if none does."""
-    state, name, is_off_verb = turn.current(), instance.service, event.verb is Verb.OFF
+    state = turn.current()
+    name = instance.service
+    is_off_verb = event.verb is Verb.OFF
     if event.force or not (is_off_verb or event.verb in (Verb.STOP, Verb.FREEZE_STOP)):
         return ""
     children = stop_order.running_children(state, [name])
@@ -261,7 +265,8 @@ def _openha_warning(turn: Turn, instance: Instance) -> str:
 
 def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `switch` of a service that is stopped here; a command typed twice must not move it back."""
-    name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
+    name = instance.service
+    peer = remote_switch.running_peer(turn, instance.service)
     if peer is None:
         reason = "it is STARTED on no node that is heard: see hbmgr status"
     elif not event.to:

@@ -75,7 +75,8 @@ def process_orders(turn: Turn) -> None:
         _evacuate(turn, order)
     turn.update(standby_commands=())
     for command in commands:
-        if answer := _order_result(turn, command.order):
+        answer = _order_result(turn, command.order)
+        if answer:
             turn.reply(command.command_id, *answer)
         else:
             on_standby_command(turn, command)
@@ -94,7 +95,8 @@ def _await_checks(turn: Turn) -> None:
 
 def _issue_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
     """Give an order, unless it only repeats the present one; return it with its number."""
-    old, peer = order_for(turn.state.standby, standby.node), turn.peers.get(standby.node)
+    old = order_for(turn.state.standby, standby.node)
+    peer = turn.peers.get(standby.node)
     reason = one_line(standby.reason) or (old.reason if old.is_standby == standby.is_standby else "")
     is_changed = standby.is_standby != old.is_standby or standby.stage is Stage.FORCED or reason != old.reason
     standby = standby._replace(number=old.number + 1, given_on=turn.config.node, reason=reason)
@@ -134,7 +136,8 @@ def _evacuate(turn: Turn, order: StandbyOrder) -> None:
 
 def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
     """Return why a service prevents this node's standby; "" if it does not; None while it is moving."""
-    state, name = turn.current(), instance.service
+    state = turn.current()
+    name = instance.service
     if instance.action is not None and (instance.state in RUNNING or not instance.verified):
         return None
     if instance.state in RUNNING:
@@ -156,7 +159,9 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
 
 def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, str]]:
     """Return the result of an order; None until the node has obeyed and all heard peers know that."""
-    node, standby, peer = issued.node, order_for(turn.state.standby, issued.node), turn.peers.get(issued.node)
+    node = issued.node
+    standby = order_for(turn.state.standby, issued.node)
+    peer = turn.peers.get(issued.node)
     live_peers = [p for p in turn.peers.values() if p.liveness is Liveness.ALIVE]
     peer_heard = peer is None or peer.liveness is Liveness.ALIVE
     if (peer_heard and standby.is_entering) or not all(p.is_openha or _has_read(turn, p) for p in live_peers):

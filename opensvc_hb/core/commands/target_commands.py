@@ -49,9 +49,11 @@ _Reply = tuple[ExitCode, str]
 
 def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Set the target that an operator orders; the `Reply` follows now or when the result is known."""
-    name, target_order = instance.service, instance.target
+    name = instance.service
+    target_order = instance.target
     node_states = {instance.state, *(peer.state_of(name) for peer in turn.peers.values())}
-    has_failed, is_up = bool(node_states & FAILED), bool(node_states & UP)
+    has_failed = bool(node_states & FAILED)
+    is_up = bool(node_states & UP)
     if event.verb is Verb.RETRY:
         if has_failed and target_order is not None and target_order.state is TargetState.OFF:
             # While the target is off, a retry only repeats the failed stop.
@@ -144,7 +146,8 @@ def is_peer_probing(turn: Turn, peer: Peer, service: str) -> bool:
 
 def _has_older_target(instance: Instance, peer: Peer) -> bool:
     """Tell whether a peer still reports an older target than ours."""
-    target_order, peer_order = instance.target, peer.table[instance.service].target
+    target_order = instance.target
+    peer_order = peer.table[instance.service].target
     return target_order is not None and peer_order is not None and peer_order.sort_key < target_order.sort_key
 
 
@@ -232,11 +235,14 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
 
 def _failures_text(turn: Turn, instance: Instance, node: str) -> str:
     """Return which resources are down on the node that runs the service, with the remedy; "" for none."""
-    name, svcname = instance.service, turn.config.services[instance.service].svcname
-    failures_text, state = failed_resources_text(instance), instance.state
+    name = instance.service
+    svcname = turn.config.services[instance.service].svcname
+    failures_text = failed_resources_text(instance)
+    state = instance.state
     if node != turn.config.node:
         peer_entry = turn.peers[node].table[name]
-        failures_text, state = peer_entry.failed_resources, peer_entry.state
+        failures_text = peer_entry.failed_resources
+        state = peer_entry.state
     is_frozen = state is State.FROZEN_START
     command = f"svcmgr -s {svcname} --cluster start" if is_frozen else f"hbmgr switch {name}"
     return f", but {failures_text}: repair it, or there: {command}" if failures_text else ""

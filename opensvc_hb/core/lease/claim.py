@@ -94,7 +94,8 @@ def begin(turn: Turn, node: str, not_before: float = 0.0) -> None:
     peer = turn.peers[node]
     timeout_s = takeover_timeout_s(turn.state, peer)
     deadline = turn.now + max(CLAIM_ANSWER_SHARE * timeout_s, CLAIM_ANSWER_MIN_S)
-    claim, old = Claim(turn.now, deadline), peer.claim
+    claim = Claim(turn.now, deadline)
+    old = peer.claim
     if old is not None and old.refusal:
         claim = replace(claim, refusals=old.refusals, last_refusal=old.refusal, peer_writes=old.peer_writes)
     peer = replace(peer, claim=claim)

@@ -166,7 +166,8 @@ def on_beat_repeated(turn: Turn, event: BeatRepeated) -> None:
 def _self_fence(turn: Turn, peer: Peer) -> None:
     """Stop at once all services that need our lease, because the peer has acquired it."""
     _end_exemptions(turn, peer)
-    state, lease = turn.state, turn.state.lease
+    state = turn.state
+    lease = turn.state.lease
     services = state.config.services
     guarded = [name for name, _ in turn.summary().guarded]
     if len(state.config.nodes) > 2:  # a peer cannot have taken over a service that it may not run
@@ -226,7 +227,8 @@ def on_peer_timeout(turn: Turn, peer: Peer) -> Peer:
     """Resume an earlier daemon's report of an acquired lease if the peer's slot is unchanged for T."""
     # Silence is no proof: our own disk may hang while the peer lives. The peer may then have acquired our
     # lease and started everything again.
-    taken_lease, slot = peer.acquired, peer.slot
+    taken_lease = peer.acquired
+    slot = peer.slot
     if taken_lease is None or taken_lease.sent_from is not None or slot is None or slot.problem:
         return peer
     is_slot_recent = slot.read_at < slot.unchanged_since + turn.config.longest_timeout_s

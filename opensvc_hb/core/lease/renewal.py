@@ -125,7 +125,8 @@ def _sent_timeout_s(state: NodeState, sequence: int) -> float:
 def on_reconfigure(turn: Turn, previous: Config) -> None:
     """Adjust the lease to a changed T: a shorter T applies at once, a longer one from the next beat."""
     # A shorter timeout must apply at once, because a claiming peer may read it from our very next heartbeat.
-    old_s, new_s = previous.longest_timeout_s, turn.config.longest_timeout_s
+    old_s = previous.longest_timeout_s
+    new_s = turn.config.longest_timeout_s
     lease = turn.state.lease
     until = turn.now + END_SHARE * new_s
     if new_s > old_s:
@@ -150,7 +151,8 @@ def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
 
 
 def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
-    renewed_by, timeout_s = "its slot, written and read back", _sent_timeout_s(turn.state, write.sequence)
+    renewed_by = "its slot, written and read back"
+    timeout_s = _sent_timeout_s(turn.state, write.sequence)
     turn.update(lease=_renew_lease(turn.state, write.began_at, renewed_by, timeout_s))
 
 

@@ -157,7 +157,8 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     # A peer may have announced the service before this node knew it.
     peer_entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
     highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in peer_entries)])
-    freeze, will_freeze = None, record.ends_as is State.FROZEN_STOP
+    freeze = None
+    will_freeze = record.ends_as is State.FROZEN_STOP
     if stored_state in FROZEN or will_freeze:
         until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE_REASON)
         freeze_texts = (record.frozen_by, record.frozen_reason, record.frozen_wall)
@@ -188,7 +189,8 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
 def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     """Set an instance's state from the agent's probe, and announce it from now on."""
     stored_state = instance.state
-    ends_as, end_state = instance.pending_stop.final_state, _state_after_old_stop(instance, avail)
+    ends_as = instance.pending_stop.final_state
+    end_state = _state_after_old_stop(instance, avail)
     new_state = adopted_state(stored_state, avail) if end_state is None else end_state
     if instance.health.after_boot and avail is Avail.MIXED:
         # The boot activated a reserved disk, a volume group or a mount. No node may start the service until
@@ -197,7 +199,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
         new_state = State.STOP_FAILED
     is_half_stopped = _is_half_stopped(instance, avail)
     new_state = State.STOPPING if is_half_stopped else new_state
-    failed, start_failed = new_state is State.STOP_FAILED, new_state is State.START_FAILED
+    failed = new_state is State.STOP_FAILED
+    start_failed = new_state is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
     instance = pending_stop.set_outcome(instance, ends_as if failed else None, freeze if failed else None)
     instance = pending_stop.stop_children_first(
@@ -294,7 +297,8 @@ def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:
 
 def prune_inherited(turn: Turn) -> None:
     """Drop the inherited guardian entries of services that are now probed or no longer configured."""
-    instances, config_complete = turn.instances, turn.state.config_is_complete
+    instances = turn.instances
+    config_complete = turn.state.config_is_complete
 
     def awaits_probe(name: str) -> bool:
         return not instances[name].verified if name in instances else not config_complete

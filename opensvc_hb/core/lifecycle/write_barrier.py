@@ -51,8 +51,10 @@ class WriteBarrier:
         # that write failed; then all deferred effects are released or refused.
         if (stored, failed) == (self._stored_write_seq, self._failed_write_seq):
             return (), ()
-        self._stored_write_seq, self._failed_write_seq = stored, failed
-        deferred_effects, self._deferred_effects = self._deferred_effects, []
+        self._stored_write_seq = stored
+        self._failed_write_seq = failed
+        deferred_effects = self._deferred_effects
+        self._deferred_effects = []
         ready_effects: list[fx.Effect] = []
         refused_actions: list[fx.RunAction] = []
         for write_number, effect in deferred_effects:

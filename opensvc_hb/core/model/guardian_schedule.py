@@ -161,7 +161,8 @@ def next_actions(
     if now < order.at(STOP_SHARE):
         return memory, (), order.at(STOP_SHARE)
     actions: list[GuardianAction] = []
-    levels, killed_at = dict(memory.levels), dict(memory.killed_at)
+    levels = dict(memory.levels)
+    killed_at = dict(memory.killed_at)
     poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
     stopped_names = proven_stopped(memory, seen)
     live_svcs = [(service, svcname) for service, svcname in order.services if service not in stopped_names]

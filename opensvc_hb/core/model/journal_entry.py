@@ -12,7 +12,9 @@ from typing import Any, Mapping, Optional
 VERSION = 1
 
 # Values of `Facts.after`: the daemon started after a boot; it restarted; a peer's new daemon was heard.
-BOOTED, RESTARTED, HEARD = "booted", "restarted", "heard"
+BOOTED = "booted"
+RESTARTED = "restarted"
+HEARD = "heard"
 REMOVED = "removed"  # a service has left the configuration of a node
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 _STRING_FIELDS = ("node", "part", "before", "after", "who")

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 else:
 
     def replace(record: Record, /, **changes: Any) -> Record:
-        copy, fields = object.__new__(type(record)), record.__dict__ | changes
+        copy = object.__new__(type(record))
+        fields = record.__dict__ | changes
         assert len(fields) == len(record.__dict__), f"no such field: {fields.keys() - record.__dict__.keys()}"
         object.__setattr__(copy, "__dict__", fields)
         return copy

@@ -169,7 +169,9 @@ def is_offer_mature(peer: Peer, instance: Instance, now: float) -> bool:
 
 def offer_matures_at(peer: Peer, instance: Instance) -> Optional[float]:
     """Return when our offer permits a start if the peer's state stays; None if it cannot."""
-    openha_state, offer, peer_state = peer.openha, instance.next_start.offer, peer.state_of(instance.service)
+    openha_state = peer.openha
+    offer = instance.next_start.offer
+    peer_state = peer.state_of(instance.service)
     if openha_state is None or not openha_state.is_active or offer is None or peer_state not in PERMISSIVE:
         return None
     return max(offer.made_at, openha_state.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)

@@ -20,7 +20,8 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 
 def rivals(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
     """Return the peers that could be running a service."""
-    config, name = state.config, instance.service
+    config = state.config
+    name = instance.service
     return tuple([peer for peer in state.peers.values() if could_run(config, peer, name)])
 
 
@@ -31,7 +32,8 @@ def listed_peers(state: NodeState, name: str) -> tuple[Peer, ...]:
 
 def unlisted_owners(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
     """Return the peers that report a service although its file on this node does not list them."""
-    listed_nodes, name = state.config.services[instance.service].nodes, instance.service
+    listed_nodes = state.config.services[instance.service].nodes
+    name = instance.service
     return tuple([p for p in state.peers.values() if p.node not in listed_nodes and name in p.table])
 
 
@@ -56,7 +58,8 @@ def _has_never_run(peer: Peer) -> bool:
 
 def disputed_services(state: NodeState) -> frozenset[str]:
     """Return the services that are configured for this node only, but that a peer could be running."""
-    config, peers = state.config, state.peers.values()
+    config = state.config
+    peers = state.peers.values()
     return frozenset([name for name in config.local if any(could_run(config, peer, name) for peer in peers)])
 
 

@@ -21,7 +21,8 @@ def states_by_node(state: NodeState, name: str) -> dict[str, State]:
     """Return a service's state on each node that counts."""
     peers = (peer for peer in state.peers.values() if peer.liveness in _COUNTED and name in peer.table)
     states = {peer.node: peer.table[name].state for peer in peers}
-    if instance := state.instances.get(name):
+    instance = state.instances.get(name)
+    if instance:
         states[state.config.node] = instance.state if instance.verified else State.UNKNOWN
     return states
 

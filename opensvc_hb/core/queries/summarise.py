@@ -142,7 +142,8 @@ def _part(state: NodeState, instance: Instance, hides_stopped: bool) -> Instance
 
 def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
     """Return the fields of `Summary` that name an instance, each with what it has of the instance."""
-    name, next_start = instance.service, instance.next_start
+    name = instance.service
+    next_start = instance.next_start
     service = state.config.services.get(name)
     both_names = (name, service.svcname if service is not None else "")
     requires_lease = needs_lease(state, instance)
@@ -251,7 +252,8 @@ _NO_FREEZE = Freeze("", "", "")
 
 
 def _stored_record(instance: Instance) -> StoredInstance:
-    final_state, action = instance.pending_stop.final_state, instance.action
+    final_state = instance.pending_stop.final_state
+    action = instance.action
     if instance.state is State.STOPPING and action is not None and action.success_state is State.FROZEN_STOP:
         final_state = action.success_state  # an ordered freeze must survive a restart or a power cut
     freeze = (instance.freeze if final_state is None else instance.pending_stop.freeze) or _NO_FREEZE

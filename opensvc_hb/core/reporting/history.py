@@ -27,7 +27,8 @@ from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 UP = frozenset({"STARTED", "FROZEN_START"})
 FAILED_STATES = frozenset({"START_FAILED", "STOP_FAILED"})
 # An idle node writes a journal entry of this kind, at this interval, to show that it is alive.
-ALIVE, ALIVE_EVERY_S = "alive", 60.0
+ALIVE = "alive"
+ALIVE_EVERY_S = 60.0
 _ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between two `alive` entries, even under load
 # Times that differ by less than this count as equal when journals are compared.
 _TOLERANCE_S = 1.0
@@ -224,7 +225,8 @@ class _ServiceTrack:
         """Close the run on a silent node provisionally; `reopen_run` or `confirm_run_ended` settles it."""
         cause = Cause(f"{node} was silent", is_node_loss=True)
         self.close_run(node, Moment(since_s, since_s, float("inf")), cause)
-        run, silent_since = self.closed.pop(), _exact_time(since_s)
+        run = self.closed.pop()
+        silent_since = _exact_time(since_s)
         self.unsure_runs[node] = run._replace(down_since=min(run.down_since or silent_since, silent_since))
 
     def confirm_run_ended(self, node: str, latest_s: float) -> None:
@@ -266,7 +268,8 @@ class HistoryBuilder:
         limit: Optional[int] = None,  # runs, failures and outages to keep for each service; None: all
     ) -> None:
         self.services: dict[str, _ServiceTrack] = {}
-        self._journal_ranges, self._max_entries = journal_ranges or {}, limit
+        self._journal_ranges = journal_ranges or {}
+        self._max_entries = limit
         self._nodes: dict[str, _NodeHistory] = {}
 
     def add(self, at_s: float, record: JournalRecord) -> None:
@@ -276,7 +279,9 @@ class HistoryBuilder:
         if record.kind == "node" and facts.after in (BOOTED, RESTARTED):
             if facts.after == BOOTED:
                 self._on_boot(record.node, node_track, at_s)
-            node_track.silent_s, node_track.has_left, node_track.offline_at = None, False, node_track.seen_s
+            node_track.silent_s = None
+            node_track.has_left = False
+            node_track.offline_at = node_track.seen_s
         elif node_track.silent_s is not None and at_s > node_track.silent_s + _TOLERANCE_S:
             self._on_still_alive(record.node, node_track)
         if record.service:
@@ -285,7 +290,8 @@ class HistoryBuilder:
             self._on_service_entry(self.services[record.service], at_s, record)
         elif facts.node and record.kind == "peer":
             self._on_peer_entry(at_s, facts)
-        node_track.seen_s, node_track.writes_alive = at_s, node_track.writes_alive or record.kind == ALIVE
+        node_track.seen_s = at_s
+        node_track.writes_alive = node_track.writes_alive or record.kind == ALIVE
 
     def _node_track(self, node: str, at_s: float) -> _NodeHistory:
         return self._nodes.setdefault(node, _NodeHistory(at_s, at_s))
@@ -315,7 +321,9 @@ class HistoryBuilder:
     def _on_peer_entry(self, at_s: float, facts: Facts) -> None:
         track = self._node_track(facts.node, at_s)
         if facts.after == HEARD:
-            track.restarted, track.has_left, track.old_seen_s = True, False, track.seen_s
+            track.restarted = True
+            track.has_left = False
+            track.old_seen_s = track.seen_s
             return
         if facts.after == "left":
             track.has_left = True
@@ -350,7 +358,8 @@ class HistoryBuilder:
     # -- journal entries about services -----------------------------------------------------
 
     def _on_service_entry(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
-        facts, node = record.facts, record.node
+        facts = record.facts
+        node = record.node
         if record.kind == "peer state":
             # A node's journal may have been copied just before a change that its peer has already heard.
             is_past_journal = at_s > self._journal_ranges.get(facts.node, (0.0, 0.0))[1]
@@ -420,7 +429,8 @@ class HistoryBuilder:
 
     def _on_adoption(self, service: _ServiceTrack, node: str, at_s: float, facts: Facts) -> None:
         """Record the state in which a new daemon found the service on its node."""
-        node_track, run = self._nodes[node], service.running.get(node) or service.unsure_runs.get(node)
+        node_track = self._nodes[node]
+        run = service.running.get(node) or service.unsure_runs.get(node)
         last_s = service.starts.get(node, Start()).at_s if run is None else run.begin.at_s
         since_s = node_track.offline_at if 0 < last_s <= node_track.offline_at else node_track.seen_s
         if facts.after in UP:
@@ -455,7 +465,8 @@ class HistoryBuilder:
         split_brains: list[tuple[float, str]] = []
         last_index = 0  # the index of the run that ended last so far
         for index in range(1, len(runs)):
-            prev_run, run = runs[last_index], runs[index]
+            prev_run = runs[last_index]
+            run = runs[index]
             if prev_run.end is not None and prev_run.end.earliest_s <= run.begin.latest_s + _TOLERANCE_S:
                 runs[last_index], runs[index] = prev_run, run = _separate_runs(prev_run, prev_run.end, run)
                 outages.append(_outage_between(service, prev_run, run))
@@ -488,7 +499,8 @@ def _outage_between(service: _ServiceTrack, earlier_run: UpPeriod, later: Option
     begin_time = earlier_run.down_since or earlier_run.end  # the service was unavailable from then on
     if later is not None and 0 < later.start.at_s < begin_time.latest_s:
         begin_time = begin_time._replace(latest_s=max(begin_time.earliest_s, later.start.at_s))
-    since_s, end_s = begin_time.earliest_s, float("inf") if later is None else later.begin.latest_s
+    since_s = begin_time.earliest_s
+    end_s = float("inf") if later is None else later.begin.latest_s
     failures = tuple(failure for failure in service.failures if since_s <= failure.at_s <= end_s)
     start_attempts = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
     start, target = max(start_attempts, default=(Start(), "")) if later is None else (later.start, later.node)

@@ -76,7 +76,8 @@ class _Boot:
         index = bisect_left(offset_points, (at_s,))
         if index in (0, len(offset_points)):
             return at_s + offset_points[min(index, len(offset_points) - 1)][1]
-        (begin_s, begin_offset_s), (end_s, end_offset_s) = offset_points[index - 1], offset_points[index]
+        (begin_s, begin_offset_s) = offset_points[index - 1]
+        (end_s, end_offset_s) = offset_points[index]
         fraction = (at_s - begin_s) / max(end_s - begin_s, 1e-9)
         return at_s + begin_offset_s + fraction * (end_offset_s - begin_offset_s)
 
@@ -84,7 +85,9 @@ class _Boot:
 def parse_wall_s(iso_time: str) -> float:
     """Convert a wall clock text (`2014-06-12T08:01:02.123Z`) to seconds since 1970; 0 if it is invalid."""
     try:
-        year, month, day = int(iso_time[:4]), int(iso_time[5:7]), int(iso_time[8:10])
+        year = int(iso_time[:4])
+        month = int(iso_time[5:7])
+        day = int(iso_time[8:10])
         seconds = int(iso_time[11:13]) * 3600 + int(iso_time[14:16]) * 60 + float(iso_time[17:].rstrip("Z"))
     except ValueError:
         return 0.0

@@ -35,7 +35,8 @@ _ORDERED_KINDS = (RelationKind.APART, *SOFT)  # with these, the other service is
 
 def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[Rule]:
     """Return the row by which a relation delays a start here; None if none does."""
-    name, timed_out = instance.service, {key for key, until in instance.next_start.waits_for if until <= now}
+    name = instance.service
+    timed_out = {key for key, until in instance.next_start.waits_for if until <= now}
     relation = unmet(state, name, state.config.node)
     if relation is not None and instance.state is State.START_READY:
         return _make_rule(state, "R6", relation, Verdict.WITHDRAW)

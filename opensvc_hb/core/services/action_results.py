@@ -198,7 +198,8 @@ def _stop_on_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
 def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     if _stop_on_cancel(turn, instance, "the start was cancelled; what it began is stopped"):
         return
-    if (requested_state := instance.pending_stop.requested_state) is not None:
+    requested_state = instance.pending_stop.requested_state
+    if requested_state is not None:
         reason = "an operator cancelled the start; what it began is stopped"
         begin_stop(turn, instance, Purpose.OPERATOR, requested_state, reason, kind="operator")
         return

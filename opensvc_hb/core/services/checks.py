@@ -31,9 +31,11 @@ def on_check_results(turn: Turn, event: ResourcesReported) -> None:
     instance = turn.instances.get(event.service)
     if instance is None or event.checks is None:
         return
-    health, required = instance.health, turn.config.services[event.service].required_checks
+    health = instance.health
+    required = turn.config.services[event.service].required_checks
     failed = [check for check in event.checks if check.status is ProbeStatus.DOWN and check.rid in required]
-    text, since = health.failed_check, None if failed else health.passing_since or turn.now
+    text = health.failed_check
+    since = None if failed else health.passing_since or turn.now
     if failed and not text.startswith(f"{failed[0].rid} "):  # keep the first text, to spare heartbeats
         text = f"{failed[0].rid} fails ({failed[0].detail})"
     # Clear the failure only if the check passes again in the next interval; half of one allows for jitter.

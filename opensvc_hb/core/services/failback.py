@@ -24,7 +24,9 @@ FAILBACK_RULE = "A6"
 
 def note_absent_nodes(turn: Turn, name: str) -> None:
     """Store the earlier nodes that are away while the service runs here; a stop clears them."""
-    instance, service, return_to = turn.instances[name], turn.config.services[name], set()
+    instance = turn.instances[name]
+    service = turn.config.services[name]
+    return_to = set()
     if service.failback_s and instance.state in {State.STARTING, *UP}:
         preferred = service.nodes[: service.nodes.index(turn.config.node)]
         away = (n for n in preferred if n in turn.peers and _is_absent(turn.current(), name, turn.peers[n]))

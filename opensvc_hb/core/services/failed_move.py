@@ -36,7 +36,9 @@ RULES = {
 
 def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> bool:
     """Apply the first rule that fits a stop which left something active; return False if none fits."""
-    state, name, service = turn.current(), instance.service, turn.config.services[instance.service]
+    state = turn.current()
+    name = instance.service
+    service = turn.config.services[instance.service]
     may_stay = state.shutdown.may_stay and action.success_state is State.STOPPED
     is_switch = action.purpose is Purpose.SWITCHOVER and instance.switchover.rule_id != "M15"
     is_planned = is_switch or (action.purpose is Purpose.LEAVE and may_stay)
@@ -50,7 +52,8 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
         return False
     if reservations.lease_loss(state, instance, turn.now) is not LeaseLoss.NONE:
         return False
-    until, limit_s = instance.pending_stop.retry_until or turn.now + STOP_RETRY_S, service.stop_limit_s
+    until = instance.pending_stop.retry_until or turn.now + STOP_RETRY_S
+    limit_s = service.stop_limit_s
     stop_hung = turn.now >= instance.since + limit_s / 2
     detail = event.detail or (f"it did not finish within {limit_s:g} s" if stop_hung else "")
     if turn.now < until:

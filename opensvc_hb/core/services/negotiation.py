@@ -77,7 +77,8 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
     service = config.services[instance.service]
     peer_entry = peer.table.get(instance.service)
     peer_state = peer_entry.state if peer_entry is not None else State.UNKNOWN
-    offer, switchover = instance.next_start.offer, instance.switchover
+    offer = instance.next_start.offer
+    switchover = instance.switchover
     may_take_over = peer.confirmed_dead or instance.next_start.takeover_requested
     same_nodes = lists_same_nodes(config, service, peer)
     same_order = same_nodes and len(config.nodes) <= 2  # whether both nodes surely rank each other alike

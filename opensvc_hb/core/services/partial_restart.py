@@ -28,7 +28,8 @@ from opensvc_hb.errors import ExitCode
 
 def probe_if_requested(turn: Turn, name: str) -> None:
     """Probe a started service if an operator has ordered `on` or `start` and no action is running."""
-    instance, file_digest = turn.instances[name], turn.config.services[name].file
+    instance = turn.instances[name]
+    file_digest = turn.config.services[name].file
     if file_digest and file_digest == instance.next_start.awaited_file and instance.state is State.STARTED:
         instance = turn.put(next_start.request_retry(next_start.await_service_file(instance, "")))
     has_no_action = instance.action is None and instance.verified and not turn.is_stopping

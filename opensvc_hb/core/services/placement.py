@@ -85,7 +85,8 @@ def is_due(turn: Turn, move: Optional[Move]) -> bool:
 def update_move(turn: Turn, name: str) -> None:
     """Record the wanted move of a service, and begin the move once it has been wanted for its delay."""
     instance = turn.instances[name]
-    move, old = wanted_move(turn.current(), instance, turn.now), instance.move
+    move = wanted_move(turn.current(), instance, turn.now)
+    old = instance.move
     if move is None:
         if old is not None:
             turn.put_quiet(replace(instance, move=None))
@@ -99,7 +100,8 @@ def update_move(turn: Turn, name: str) -> None:
         _begin_if_checked(turn, name, move)
     elif not is_same_move:
         text = f"{move.text}: it moves to {move.to} in {move.delay_s:.0f} s" if move.to else move.text
-        kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)
+        kind = "alarm" if move.is_alarm else "hold"
+        inputs = decision_inputs(turn, instance)
         turn.journal(name, kind, text, PLACEMENT_RULES[move.rule_id], move.rule_id, inputs)
 
 

@@ -25,7 +25,8 @@ from opensvc_hb.core.services.negotiation import make_situation
 from opensvc_hb.core.turn import Turn
 
 # How long before a peer's timeout the prefetch runs: a fraction of the timeout, capped in seconds.
-LEAD_TIMEOUT_SHARE, LEAD_MAX_S = 0.45, 1.2
+LEAD_TIMEOUT_SHARE = 0.45
+LEAD_MAX_S = 1.2
 PROBE_VALID_S = 8.0  # how long the result of an address probe stays valid
 PROBES_MAX = 100  # the most network probes per step, since each one needs a process
 

@@ -262,7 +262,8 @@ def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule:
     record = instance.monitored.resource(resource.rid)
     assert record.status is not None, "a row was found for it"
     restart_times = within_window(record.restarts, service.monitoring.restart_window_s, turn.now)
-    attempt_text, status_text = f"{len(restart_times) + 1}/{resource.restart_count_max}", record.status.value
+    attempt_text = f"{len(restart_times) + 1}/{resource.restart_count_max}"
+    status_text = record.status.value
     if record.status is ProbeStatus.STOPPED:
         attempt_text, record = "1/1", replace(record, status=None)  # a clean stop uses up no restart
     else:
@@ -271,7 +272,8 @@ def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule:
     _journal(turn, instance, resource, rule, message, "monitor")
     watch_state = replace(instance.monitored.with_resource(record), paused_until=None)
     instance = replace(instance, monitored=watch_state)
-    limit_s, deadline = service.start_limit_s, begin_by(turn, instance)
+    limit_s = service.start_limit_s
+    deadline = begin_by(turn, instance)
     details = {"rid": resource.rid, "attempt": attempt_text}
     turn.run(instance, ActionVerb.RESTART, Purpose.MONITOR, State.STARTED, limit_s, deadline, **details)
 

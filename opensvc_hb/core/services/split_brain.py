@@ -71,7 +71,8 @@ def settle_loser(turn: Turn, instance: Instance) -> Instance:
     """Set the state of a split brain's stopped loser; `heal = freeze` applies if the winner is heard."""
     # If the winner is known only from a record, such as a dead node's slot, the service stops but is never
     # frozen.
-    winner, pending_freeze = _heard_winner(turn, instance), instance.pending_stop.freeze
+    winner = _heard_winner(turn, instance)
+    pending_freeze = instance.pending_stop.freeze
     if winner is None or turn.config.policies.heal is HealPolicy.STOP:
         state = State.STOPPED if pending_freeze is None else State.FROZEN_STOP
         instance = replace(instance, freeze=pending_freeze)

@@ -28,7 +28,8 @@ WAIT_FRACTION = 0.5  # a parent waits for its children for at most this fraction
 
 def running_children(state: NodeState, names: Sequence[str]) -> list[Relation]:
     """Return the running children of these services, and theirs, that are not among these services."""
-    names_to_stop, children = list(names), []
+    names_to_stop = list(names)
+    children = []
     for name in names_to_stop:
         for relation in state.config.relations.named(name, RelationKind.CHILD):
             if not holds(state, relation, state.config.node, names_to_stop):

@@ -84,7 +84,8 @@ def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
-    target, pending = instance.target, instance.pending_stop
+    target = instance.target
+    pending = instance.pending_stop
     freeze = freeze_of(target) if target is not None and target.state is TargetState.OFF else pending.freeze
     end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
     final_state = None if pending.final_state is None else end_state

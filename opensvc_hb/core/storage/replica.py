@@ -148,7 +148,8 @@ def _is_slot_recent(peer: Peer, replica: Replica) -> bool:
 def write_permit(state: NodeState, name: str, now: float) -> MayWrite:
     """Return whether, and why, a service here may write while the other replica is disconnected."""
     instance = state.instances[name]
-    replica, peers = instance.replica, mirror_peers(state, instance)
+    replica = instance.replica
+    peers = mirror_peers(state, instance)
     if instance.state in _STOPPED_STATES:
         peer_runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
         return MayWrite.RUNS_THERE if peer_runs else MayWrite.NOT_WANTED

@@ -115,7 +115,8 @@ class _Model:
     def __init__(self, config: Config, has_watchdog: bool, can_query_power: bool) -> None:
         senders = (config.node, *config.peers)
         networks, disks = ([_devices(config, node, is_slot) for node in senders] for is_slot in (False, True))
-        self._networks, self._disks = min(networks, key=len), min(disks, key=len)
+        self._networks = min(networks, key=len)
+        self._disks = min(disks, key=len)
         # A path that only one node sends on does not keep the other node from being taken for dead.
         self._most_links = max(networks, key=len), max(disks, key=len)
         self._timeout_s = config.longest_timeout_s
@@ -211,7 +212,8 @@ class _Model:
         if self._can_fence and not self._uses_lease and not self._can_query_power:
             remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
-        after_s, remark = self._timeout_s, ""
+        after_s = self._timeout_s
+        remark = ""
         if not self._can_fence and not self._uses_lease:
             after_s = max(after_s, self._policies.wait_for_peer_s)
             remark = "it waits so long for the other one (wait_for_peer)"

@@ -22,7 +22,8 @@ def boot_wait_notes(config: Config) -> list[str]:
     """Return a warning if a booting node would not wait long enough for a peer's daemon to restart."""
     # A restarting daemon asks its peers to wait, but a node restored from a backup has missed that request.
     # With split-brain protection (a lease or fencing), that protection decides instead.
-    wait_s, restart_s = config.policies.wait_for_peer_s, config.policies.restart_within_s
+    wait_s = config.policies.wait_for_peer_s
+    restart_s = config.policies.restart_within_s
     if has_protection(config) or wait_s >= restart_s:
         return []
     return [
@@ -36,7 +37,8 @@ def service_count_notes(config: Config) -> list[str]:
     """Return advice if the timeout is short for the number of services."""
     # Measured in docs/performance.md: with a timeout of 1 s, 1000 services fail over and back even on slow
     # machines. With 0.3 s, a slow machine lost its lease while starting them, and kept restarting them.
-    count, timeout_s = len(config.services), config.longest_timeout_s
+    count = len(config.services)
+    timeout_s = config.longest_timeout_s
     min_timeout_s = math.ceil(10 * count / SERVICES_PER_TIMEOUT_S) / 10  # rounded up to 0.1 s
     if len(config.nodes) < 2 or timeout_s >= min_timeout_s:
         return []
@@ -53,9 +55,11 @@ def safety_notes(config: Config) -> list[str]:
     notes: list[str] = []
     if config.lease_links:
         device = config.lease_links[config.node].device
-        unheard, dead = "nobody hears", "the other node is dead"
+        unheard = "nobody hears"
+        dead = "the other node is dead"
         if len(config.nodes) > 2:
-            unheard, dead = "not all others hear", "these are dead (hbmgr confirm-dead NODE prevents that)"
+            unheard = "not all others hear"
+            dead = "these are dead (hbmgr confirm-dead NODE prevents that)"
         notes.append(
             f"lease on {device}: a node that {unheard}, and that cannot write there, ends its services, also "
             f"when {dead}"
@@ -103,7 +107,8 @@ def machine_pause_notes(config: Config) -> list[str]:
         return []
     if config.fenced >= set(config.peers):
         return []  # a paused node is powered off before its services start elsewhere
-    timeout_s, interval_s = config.longest_timeout_s, math.ceil(10 * config.beat_interval_s) / 10
+    timeout_s = config.longest_timeout_s
+    interval_s = math.ceil(10 * config.beat_interval_s) / 10
     max_gap_s = END_SHARE * timeout_s - interval_s
     text = (
         f"a pause of this whole machine (snapshot, move, fault) costs nothing up to {max_gap_s:.3g} s; after "

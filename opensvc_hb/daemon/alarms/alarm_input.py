@@ -27,7 +27,8 @@ class Severity(Enum):
     CHOSEN = "chosen"  # a person's order or declaration prevents a takeover
 
 
-ERROR, WARNING = Severity.ERROR, Severity.WARNING
+ERROR = Severity.ERROR
+WARNING = Severity.WARNING
 
 
 class Alarm(NamedTuple):

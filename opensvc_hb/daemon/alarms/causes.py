@@ -26,7 +26,8 @@ def failure_cause(detail_text: str, svcname: str) -> str:
     log_match = _LOG_LINE_RE.fullmatch(message)
     if not log_match:
         return message.removeprefix(f"{svcname.upper()} ")
-    rid, message = f"{log_match['family']}#{log_match['number']}".lower(), log_match["said"]
+    rid = f"{log_match['family']}#{log_match['number']}".lower()
+    message = log_match["said"]
     script_run = _SCRIPT_RESULT_PATTERN.fullmatch(message)
     if not script_run:
         return f"{rid}: {message}"

@@ -74,7 +74,8 @@ def with_confirm_dead(problem: str, *peers: str) -> Advice:
 
 def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -> Advice:
     """Return a rule's sentence with the cause, if known, and the command to type."""
-    service, peers = state.config.services[name], rivals(state, state.instances[name])
+    service = state.config.services[name]
+    peers = rivals(state, state.instances[name])
     if rule.id == CLAIM_REFUSED:
         for peer in peers:
             refusal = peer.claim.refusal or peer.claim.last_refusal if peer.claim is not None else ""
@@ -100,9 +101,11 @@ def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -
     command_intro, command = ADVICE_BY_RULE.get(rule.id, ("", ""))
     if rule.id == "O9" and state.instances[name].health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
-        command_intro, command = "to have it started:", "hbmgr stop {name}"
+        command_intro = "to have it started:"
+        command = "hbmgr stop {name}"
     elif rule.id == "O9" and NO_CARRIER in cause_text:
-        command_intro, command = "to have it where users reach it:", "hbmgr switch {name}"
+        command_intro = "to have it where users reach it:"
+        command = "hbmgr switch {name}"
     if not command:
         return rule_text, ""
     return f"{rule_text}; {command_intro.format(**placeholders)}".rstrip(), command.format(**placeholders)

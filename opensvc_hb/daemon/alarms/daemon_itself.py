@@ -27,7 +27,8 @@ def start_blocker_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 
 
 def stall_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
-    state, now = inputs.state, inputs.now
+    state = inputs.state
+    now = inputs.now
     if state.stalled_at is not None and now - state.stalled_at < STALL_ALARM_S:
         problem = f"this node was stalled for {state.stalled_s:.1f} s, {now - state.stalled_at:.0f} s ago"
         problem += ": it was paused, or is swapping; look:"

@@ -18,9 +18,11 @@ def fence_device_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     for node, fence_status in inputs.problems.fences.items():
         if fence_status.is_healthy:
             continue
-        text, severity = "could not be powered off, so nothing would be taken over from it", ERROR
+        text = "could not be powered off, so nothing would be taken over from it"
+        severity = ERROR
         if fence_status.can_power_off:
-            text, severity = "can be powered off, but not by all of its devices", WARNING
+            text = "can be powered off, but not by all of its devices"
+            severity = WARNING
         text = f"{node} {text} ({fence_status.text}): fix that, then:"
         yield Alarm("fence-device-fails", text, f"hbmgr fence test {node}", subject=node, severity=severity)
 
@@ -28,7 +30,8 @@ def fence_device_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 def etcd_mismatch_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report a live node that has never written to the etcd that this node uses."""
     for link in inputs.state.config.links:
-        peer, link_counters = inputs.state.peers.get(link.node), inputs.counters.get(link.id)
+        peer = inputs.state.peers.get(link.node)
+        link_counters = inputs.counters.get(link.id)
         if link.type is not LinkType.ETCD or peer is None or link_counters is None:
             continue
         daemon_just_started = inputs.now < inputs.state.started_at + 2 * link.timeout_s
@@ -49,11 +52,13 @@ def lost_disk_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             peers = [peer for peer in rivals(inputs.state, instance) if not holder_died(instance, peer)]
             silent = [peer.node for peer in peers if not any(link.up for link in peer.links.values())]
             node = " and ".join(silent or [peer.node for peer in peers])
-            msg = (
+            message = (
                 f"it was stopped here, and stays stopped until {node} and this node hear each other, or its "
                 f"disks are given back ({instance.freeze.reason}): repair the networks:"
             )
-            advice = with_confirm_dead(f"{msg} hbmgr links", *silent) if silent else (msg, "hbmgr links")
+            advice = (
+                with_confirm_dead(f"{message} hbmgr links", *silent) if silent else (message, "hbmgr links")
+            )
             yield Alarm("reservation-lost", *advice, name)
 
 

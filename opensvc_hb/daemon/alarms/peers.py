@@ -191,17 +191,20 @@ def _liveness_alarm(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
 
 def duplicate_name_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report a duplicate node name, this node's or a peer's: both machines and their peers do."""
-    state, name = inputs.state, inputs.state.config.node
+    state = inputs.state
+    name = inputs.state.config.node
     if state.dup_check is not None and state.dup_check.evidence_at is not None:
-        msg = f"another machine uses the name {name} ({state.dup_check.evidence}), so nothing starts here"
-        yield Alarm("duplicate-node", f"{msg}: rename one of the two; first type there:", _STOP, subject=name)
+        message = f"another machine uses the name {name} ({state.dup_check.evidence}), so nothing starts here"
+        yield Alarm(
+            "duplicate-node", f"{message}: rename one of the two; first type there:", _STOP, subject=name
+        )
     elif state.duplicates.seen_at is not None and inputs.now - state.duplicates.seen_at < DUPLICATE_ALARM_S:
-        msg = f"another machine sends heartbeats as {name}: rename it"
-        yield Alarm("duplicate-node", f"{msg}; first type there:", _STOP, subject=name)
+        message = f"another machine sends heartbeats as {name}: rename it"
+        yield Alarm("duplicate-node", f"{message}; first type there:", _STOP, subject=name)
     for peer in state.peers.values():
         if peer.duplicate_at is not None and inputs.now - peer.duplicate_at < DUPLICATE_ALARM_S:
-            msg = f"two machines use the name {peer.node}: rename the one that runs nothing"
-            yield Alarm("duplicate-node", f"{msg}; first type there:", _STOP, subject=peer.node)
+            message = f"two machines use the name {peer.node}: rename the one that runs nothing"
+            yield Alarm("duplicate-node", f"{message}; first type there:", _STOP, subject=peer.node)
 
 
 def takeovers(inputs: AlarmInput) -> Iterator[Alarm]:

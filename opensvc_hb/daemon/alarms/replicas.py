@@ -22,11 +22,11 @@ _SPLIT_BRAIN_TEXT = (
 )
 _RECOVERY_STEPS = """\
 {name}: {kept} {why}. What only {lost} has is lost in the last step: save it first.
-If nobody forced anything, they were only disconnected: "drbdadm adjust {res}" on both is all.
-    {lost}# drbdadm down {res} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {res}) /mnt
-    {lost}# umount /mnt; drbdadm adjust {res}
-    {lost}# drbdadm disconnect {res}; drbdadm connect --discard-my-data {res}
-    {kept}# drbdadm adjust {res}"""
+If nobody forced anything, they were only disconnected: "drbdadm adjust {resource}" on both is all.
+    {lost}# drbdadm down {resource} && mount -t ext4 -o ro,noload $(drbdadm sh-ll-dev {resource}) /mnt
+    {lost}# umount /mnt; drbdadm adjust {resource}
+    {lost}# drbdadm disconnect {resource}; drbdadm connect --discard-my-data {resource}
+    {kept}# drbdadm adjust {resource}"""
 
 
 def replica_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
@@ -58,8 +58,10 @@ def recovery_commands(state: NodeState) -> list[str]:
         survivor, victim = (peer_node, own_node) if runs_on_peer else (own_node, peer_node)
         is_up = runs_on_peer or instance.state in RUNNING
         note = "has the service, and its copy stays" if is_up else f"keeps its copy here, or {victim}: choose"
-        for res in state.config.services[name].replicates:
-            commands.append(_RECOVERY_STEPS.format(name=name, kept=survivor, lost=victim, res=res, why=note))
+        for resource in state.config.services[name].replicates:
+            commands.append(
+                _RECOVERY_STEPS.format(name=name, kept=survivor, lost=victim, resource=resource, why=note)
+            )
     return commands
 
 

@@ -91,7 +91,8 @@ def has_other_config(state: NodeState, peer: Peer) -> bool:
 
 
 def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Alarm]:
-    service, node = state.config.services[instance.service], peer.node
+    service = state.config.services[instance.service]
+    node = peer.node
     peer_entry = peer.table.get(instance.service)
     if instance.service in missing_services(state, peer):
         if service.file[:1] in ("", NO_FILE_PREFIX):
@@ -126,12 +127,14 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
         return Alarm("service-file-differs", text)
     runs_on_peer = peer_entry.state in _UP_STATES and instance.state not in _UP_STATES
     peer_text = f"{node}, where it runs," if runs_on_peer else node
-    sync, send_command = _SYNC_COMMAND.format(service.svcname), _copy_cmd(instance, service, node, file)
+    sync = _SYNC_COMMAND.format(service.svcname)
+    send_command = _copy_cmd(instance, service, node, file)
     has_mtimes = peer_entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
     mtimes = f"there {_format_time(peer_entry.file_mtime)}, here {_format_time(service.file_at)}"
     if service.file_at == peer_entry.file_mtime or not has_mtimes:
         advice = "if that is right, there:" if runs_on_peer else "if the one here is right:"
-        text, command = f"another version of {file}; {advice}", sync if runs_on_peer else send_command
+        text = f"another version of {file}; {advice}"
+        command = sync if runs_on_peer else send_command
     elif service.file_at > peer_entry.file_mtime:
         text = f"an older version of {file} ({mtimes}); if the one here is right:"
         command = f"{send_command} && ssh {node} {sync}" if runs_on_peer else send_command

@@ -49,16 +49,18 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
                 yield Alarm("stop-failed" if stop_failed else "start-failed", *advice_text, name, rule.id)
             else:
                 broken = summary(unmonitored_problems(state.config.services[name], instance))
-                msg, command = rule_advice(state, name, rule)
-                yield Alarm("service-rule", f"{broken or instance.state.name}: {msg}", command, name, rule.id)
+                message, command = rule_advice(state, name, rule)
+                yield Alarm(
+                    "service-rule", f"{broken or instance.state.name}: {message}", command, name, rule.id
+                )
         if instance.freeze is not None and instance.freeze.who == BY_SPLIT_BRAIN:
-            msg = "both nodes ran it, and it was stopped here: check its data, then type here:"
-            yield Alarm("frozen-after-split-brain", msg, f"hbmgr unfreeze {name}", name)
+            message = "both nodes ran it, and it was stopped here: check its data, then type here:"
+            yield Alarm("frozen-after-split-brain", message, f"hbmgr unfreeze {name}", name)
         if instance.freeze is not None and instance.freeze.who == FROZEN_BY_MONITOR:
-            msg = (
+            message = (
                 f"{instance.freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
             )
-            yield Alarm("frozen-by-monitor", msg, f"hbmgr unfreeze {name}", name)
+            yield Alarm("frozen-by-monitor", message, f"hbmgr unfreeze {name}", name)
         for check in (check for check in instance.health.checks if check.status is not ProbeStatus.UP):
             yield Alarm("check-failed", check_result_text(check), service=name, subject=check.rid)
         if instance.move is not None and instance.move.is_alarm:
@@ -70,8 +72,10 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
                 peer_candidates = candidates(state, name) if row.taker is not None else ()
                 reasons = "; ".join(candidate.why for candidate in peer_candidates if candidate.why)
                 suffix = f" ({reasons})" if reasons else ""
-                msg = f"{resource.rid} is {resource_record.status_text}{detail_text}: {row.sentence}{suffix}"
-                yield Alarm("resource-failed", msg, service=name, subject=f"{resource.rid} {row.id}")
+                message = (
+                    f"{resource.rid} is {resource_record.status_text}{detail_text}: {row.sentence}{suffix}"
+                )
+                yield Alarm("resource-failed", message, service=name, subject=f"{resource.rid} {row.id}")
 
 
 def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:
@@ -83,7 +87,8 @@ def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:
 
 def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Alarm:
     """Return the alarm for a failed start: its cause, the attempts so far, and the next retry."""
-    failure, name = instance.next_start.failure, instance.service
+    failure = instance.next_start.failure
+    name = instance.service
     assert failure is not None, "it is tried again"
     cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
     problem = f"its start failed here{f' ({cause_text})' if cause_text else ''}"
@@ -98,7 +103,8 @@ def earlier_failure_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report the nodes on which the last start of a service failed, until a start succeeds there."""
     state = inputs.state
     for name, instance in state.instances.items():
-        service, error = state.config.services[name], instance.next_start.last_error
+        service = state.config.services[name]
+        error = instance.next_start.last_error
         target_is_off = instance.target is not None and instance.target.state is TargetState.OFF
         if len(service.nodes) < 2 or target_is_off:
             continue
@@ -190,7 +196,8 @@ def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 
 def ignored_relation_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report circles, unknown names, and nodes that obey no relation."""
-    state, graph = inputs.state, inputs.state.config.relations
+    state = inputs.state
+    graph = inputs.state.config.relations
     ignored = [(cycle[0], cycle[1], CYCLE_ERROR.format(" -> ".join(cycle))) for cycle in graph.circles]
     for name, relations in graph.of.items():
         unknown = {related for _, related, _ in relations if is_unknown(state, related)}
@@ -228,7 +235,8 @@ def slow_action_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         if action.unready:
             continue
         running_s = inputs.now - action.started_at
-        verb, program = action.verb.value, inputs.problems.awaited_programs.get(name)
+        verb = action.verb.value
+        program = inputs.problems.awaited_programs.get(name)
         waiting_text = f", and waits for {program}" if program else ""
         text = f"its {verb} has run for {running_s:.0f} s{waiting_text}"
         time_left_text = f"it is ended in {max(0.0, limit_s - running_s):.0f} s ({verb}_timeout)"

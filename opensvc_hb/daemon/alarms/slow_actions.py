@@ -62,7 +62,8 @@ class SlowProgram(NamedTuple):
 def long_actions(state: NodeState, now: float) -> Iterator[tuple[str, Service, RunningAction, float]]:
     """Yield each start or stop that takes unusually long: hb name, service, action, and its time limit."""
     for name, instance in state.instances.items():
-        service, action = state.config.services.get(name), instance.action
+        service = state.config.services.get(name)
+        action = instance.action
         if service is not None and action is not None and action.verb in _VERBS and not action.awaited_child:
             limit_s = service.start_limit_s if action.verb is ActionVerb.START else service.stop_limit_s
             if now - action.started_at >= min(SLOW_ACTION_S, limit_s / 2):

@@ -97,7 +97,8 @@ _ERROR_FILE_PREFIX = re.compile(r"(?:[^:\s]*/)?(?P<svcname>[^/\s:]+?)(?:\.env|\.
 def _errors_by_name(agent_answer: DeclaredServices) -> dict[str, str]:
     error_by_name: dict[str, str] = {}
     for line in agent_answer.errors:
-        if match := _ERROR_FILE_PREFIX.match(line):
+        match = _ERROR_FILE_PREFIX.match(line)
+        if match:
             error_by_name.setdefault(match["svcname"], line)
     return error_by_name
 
@@ -151,12 +152,14 @@ def _nodes_digest(service: Service) -> str:
 
 def _config_digest(files: ClusterFiles, services: Mapping[str, Service]) -> bytes:
     """Return the digest that all nodes must agree on; it includes protocol, fencing and `lease = no`."""
-    settings, digest_lines = files.settings, []
+    settings = files.settings
+    digest_lines = []
     if settings.protocol is not Protocol.NATIVE:
         digest_lines.append(f"protocol {settings.protocol.value}\n")
     # All nodes must have the same fencing settings: a node that can be fenced, but cannot fence its peer, is
     # not protected against a second start of its services.
-    if fenced_nodes := sorted({device.node for device in settings.fences}):
+    fenced_nodes = sorted({device.node for device in settings.fences})
+    if fenced_nodes:
         digest_lines.append(f"fenced {' '.join(fenced_nodes)}\n")
     if settings.policies.lease is LeasePolicy.NO:
         digest_lines.append("lease no\n")

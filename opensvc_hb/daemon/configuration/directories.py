@@ -40,7 +40,8 @@ def separate_from_agent(root: Root) -> Root:
     Otherwise the files would be deleted when the agent is removed.
     """
     # Raises HbError if a file cannot be moved; the next attempt finds the files that were moved already.
-    own_dir, standard_dir = root.top / "etc" / OWN_DIR, root.top / "etc" / SHARED / "hb"
+    own_dir = root.top / "etc" / OWN_DIR
+    standard_dir = root.top / "etc" / SHARED / "hb"
     if own_dir.is_dir():
         _make_symlink(own_dir, standard_dir)
     if own_dir.is_dir() or find_agent(root.top) is None:

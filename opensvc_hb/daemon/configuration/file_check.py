@@ -32,14 +32,17 @@ class ConfigFileChecker(threading.Thread):
         self._last_files_state: object = None
 
     def check(self) -> None:
-        root, loaded = self._configuration.root, self._configuration.loaded
-        node, services = loaded.config.node, tuple(loaded.config.services.values())
+        root = self._configuration.root
+        loaded = self._configuration.loaded
+        node = loaded.config.node
+        services = tuple(loaded.config.services.values())
         try:
             files = read_cluster_files(root, node, check_host=False, may_be_late=lambda _link: True)
             if files.links != loaded.files.links:  # open the disks only if the links have changed
                 read_cluster_files(root, node, may_be_late=lambda _link: True)
             config = compose_config(node, files, services)
-            if lost := lost_protections(loaded.config, config, loaded.files.keyring, files.keyring):
+            lost = lost_protections(loaded.config, config, loaded.files.keyring, files.keyring)
+            if lost:
                 raise LostProtectionError(lost)
         except HbError as error:
             errors = tuple(limit_per_file(error.each_line()))
@@ -50,7 +53,8 @@ class ConfigFileChecker(threading.Thread):
                 # If the cluster files are unchanged, a full reload only clears the alarm of a refused edit.
                 self._configuration.reload(only_services=files != loaded.files)
             self._last_files_state = files_state
-        self.errors, self._last_errors = errors if self._last_errors else (), errors
+        self.errors = errors if self._last_errors else ()
+        self._last_errors = errors
 
     def run(self) -> None:
         while not self.closing.wait(CHECK_INTERVAL_S):

@@ -34,7 +34,8 @@ def lost_protections(
     if before.policies.takeover is TakeoverPolicy.ASK and new.policies.takeover is not TakeoverPolicy.ASK:
         lost.append("takeover = ask would be lost: nobody would be asked before a takeover (hb.conf)")
     for node in new.nodes:
-        old_link_count, new_links = len(before.links_from(node)), len(new.links_from(node))
+        old_link_count = len(before.links_from(node))
+        new_links = len(new.links_from(node))
         if new_links < old_link_count:
             lost.append(f"{node} would be heard on {new_links} instead of {old_link_count} paths (monitor)")
     if old_keys.cluster_id != new_keys.cluster_id or old_keys.sealing_key not in new_keys.keys:

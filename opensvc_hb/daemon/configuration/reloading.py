@@ -200,9 +200,11 @@ class ConfigReloader:
         dir_listing = directory_state(self.root)
         save_run_history(self.root, old.config, self.has_run)  # the agent reads this file in the next step
         agent_answer = query_services(self.runner)
-        node, now = old.config.node, self.clock()
+        node = old.config.node
+        now = self.clock()
         loaded = combine(self.root, node, files, agent_answer, old, now, self.forget_after_s, is_forced)
-        if errors := protocol_errors(self.root, files, loaded.config):
+        errors = protocol_errors(self.root, files, loaded.config)
+        if errors:
             self._refuse_reload(ConfigurationErrors(errors))
             return
         keyless_peers = self.peers_lacking_key(files.keyring.sealing_key.fingerprint)

@@ -24,7 +24,8 @@ def former_links(path: Path, config: Config, cluster: str) -> tuple[Link, ...]:
     except (OSError, ValueError, TypeError, KeyError):
         saved_links = []
     links = [link for link in config.links if not link.type.is_slot]
-    endpoints, addresses = {(link.address, link.port) for link in links}, {link.address for link in links}
+    endpoints = {(link.address, link.port) for link in links}
+    addresses = {link.address for link in links}
     former = [k for k in saved_links if k.node not in config.nodes and (k.address, k.port) not in endpoints]
     if any(link.node not in config.nodes for link in saved_links):
         former += [link for link in saved_links if link.node == config.node and link.address not in addresses]

@@ -290,14 +290,17 @@ def service_document(
 
 def _placement_status(state: NodeState, instance: Instance, now: float) -> Optional[st.RuleStatus]:
     """Return why a service moves or stays, or else that it is away from its first node."""
-    name, move, nodes = instance.service, instance.move, state.config.services[instance.service].nodes
+    name = instance.service
+    move = instance.move
+    nodes = state.config.services[instance.service].nodes
     if move is not None:
         move_text = f": it moves to {move.to} in {max(0.0, move.due_at - now):.0f} s" if move.to else ""
         return {"id": move.rule_id, "sentence": f"{move.text}{move_text}"}
     runs_elsewhere = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
     home_obstacle = start_obstacles(state, instance).get(nodes[0]) or relations.unmet(state, name, nodes[0])
     advice = "" if home_obstacle else f": hbmgr giveback {name}"
-    if check_failure := failed_check(state, name, nodes[0]):
+    check_failure = failed_check(state, name, nodes[0])
+    if check_failure:
         advice = f", where {check_failure}"
     return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if runs_elsewhere else None
 
@@ -379,7 +382,8 @@ def instance_document(
     state: NodeState, instance: Instance, verdict: Optional[ServiceVerdict] = None
 ) -> dict[str, Any]:
     """Return what `print status` needs to know of one service here."""
-    name, checks = instance.service, instance.health.checks
+    name = instance.service
+    checks = instance.health.checks
     return {
         "service": state.config.services[name].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,

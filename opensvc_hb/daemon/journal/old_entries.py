@@ -76,6 +76,7 @@ _PATTERNS_BY_KIND: Mapping[str, list[_Form]] = {
 def facts_from_text(record: JournalRecord) -> Facts:
     """Return the facts of an entry of an earlier release, read from its text."""
     for pattern, read_facts in _PATTERNS_BY_KIND.get(record.kind, [_STATE_CHANGE] if record.service else []):
-        if match := re.fullmatch(pattern, record.text):
+        match = re.fullmatch(pattern, record.text)
+        if match:
             return read_facts(record, match)
     return NO_FACTS

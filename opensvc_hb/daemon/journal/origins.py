@@ -24,7 +24,8 @@ class ServiceOrigins:
 
     def __init__(self, journal_path: Path, node: str) -> None:
         self.by_service: Mapping[str, Optional[Origin]] = {}
-        self._journal_path, self._node = journal_path, node
+        self._journal_path = journal_path
+        self._node = node
         self._history_builder = HistoryBuilder(limit=_RUNS_PER_SERVICE)  # uses the times of this boot's clock
         self._histories: dict[str, History] = {}  # each is kept until an entry may change it
         self._last_read_line = f'"after":"{BOOTED}"'.encode()  # reading begins at the last boot's first entry
@@ -41,7 +42,8 @@ class ServiceOrigins:
                 self._histories.pop(record.service, None)
                 if not record.service:  # an entry about a node may end the runs of all services
                     self._histories.clear()
-                self._last_read_line, newest_record = line, record
+                self._last_read_line = line
+                newest_record = record
         if newest_record is not None:
             to_wall_s = parse_wall_s(newest_record.wall) - newest_record.at_s
             for name in self._history_builder.services.keys() - self._histories.keys():

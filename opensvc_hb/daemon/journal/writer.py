@@ -175,7 +175,8 @@ class JournalWriter:
     def set_readers(self, reader_gids: tuple[int, ...]) -> None:
         """Change which groups may read the existing and future journal files."""
         if reader_gids != self.readers:
-            self.readers, self._is_acl_set = reader_gids, False
+            self.readers = reader_gids
+            self._is_acl_set = False
             self._grant_read_access()
 
     def _rotate_files(self) -> None:
@@ -195,7 +196,8 @@ class JournalThread:
     def __init__(
         self, writer: JournalWriter, queue_max: int = QUEUE_MAX, on_write: Callable[[], None] = lambda: None
     ) -> None:
-        self._writer, self._on_write = writer, on_write
+        self._writer = writer
+        self._on_write = on_write
         self._queue_max = queue_max
         self._changed = threading.Condition()
         self._queue: deque[JournalRecord] = deque()
@@ -254,7 +256,8 @@ class JournalThread:
                 pause_s = WRITE_RETRY_S if self._writer_statistics.unwritten else ALIVE_EVERY_S
                 with self._changed:
                     self._changed.wait_for(lambda: self._queue or self._on_written or self._stopping, pause_s)
-                    records, callbacks = list(self._queue), self._on_written
+                    records = list(self._queue)
+                    callbacks = self._on_written
                     self._queue.clear()
                     self._on_written = []
                     is_stopping = self._stopping

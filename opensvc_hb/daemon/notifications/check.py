@@ -10,7 +10,8 @@ from opensvc_hb.daemon.configuration.settings import Settings
 def notification_problems(settings: Settings) -> list[str]:
     """Return a line with a remedy for each unusable `notify` or `metrics_directory`; runs no command."""
     problems: list[str] = []
-    command, metrics_dir = settings.notify, settings.metrics_directory
+    command = settings.notify
+    metrics_dir = settings.metrics_directory
     if command is not None and not command.is_file():
         problems.append(f"hb.conf: hb.notify: {command}: there is no such file: nobody is told of a takeover")
     elif command is not None and not os.access(command, os.X_OK):

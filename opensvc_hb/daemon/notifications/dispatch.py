@@ -61,7 +61,8 @@ class EventDispatcher:
 
     def statistics(self) -> Optional[NotifyStatus]:
         """Return statistics of the notifications; None if no `notify` command is configured."""
-        command, stats = self._notifications.command, self._notifications.statistics()
+        command = self._notifications.command
+        stats = self._notifications.statistics()
         return None if command is None else cast(NotifyStatus, {"command": str(command), **asdict(stats)})
 
     @property

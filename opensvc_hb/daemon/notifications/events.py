@@ -21,7 +21,10 @@ from opensvc_hb.parsing.printable import printable, without_middle
 EVENT_FORMAT_VERSION = 1
 TEXT_CHARS_MAX = 2000  # characters in an event's text, which is one line
 SUBJECT_CHARS_MAX, DETAILS_CHARS_MAX = 60, 30_000  # characters in a summary's text, and in its details
-STATE_EVENT, ALARM, ALARM_OVER_EVENT, SUMMARY_EVENT = "state", "alarm", "alarm-over", "summary"
+STATE_EVENT = "state"
+ALARM = "alarm"
+ALARM_OVER_EVENT = "alarm-over"
+SUMMARY_EVENT = "summary"
 TAKEOVER_EVENT = "takeover"  # the event type for the begin, success or failure of a start after a node's loss
 # The states that a service passes through while its start is retried. They send no event; the alarm does.
 _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"})
@@ -60,7 +63,8 @@ def summary_of(events: Sequence[Event]) -> Event:
     alarms = sorted((event for event in events if event["event"] == ALARM), key=lambda e: e["severity"])
     # The subject line names the worst news: services that are down, else errors, else warnings.
     worst_events = [event for event in takeovers if event["to"] != "STARTED"] or takeovers or alarms or events
-    lead, count = worst_events[0], len(worst_events)
+    lead = worst_events[0]
+    count = len(worst_events)
     if takeovers:
         services = lead["svcname"] if count == 1 else f"{count} services"
         subject = f"takeover from {lead['peer']}: {services} {'up' if lead['to'] == 'STARTED' else 'DOWN'}"
@@ -81,7 +85,10 @@ class EventFilter:
     def event_for(self, record: JournalRecord, svcname: str) -> Optional[Event]:
         """Return the event of a journal record; None if no state has changed."""
         self._histories.add(record.at_s, record)
-        service, node, old_state, after = record.service, record.node, record.facts.before, record.facts.after
+        service = record.service
+        node = record.node
+        old_state = record.facts.before
+        after = record.facts.after
         if not service or record.kind in ("peer state", "adopt") or not after.isupper():
             return None
         if record.rule == RETRY_NOW_RULE:
@@ -130,7 +137,8 @@ class AlarmChanges:
         self.has_unconfirmed = len(self._sent) < len(active)
 
         def to_event(event_type: str, alarm: AlarmStatus) -> Event:
-            service, text = alarm["service"], alarm["text"]
+            service = alarm["service"]
+            text = alarm["text"]
             record = JournalRecord(at_s, wall_time, self._node, service, event_type, "", text, "")
             line = f"{service}: {text}" if service else text
             line, command = (line, alarm["command"]) if event_type == ALARM else (f"over: {line}", "")

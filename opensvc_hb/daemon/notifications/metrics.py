@@ -52,7 +52,9 @@ _METRIC_HELP = {
 
 def metrics_text(status: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
-    peers, lease, standby_nodes = status["peers"], status["lease"], status.get("standby", ())
+    peers = status["peers"]
+    lease = status["lease"]
+    standby_nodes = status.get("standby", ())
     notify_stats: Mapping[str, object] = status.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
     return _render_metrics(

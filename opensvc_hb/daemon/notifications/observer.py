@@ -62,7 +62,8 @@ class Observer:
     def use(self, directory: Optional[Path]) -> None:
         """Write the metrics file to this directory from now on, and delete the previous file."""
         with self._condition:
-            old_directory, self.directory = self.directory, directory
+            old_directory = self.directory
+            self.directory = directory
             if old_directory is not None and old_directory != directory:
                 self._obsolete_files.append(old_directory / FILE_NAME)
                 self.problem = ""
@@ -85,7 +86,8 @@ class Observer:
 
     def _send_summary(self) -> None:
         with self._condition:
-            now, events = boottime(), list(self._summary_buf.values())
+            now = boottime()
+            events = list(self._summary_buf.values())
             is_quiet = now >= self._last_evt_at + self.quiet_s and all(e["to"] != "STARTING" for e in events)
             if not events or not (is_quiet or self._stopping or now >= self._first_evt_at + SUMMARY_WITHIN_S):
                 return
@@ -140,7 +142,8 @@ class Observer:
             self.gather(event)
             self.notifications.put(event)
         try:
-            if (directory := self.directory) is not None:
+            directory = self.directory
+            if directory is not None:
                 metrics = metrics_text(status, wall_clock_s())
                 replace_file(directory / FILE_NAME, metrics.encode("utf-8", "backslashreplace"), mode=0o644)
             self.problem = ""

@@ -68,7 +68,8 @@ class NotificationQueue:
     def use(self, command: Optional[Path], user: str = "") -> None:
         """Send events to this command from now on, as this user; try the last lost event once more."""
         with self._lock:
-            self.command, self.user = command, user
+            self.command = command
+            self.user = user
             if command is None:
                 self._queued_events.clear()
                 self._stats = NotificationStats()

@@ -111,7 +111,8 @@ class OpenHaDetector:
             now = self.clock()
             if now - self._scanned_at >= SCAN_CACHE_S:
                 self._scanned_at = now
-                old_warnings, self._warnings = self._warnings, self._find_warnings()
+                old_warnings = self._warnings
+                self._warnings = self._find_warnings()
                 for alarm in self._warnings:
                     if alarm not in old_warnings:
                         log.error("%s", alarm.line)

@@ -66,7 +66,8 @@ class StateFiles:
         if self._compat_dir is None:
             return
         with self._condition:
-            old_state, self._node_state = self._node_state, state
+            old_state = self._node_state
+            self._node_state = state
             if old_state is None or not _gives_same_files(old_state, state):
                 self._has_new_state = True
                 self._condition.notify()
@@ -101,7 +102,9 @@ class StateFiles:
                 with self._condition:
                     self._condition.wait_for(lambda: self._has_new_state or self._is_closing, self._sleep_s())
                     self._has_new_state = False
-                    compat_dir, state, is_closing = self._compat_dir, self._node_state, self._is_closing
+                    compat_dir = self._compat_dir
+                    state = self._node_state
+                    is_closing = self._is_closing
                 if compat_dir is not None and state is not None:
                     self._write_states(compat_dir, states_to_write(state))
         except Exception:  # log unexpected errors; the only harm is that scripts read old states

@@ -44,7 +44,8 @@ class DaemonLock:
 
     def release(self) -> None:
         """Release the lock, so that another daemon can start; process exit also releases it."""
-        lock_fds, self._lock_fds = self._lock_fds, ()
+        lock_fds = self._lock_fds
+        self._lock_fds = ()
         for lock_fd in lock_fds:
             os.close(lock_fd)
 

@@ -55,7 +55,8 @@ class Inherited:
         """Return the events that the event loop gets before all others."""
         found_guardian = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
         lease = (None, 0.0, ()) if found_guardian is None else found_guardian.lease
-        new_boot, config = bool(self.new_boot_id), loaded.config
+        new_boot = bool(self.new_boot_id)
+        config = loaded.config
         started = DaemonStarted(config, self.stored, new_boot, *lease, loaded.complete, first_start=new_boot)
         action_reports = () if found_guardian is None else found_guardian.reports
         reset_events = () if self.reset is None else (self.reset,)

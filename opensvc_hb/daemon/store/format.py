@@ -126,14 +126,16 @@ class RecordCache:
 
     def encode(self, instances: Mapping[str, StoredInstance]) -> str:
         """Return the records as one JSON object, without shortening their texts."""
-        names, new_instances = list(instances), list(instances.values())
+        names = list(instances)
+        new_instances = list(instances.values())
         changed_indexes: Iterable[int] = range(len(names))
         if names == self._service_names:
             # `compress` avoids a Python loop: a takeover of 1000 services compares all records at each write
             changed_indexes = compress(changed_indexes, map(is_not, self._instances, new_instances))
         else:
             self._instance_jsons = [""] * len(names)
-        self._service_names, self._instances = names, new_instances
+        self._service_names = names
+        self._instances = new_instances
         for index in changed_indexes:
             self._instance_jsons[index] = _instance_entry(names[index], new_instances[index], None)
         return "{" + ",".join(self._instance_jsons) + "}"
@@ -293,9 +295,11 @@ def valid_copies(file_bytes: bytes) -> list[Copy]:
 def parse_store(raw_bytes: bytes) -> StoreContent:
     """Find the newest valid copy in the bytes of a whole store."""
     copy1, copy2, copy_size = _decode_copies(raw_bytes)
-    newest_index, newest = 0, copy1
+    newest_index = 0
+    newest = copy1
     if isinstance(copy2, Copy) and not (isinstance(copy1, Copy) and copy1.generation > copy2.generation):
-        newest_index, newest = 1, copy2
+        newest_index = 1
+        newest = copy2
     if isinstance(newest, Copy):
         if len(raw_bytes) == 2 * newest.copy_size:
             return StoreContent(newest.copy_size, newest_index, newest, has_right_size=True)

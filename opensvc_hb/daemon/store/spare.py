@@ -71,7 +71,8 @@ class SpareStore:
             self._load_read_only()
         spare_copy = decode_copy(bytes_of(self.spare))
         if isinstance(spare_copy, Copy) and spare_copy.generation >= self._generation:
-            self._stored_state, self._generation = spare_copy.stored, spare_copy.generation
+            self._stored_state = spare_copy.stored
+            self._generation = spare_copy.generation
 
     def read(self) -> Stored:
         """Return the newest record, whether it was read at startup or written since."""
@@ -139,7 +140,8 @@ class SpareStore:
         """Read a store that cannot be opened for writing; its newest copy may be only in the page cache."""
         store_copies = sorted(valid_copies(bytes_of(self.path)), key=lambda copy: copy.generation)
         if store_copies:
-            self._stored_state, self._generation = store_copies[-1].stored, store_copies[-1].generation
+            self._stored_state = store_copies[-1].stored
+            self._generation = store_copies[-1].generation
         elif self.path.exists():
             self.damaged = f"{self.path}: it has no valid copy, and cannot be written"
         self._on_disk = [copy.stored for copy in store_copies] or [Stored()]

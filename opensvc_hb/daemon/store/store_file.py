@@ -133,10 +133,13 @@ class Store:
             self.fresh = True
             self._replace_file(copy_size_for(service_count), None)
             return
-        self.fresh, self.damaged = on_disk.is_never_written, on_disk.damaged
-        self._copy_size, self._newest_copy_index = on_disk.copy_size, on_disk.newest_index
+        self.fresh = on_disk.is_never_written
+        self.damaged = on_disk.damaged
+        self._copy_size = on_disk.copy_size
+        self._newest_copy_index = on_disk.newest_index
         if on_disk.copy is not None:
-            self._generation, self._stored_state = on_disk.copy.generation, on_disk.copy.stored
+            self._generation = on_disk.copy.generation
+            self._stored_state = on_disk.copy.stored
         if not on_disk.has_right_size:
             stored, old_size = (on_disk.copy.stored, on_disk.copy_size) if on_disk.copy else (None, 0)
             self._replace_file(max(copy_size_for(service_count), old_size), stored)
@@ -192,7 +195,8 @@ class Store:
         if not self._adopt_file(copy_size):
             reason = problem.error.strerror if problem else "it was replaced meanwhile"
             raise StoreError(self.path, f"cannot be made with {2 * copy_size} bytes: {reason}") from problem
-        self._copy_size, self._generation = copy_size, generation
+        self._copy_size = copy_size
+        self._generation = generation
         self._newest_copy_index = 1 if stored_state is None else 0
         if stored_state is not None:
             self._stored_state = stored_state

@@ -113,8 +113,10 @@ class StoreThread:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._to_write or self._reserve_count or self._is_closing)
-                queued_write, self._to_write = self._to_write, None
-                service_count, self._reserve_count = self._reserve_count, None
+                queued_write = self._to_write
+                self._to_write = None
+                service_count = self._reserve_count
+                self._reserve_count = None
                 if queued_write is None and service_count is None:
                     self.store.close()
                     return
@@ -122,7 +124,8 @@ class StoreThread:
             if service_count is not None:
                 self._reserve_space(service_count)
             problem = self._write_record(queued_write[1]) if queued_write is not None else self._write_error
-            if (elapsed_s := self.clock() - write_began_at) > SLOW_WRITE_S:
+            elapsed_s = self.clock() - write_began_at
+            if elapsed_s > SLOW_WRITE_S:
                 log_format = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
                 log.warning(log_format, self.store.path, elapsed_s)
             with self._changed:

@@ -155,7 +155,8 @@ class FenceManager:
     def follow(self, state: NodeState) -> None:
         """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
         for node, power_off in list(self._fenced.items()):
-            heard_at, peer = self.heard_at(node), state.peers.get(node)
+            heard_at = self.heard_at(node)
+            peer = state.peers.get(node)
             if peer is None or heard_at is None or heard_at < power_off.at + LATE_BEAT_S:
                 continue
             del self._fenced[node]
@@ -168,7 +169,8 @@ class FenceManager:
     def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
         """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
         if isinstance(effect, fx.CancelFencing):
-            if (cancel := self._cancel_tokens.get(effect.token)) is not None:
+            cancel = self._cancel_tokens.get(effect.token)
+            if cancel is not None:
                 cancel.cancel()
             return
         cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
@@ -208,7 +210,8 @@ class FenceManager:
                 if self._is_closed:
                     return
                 self._is_poll_due = False
-                false_offs, self._false_off_reports = self._false_off_reports, {}
+                false_offs = self._false_off_reports
+                self._false_off_reports = {}
                 nodes: tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
             for node, power in false_offs.items():
                 self.history.record_failure(self._devices_for(node), power)

@@ -68,8 +68,10 @@ class NodeHealth:
     def check(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
         self.shorten_outputs()
-        self.folder_problem, self.processes = self.check_folders(), fork_error()
-        problem, old_problem = self.why_start_may_fail(self.folder_problem), self._last_problem
+        self.folder_problem = self.check_folders()
+        self.processes = fork_error()
+        problem = self.why_start_may_fail(self.folder_problem)
+        old_problem = self._last_problem
         self._last_problem = problem
         if bool(problem) is bool(old_problem) is not bool(self._reported_problem):
             self._reported_problem = problem

@@ -118,7 +118,8 @@ class ReservationWatch:
 
     def _next_request(self) -> Optional[bytes]:
         """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
-        wanted_disks, sent_disks = self._disks, self._last_sent
+        wanted_disks = self._disks
+        sent_disks = self._last_sent
         self._last_sent = wanted_disks if wanted_disks.services else None
         if not wanted_disks.services:
             return None
@@ -140,7 +141,8 @@ class ReservationWatch:
         name = name_by_watch.get((result_json["svcname"], result_json["epoch"], result_json["how"]))
         if name is None:
             return
-        detail, epoch = str(result_json["what"]), int(str(result_json["epoch"]))
+        detail = str(result_json["what"])
+        epoch = int(str(result_json["epoch"]))
         if result_json["how"] in _REPLICA_MODES and detail.startswith("{"):
             wall_time = time.strftime("%Y-%m-%d %H:%M")
             self._put_event(ReplicaReported(name, wall=wall_time, **json.loads(detail)))

@@ -112,7 +112,8 @@ class StatusCache:
 
     def fresh(self) -> Mapping[str, FreshStatus]:
         """Return the latest status documents by svcname; services without a document are omitted."""
-        documents, now = self._snapshot.items(), self.clock()
+        documents = self._snapshot.items()
+        now = self.clock()
         return {name: FreshStatus(doc.parse_json(), max(0.0, now - doc.began_at)) for name, doc in documents}
 
     def alarms(self) -> list[Alarm]:
@@ -173,7 +174,8 @@ class StatusCache:
         if self._probe_errors.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
-        old, (document_text, _, timestamps) = self._statuses.get(answer.svcname), answer.text.partition("\n")
+        old = self._statuses.get(answer.svcname)
+        (document_text, _, timestamps) = answer.text.partition("\n")
         if old is not None and (old.content, old.report.service) == (document_text, name):  # nothing changed
             cached_doc = replace(old, timestamps_line=timestamps, began_at=began_at - answer.age_s)
         else:
@@ -197,6 +199,7 @@ class StatusCache:
         if self._is_snapshot_stale:
             self._is_snapshot_stale = False
             self._snapshot = MappingProxyType(dict(self._statuses))
-        reports, self._pending_reports = self._pending_reports, []
+        reports = self._pending_reports
+        self._pending_reports = []
         for report in reports:
             self.on_report(report)

@@ -157,7 +157,8 @@ class StatusSchedule:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
         # A quick service counts as slow only after two slow checks in a row, because a single one may be
         # caused by a busy node, or by other services whose results arrived at the same time.
-        probe_s, probe_group.last_result_at = now - probe_group.last_result_at, now
+        probe_s = now - probe_group.last_result_at
+        probe_group.last_result_at = now
         if probe_s <= QUICK_CHECK_S and was_evaluated:
             self._quick_names.add(svcname)
             self._slow_once.discard(svcname)

@@ -72,7 +72,8 @@ class DioCarrier(SlotCarrier):
     def _check_before_write(self) -> None:
         """Raise OSError if the first write would damage anything but a heartbeat's slot."""
         slot_content = self.read()
-        neighbours, device = self.wire_format.neighbour_slots, self.link.device
+        neighbours = self.wire_format.neighbour_slots
+        device = self.link.device
         problem = foreign_data_at(self.read_blocks, self.extent, neighbours, self.link.node, self.cluster_tag)
         if problem:
             remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"

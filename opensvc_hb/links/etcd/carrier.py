@@ -75,7 +75,8 @@ class EtcdCarrier(SlotCarrier):
         self.close()
         self.note = ""
         self._role = role
-        urls, limit_s = self.link.device.split(","), min(REQUEST_SHARE * self.link.timeout_s, REQUEST_MAX_S)
+        urls = self.link.device.split(",")
+        limit_s = min(REQUEST_SHARE * self.link.timeout_s, REQUEST_MAX_S)
         self._client = EtcdClient(
             urls, self._access, limit_s, self._addresses, identity=self._identity, distrust_s=self._distrust_s
         )
@@ -112,7 +113,8 @@ class EtcdCarrier(SlotCarrier):
         request = {"compare": [self._if_unchanged()], "success": [put_op, *peer_reads], "failure": [read_op]}
         reply = self._send_request("kv/txn", request)
         if reply.get("succeeded"):
-            self._revision, self._slot_content = int(reply["header"]["revision"]), slot_content
+            self._revision = int(reply["header"]["revision"])
+            self._slot_content = slot_content
             self._identity.record_revision(self._revision, writes=1)
             if self._identity.awaits_peer_writes:
                 peer_kvs = [kv["response_range"].get("kvs") for kv in reply["responses"][1:]]
@@ -136,7 +138,8 @@ class EtcdCarrier(SlotCarrier):
     def close(self) -> None:
         self._revision = None
         if self._client is not None:
-            client, self._client = self._client, None
+            client = self._client
+            self._client = None
             client.close()
 
     def _send_request(self, path: str, request: dict[str, Any]) -> dict[str, Any]:

@@ -123,7 +123,8 @@ class EtcdClient:
             try:
                 return self._request_current(path, request_body, try_until)
             except WrongClusterError as error:
-                explanation, cluster_errors[self.url] = str(error.strerror), error
+                explanation = str(error.strerror)
+                cluster_errors[self.url] = error
                 url_errors[self.url] = explanation.partition(": ")[2]
                 if len(cluster_errors) == len(self.urls):
                     self.close()
@@ -172,7 +173,8 @@ class EtcdClient:
 
     def _connect(self, deadline: float) -> None:
         url_parts = urlsplit(self.url)
-        host, port = url_parts.hostname or "", url_parts.port or 0
+        host = url_parts.hostname or ""
+        port = url_parts.port or 0
         sock = self._open_socket(host, port, deadline)
         if url_parts.scheme == "https":
             if self._ssl_context is None:

@@ -60,7 +60,8 @@ class EtcdIdentity:
         self._replacement_text = ""
         self._replaced_at = 0.0
         self._forget_etcd()
-        self._is_new_etcd, self.awaits_peer_writes = False, self._endpoint.is_doubted
+        self._is_new_etcd = False
+        self.awaits_peer_writes = self._endpoint.is_doubted
 
     def _forget_etcd(self) -> None:
         self._cluster_id = ""
@@ -109,7 +110,8 @@ class EtcdIdentity:
         if write_count < self._key_write_count:
             self._record_replacement(KEY_REPLACED_TEXT)
         elif self._is_new_etcd:
-            self._inherited_revision, self._is_new_etcd = revision, False
+            self._inherited_revision = revision
+            self._is_new_etcd = False
         self._key_write_count = write_count
 
     def distrust_reason(self, distrust_s: float) -> str:

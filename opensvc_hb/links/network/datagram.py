@@ -110,7 +110,8 @@ class DatagramCarrier(SocketCarrier):
         except OSError:
             sock.close()
             raise
-        self._socket, self._drop_count = sock, 0
+        self._socket = sock
+        self._drop_count = 0
 
     def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
         """Prepare a socket for `write`; by default routing chooses the interface."""
@@ -138,7 +139,8 @@ class DatagramCarrier(SocketCarrier):
             if dropped_kinds is None:
                 socket_filter.detach_filter(sock)
                 return (self._drop_count - old_drop_count) % (1 << 32)
-            tags, accepts_openha = (self.cluster_tag, link_tag(self.link.id)), self.wire_format.accepts_openha
+            tags = (self.cluster_tag, link_tag(self.link.id))
+            accepts_openha = self.wire_format.accepts_openha
             bpf_program = socket_filter.build_filter(*tags, self.link.node, dropped_kinds, accepts_openha)
             socket_filter.attach_filter(sock, bpf_program)
         except OSError as error:

@@ -48,7 +48,8 @@ class FloodGate:
         if reason not in _FILTERABLE_REASONS or self.filter_ends_at is not None:
             return
         if now >= self._window_began_at + self._window_s:
-            self._window_began_at, self._rejected_count = now, 0
+            self._window_began_at = now
+            self._rejected_count = 0
         self._rejected_count += 1
         if self._rejected_count < FLOOD_THRESHOLD:
             return
@@ -64,7 +65,8 @@ class FloodGate:
         """Remove the filter when its time is over; return how many datagrams the kernel has dropped."""
         if self.filter_ends_at is None or now < self.filter_ends_at:
             return 0
-        self.filter_ends_at, self._window_began_at = None, -math.inf
+        self.filter_ends_at = None
+        self._window_began_at = -math.inf
         return self._set_filter(None)
 
     def wait_s(self, now: float) -> float:

@@ -86,9 +86,13 @@ class MulticastCarrier(DatagramCarrier):
         # interfaces, and may block on a busy machine. `socket.setsockopt` would hold the GIL meanwhile, and
         # stall all threads of this daemon, including the heartbeat senders.
         if self.is_ipv6:
-            ip_level, add_op, drop_op = socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, socket.IPV6_LEAVE_GROUP
+            ip_level = socket.IPPROTO_IPV6
+            add_op = socket.IPV6_JOIN_GROUP
+            drop_op = socket.IPV6_LEAVE_GROUP
         else:
-            ip_level, add_op, drop_op = socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.IP_DROP_MEMBERSHIP
+            ip_level = socket.IPPROTO_IP
+            add_op = socket.IP_ADD_MEMBERSHIP
+            drop_op = socket.IP_DROP_MEMBERSHIP
         mreq = self._pack_mreq(self._interface_index)
         if libc().setsockopt(sock.fileno(), ip_level, add_op if is_member else drop_op, mreq, len(mreq)) != 0:
             raise last_error()

@@ -25,12 +25,15 @@ from opensvc_hb.links.network.multicast import MulticastCarrier
 CARRIER_POLL_SHARE = 0.1  # the interface is checked for a pulled cable at this fraction of the timeout
 
 # From linux/if_ether.h, linux/sockios.h and linux/if.h.
-_ETH_P_IP, _ETH_P_IPV6 = 0x0800, 0x86DD
+_ETH_P_IP = 0x0800
+_ETH_P_IPV6 = 0x86DD
 _SIOCGIFFLAGS = 0x8913
 _IFF_RUNNING = 0x40
 
 # BPF instructions: load after the IPv4 header, load the length of that header, test bits.
-_BPF_LD_HALF_IND, _BPF_LDX_IP_LEN, _BPF_JSET = 0x48, 0xB1, 0x45
+_BPF_LD_HALF_IND = 0x48
+_BPF_LDX_IP_LEN = 0xB1
+_BPF_JSET = 0x45
 
 _UDP = 17
 _UDP_HEADER_BYTES = 8

@@ -22,12 +22,19 @@ from opensvc_hb.links.openha.packet import PACKET_BYTES
 from opensvc_hb.links.wire import codec
 
 # From asm-generic/socket.h; the socket module does not name them.
-_SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
+_SO_ATTACH_FILTER = 26
+_SO_DETACH_FILTER = 27
+_SO_MEMINFO = 55
 # The result of SO_MEMINFO (linux/sock_diag.h); its last number counts the socket's dropped datagrams.
 _MEMINFO = struct.Struct("9I")
 
-_BPF_LD_LEN, LOAD_WORD, LOAD_HALF, LOAD_BYTE = 0x80, 0x20, 0x28, 0x30
-_BPF_JEQ, _BPF_JGE, RETURN = 0x15, 0x35, 0x06
+_BPF_LD_LEN = 0x80
+LOAD_WORD = 0x20
+LOAD_HALF = 0x28
+LOAD_BYTE = 0x30
+_BPF_JEQ = 0x15
+_BPF_JGE = 0x35
+RETURN = 0x06
 _LOADS = {4: LOAD_WORD, 2: LOAD_HALF, 1: LOAD_BYTE}
 _BPF_INSTRUCTION = struct.Struct("HBBI")
 _UDP_HEADER_BYTES = 8
@@ -82,7 +89,8 @@ def _drop_unless(offset: int, expected: bytes) -> list[BpfInstruction]:
     while expected:
         size = next(load_size for load_size in _LOADS if load_size <= len(expected))
         bpf_code += require(_LOADS[size], _UDP_HEADER_BYTES + offset, int.from_bytes(expected[:size], "big"))
-        offset, expected = offset + size, expected[size:]
+        offset = offset + size
+        expected = expected[size:]
     return bpf_code
 
 

@@ -144,7 +144,8 @@ class OpenHaReader:
         # A native beat without a packet is accepted too, if this link reads native beats.
         packet, native_bytes = openha_packet.split(datagram)
         if native_bytes is None and len(datagram) < PACKET_BYTES and datagram.startswith(MAGIC):
-            packet, native_bytes = b"", datagram
+            packet = b""
+            native_bytes = datagram
         if native_bytes is None or self._opener is None:
             return (self.decode_packet(packet),)
         open_result = self._opener.open(native_bytes)

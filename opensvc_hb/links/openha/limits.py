@@ -82,11 +82,13 @@ def check_services(svcnames: Iterable[str], protocol: Protocol, path: str) -> tu
     # `protocol` is the one set in hb.conf; OpenHA's limits do not apply to the native protocol.
     if protocol is Protocol.NATIVE:
         return ()
-    services, problems = list(svcnames), []
+    services = list(svcnames)
+    problems = []
     if len(services) > packet.SERVICES_MAX:
         problems.append(f"{packet.SERVICES_MAX} services, this node has {len(services)}: have fewer of them")
     for name in services:
-        if (name_length := len(name.encode())) > packet.SERVICE_NAME_MAX_BYTES:
+        name_length = len(name.encode())
+        if name_length > packet.SERVICE_NAME_MAX_BYTES:
             name_limit_text = f"service names of {packet.SERVICE_NAME_MAX_BYTES} bytes"
             problems.append(f"{name_limit_text}, {name} has {name_length}: give it a shorter one")
     remedy_text = "or set protocol = native once no node runs the C program"

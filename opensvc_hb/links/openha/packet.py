@@ -44,7 +44,8 @@ NODE_NAME_MAX_BYTES = 127
 _ZEROED_STATE_COUNT = 16
 
 # The range of a plausible wall clock in a packet, in seconds since 1970: no packet predates OpenHA.
-_MIN_WALL_S, _MAX_WALL_S = 1_000_000_000, 0xF0000000
+_MIN_WALL_S = 1_000_000_000
+_MAX_WALL_S = 0xF0000000
 
 _PACKET_HEAD = struct.Struct("<128sii5s15s")
 _NAMES_OFFSET = _PACKET_HEAD.size
@@ -84,7 +85,8 @@ def encode(packet: OpenHaPacket) -> bytes:
     packet_bytes = bytearray(PACKET_BYTES)
     node_bytes = packet.node.encode()
     assert 0 < len(node_bytes) <= NODE_NAME_MAX_BYTES, "a node name fits, with its terminator"
-    port, address = packet.port.encode(), packet.address.encode()
+    port = packet.port.encode()
+    address = packet.address.encode()
     _PACKET_HEAD.pack_into(packet_bytes, 0, node_bytes, packet.up, 0, port, address)
     unused_states = [
         State.UNKNOWN if packet.is_cleared and index >= _ZEROED_STATE_COUNT else State.STOPPED
@@ -130,7 +132,9 @@ def decode(packet_bytes: bytes) -> Union[OpenHaPacket, Rejected]:
         services.append((name, State(states[index])))
     hostid, elapsed, pid = _PACKET_TAIL.unpack_from(packet_bytes, _TAIL_OFFSET)
     tail_states = states[max(len(services), _ZEROED_STATE_COUNT) :]
-    port, address, is_cleared = _decode_text(port), _decode_text(address), not tail_states or any(tail_states)
+    port = _decode_text(port)
+    address = _decode_text(address)
+    is_cleared = not tail_states or any(tail_states)
     return OpenHaPacket(node, tuple(services), elapsed, pid, hostid, port, address, is_up, is_cleared)
 
 

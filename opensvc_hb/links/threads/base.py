@@ -122,7 +122,8 @@ class LinkThread(ABC):
         self._close_carrier()
 
     def _open_carrier(self) -> None:
-        if veto_reason := self.veto():
+        veto_reason = self.veto()
+        if veto_reason:
             raise OSError(errno.EBUSY, veto_reason)
         self._carrier.open(self._role)
 
@@ -176,7 +177,8 @@ class LinkThread(ABC):
 
     def _publish_counts(self) -> None:
         """Publish the current counters to other threads atomically."""
-        reject_counts, is_failing = MappingProxyType(dict(self._reject_counts)), bool(self._failure_reason)
+        reject_counts = MappingProxyType(dict(self._reject_counts))
+        is_failing = bool(self._failure_reason)
         self.counters = replace(self._counts, rejected=reject_counts, failing=is_failing, note=self._note())
 
 

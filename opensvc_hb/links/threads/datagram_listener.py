@@ -65,7 +65,8 @@ class DatagramListener(Listener):
             self._process_datagram(arrival, max(self._clock() - arrival.age_s, self._socket_empty_at))
         refresh_every_s = self._udp_carrier.refresh_every_s
         now = self._clock()
-        if dropped_count := self._flood_gate.update(now):
+        dropped_count = self._flood_gate.update(now)
+        if dropped_count:
             self._reject_counts[RejectReason.FLOOD] += dropped_count
         # A refresh must not delay the answer to a drain request.
         if refresh_every_s is not None and now >= self._refresh_at and not read_backlog:

@@ -62,7 +62,8 @@ def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> Car
 
 def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkContext) -> Sender:
     """Return the sender for one of this node's links."""
-    put_event, clock = context.put, context.clock
+    put_event = context.put
+    clock = context.clock
     is_native = context.protocol is Protocol.NATIVE
     writer = OpenHaWriter(link, context.host, context.service_order)
     sealer = None
@@ -83,7 +84,8 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkC
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:
     """Return the listener for a link of another node."""
-    put_event, clock = ctx.put, ctx.clock
+    put_event = ctx.put
+    clock = ctx.clock
     opener: Optional[Opener] = None
     if ctx.protocol is not Protocol.OPENHA:
         table_decoder = ctx.decoders[link.node]

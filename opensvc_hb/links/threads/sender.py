@@ -70,7 +70,8 @@ class BeatMailbox:
             if not self._wakeup.wait(None if deadline is None else deadline - time.monotonic()):
                 break
         with self._lock:
-            taken_beat, self._queued_beat = self._queued_beat, None
+            taken_beat = self._queued_beat
+            self._queued_beat = None
             return taken_beat
 
     def close(self) -> None:
@@ -114,7 +115,8 @@ class Sender(LinkThread):
             if self._stop_event.is_set():
                 self._send_last_beat(taken_beat)
                 return
-            if outgoing := taken_beat or self._due_beat():
+            outgoing = taken_beat or self._due_beat()
+            if outgoing:
                 self._send_beat(outgoing)
 
     def _send_last_beat(self, outgoing: Optional[OutgoingBeat]) -> None:

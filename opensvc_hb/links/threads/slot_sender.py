@@ -163,7 +163,8 @@ class SlotSender(Sender):
         slot_content = self._make_slot_prefix(queued.beat) + slot
         self._check_other_writer()
         write_and_read_back(self._slot, slot_content)
-        self._last_written, self._last_id = slot_content, (queued.beat.incarnation, queued.beat.sequence)
+        self._last_written = slot_content
+        self._last_id = (queued.beat.incarnation, queued.beat.sequence)
         self._count(sent=self._counts.sent + 1)
         if self._table_piece is not None:
             written = self._clock() if self._table_piece.written_at is None else self._table_piece.written_at
@@ -175,7 +176,8 @@ class SlotSender(Sender):
         """Return the piece of the table to write with this heartbeat; None if there is none."""
         # Once begun, a table is written to its end even if later heartbeats ask for no table. Its remaining
         # pieces are written with those heartbeats, as long as the table's digest is unchanged.
-        beat, piece = outgoing.beat, self._table_piece
+        beat = outgoing.beat
+        piece = self._table_piece
         table = beat.table if outgoing.with_table else None
         if piece is None or piece.digest != beat.table_digest:
             return None if table is None else _TablePiece(table, beat.table_digest)
@@ -189,7 +191,8 @@ class SlotSender(Sender):
 
     def _seal_beat(self, beat: Beat) -> tuple[bytes, int]:
         """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
-        table_piece, limit_bytes = self._table_piece, self._slot.max_bytes
+        table_piece = self._table_piece
+        limit_bytes = self._slot.max_bytes
         if table_piece is None:
             return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes, most=1)[0], 0
         return self._sealer.seal_piece(replace(beat, table=table_piece.table), table_piece.start, limit_bytes)

@@ -64,7 +64,8 @@ class SlotWatch:
         """Process a read; return the datagram if the slot has changed since the last read."""
         # `read_at` is the clock time before the read, `read_end` the time after it.
         arrival = None
-        is_first_read, has_slot_changed = self._last_slot_bytes is None, raw != self._last_slot_bytes
+        is_first_read = self._last_slot_bytes is None
+        has_slot_changed = raw != self._last_slot_bytes
         if has_slot_changed:
             digest = hashlib.blake2b(raw, digest_size=_DIGEST_BYTES).digest()
             self._content, arrival = self._decode(raw, SlotView(began_at, read_end, digest), is_first_read)
@@ -73,7 +74,8 @@ class SlotWatch:
         assert slot_view is not None, "judged when it was new"
         was_rewritten = has_slot_changed and not is_first_read
         self.has_foreign_writer = was_rewritten and slot_view.problem == SlotProblem.OTHER_CLUSTER.value
-        old_view, unchanged_since = self.view, read_end
+        old_view = self.view
+        unchanged_since = read_end
         if old_view is not None and not has_slot_changed and not slot_view.problem:
             unchanged_since = old_view.unchanged_since
         self.view = replace(slot_view, read_at=began_at, unchanged_since=unchanged_since)
@@ -118,7 +120,8 @@ class SlotWatch:
             return f"of an older life: incarnation {lease.incarnation}, while {self._min_incarn} was heard"
         write_id = (lease.incarnation, lease.sequence, lease.write_count)
         if is_first_read or self._last_write_id is None or write_id > self._last_write_id:
-            self._last_write_id, self._accepted_digest = write_id, digest
+            self._last_write_id = write_id
+            self._accepted_digest = digest
             self._is_first_lease = is_first_read
             return ""
         if digest == self._accepted_digest:

@@ -74,7 +74,8 @@ def load_openssl() -> Any:
     # the test. Loading `_hashlib` finds the symbols of whichever libcrypto it is linked with. PyDLL keeps the
     # GIL during calls, because they take only microseconds, less than getting the GIL back would take.
     libcrypto = ctypes.PyDLL(importlib.import_module("_hashlib").__file__)
-    void_p, c_int = ctypes.c_void_p, ctypes.c_int
+    void_p = ctypes.c_void_p
+    c_int = ctypes.c_int
     c_int_pointer = ctypes.POINTER(c_int)
     for name, return_type, arg_types in (
         ("EVP_CIPHER_CTX_new", void_p, ()),
@@ -87,7 +88,8 @@ def load_openssl() -> Any:
         ("ERR_clear_error", None, ()),
     ):
         c_function = getattr(libcrypto, name)
-        c_function.restype, c_function.argtypes = return_type, arg_types
+        c_function.restype = return_type
+        c_function.argtypes = arg_types
     test_cipher = OpenSslCipher(libcrypto, _EXAMPLE_KEY)
     sealed = test_cipher.seal(_EXAMPLE_NONCE, _EXAMPLE_INPUT, _EXAMPLE_AAD)
     if sealed != _EXAMPLE_SEALED or test_cipher.open(_EXAMPLE_NONCE, sealed, _EXAMPLE_AAD) != _EXAMPLE_INPUT:

@@ -72,7 +72,9 @@ _CLEAR_HEADER = struct.Struct("!4sBBH8sI16sQ")
 _HEAD_LENGTH = struct.Struct("!H")
 _PIECE = struct.Struct("!II")
 _NONCE = struct.Struct("!IQ")
-NAME_LENGTH_OFFSET, CLUSTER_TAG_OFFSET, LINK_TAG_OFFSET = 5, 8, 16
+NAME_LENGTH_OFFSET = 5
+CLUSTER_TAG_OFFSET = 8
+LINK_TAG_OFFSET = 16
 SENDER_NAME_OFFSET = _CLEAR_HEADER.size  # these four constants are byte offsets in a datagram
 DATAGRAM_MIN_BYTES = _CLEAR_HEADER.size + 1 + _HEAD_LENGTH.size + TAG_BYTES
 
@@ -163,7 +165,8 @@ class Sealer:
         self._encoder = TableEncoder() if encoder is None else encoder
         self._key_fingerprints = b"".join(keyring.fingerprints.values())
         self._overhead_bytes = overhead_bytes(sender)
-        self._documents, self._last_digest = documents, b""
+        self._documents = documents
+        self._last_digest = b""
 
     def seal(
         self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
@@ -171,7 +174,8 @@ class Sealer:
         """Return a beat's datagrams, none longer than `limit_bytes`; `most` of them carry the document."""
         # Raises BeatTooLargeError if the heartbeat's header does not fit into `limit_bytes`, or its table of
         # services exceeds the maximum size.
-        is_new_table, self._last_digest = beat.table_digest != self._last_digest, beat.table_digest
+        is_new_table = beat.table_digest != self._last_digest
+        self._last_digest = beat.table_digest
         encoded_head = wire_head.encode_head(beat, self._key_fingerprints)
         room_bytes = limit_bytes - self._overhead_bytes
         free_bytes = room_bytes - _PIECE.size - len(encoded_head)
@@ -260,7 +264,9 @@ class Opener:
 
     def reset(self) -> None:
         """Forget the accepted heartbeats, but keep the lowest acceptable incarnation."""
-        self._last_beat_id, self._last_beat_complete, self._table_assembly = None, True, None
+        self._last_beat_id = None
+        self._last_beat_complete = True
+        self._table_assembly = None
 
     def open(self, datagram: bytes) -> OpenResult:
         """Verify and decrypt a datagram. Cheap checks come first: junk costs about a microsecond."""
@@ -329,13 +335,15 @@ class Opener:
         if not piece_data:
             if not is_new_beat:
                 return self._reject_replay(beat_id)
-            self._last_beat_id, self._last_beat_complete = beat_id, True
+            self._last_beat_id = beat_id
+            self._last_beat_complete = True
             return beat
         table_size, piece_offset = _PIECE.unpack_from(piece_data)
         if piece_offset == 0 and piece_data[_PIECE.size :].startswith(b"\0"):
             for topic_docs in self._documents:
                 topic_docs.add_piece(beat, piece_data[_PIECE.size :])
-            self._last_beat_id, self._last_beat_complete = beat_id, False
+            self._last_beat_id = beat_id
+            self._last_beat_complete = False
             return beat if is_new_beat else PartialTable()
         table_key = (session, beat.table_digest, table_size)
         table_assembly = self._table_assembly
@@ -345,7 +353,8 @@ class Opener:
         if not is_new_beat and not is_piece_new:
             return self._reject_replay(beat_id)
         self._table_assembly = table_assembly
-        self._last_beat_id, self._last_beat_complete = beat_id, False
+        self._last_beat_id = beat_id
+        self._last_beat_complete = False
         if table_assembly.received_bytes < table_size:
             return beat if is_new_beat else PartialTable()
         self._table_assembly = None

@@ -31,7 +31,8 @@ class Documents:
 
     def __init__(self, on_arrival: Callable[[], None] = lambda: None, topic: int = COMPARISON_TOPIC) -> None:
         self.own = (0, b"")  # the version, and the compressed document
-        self._on_arrival, self._topic = on_arrival, topic
+        self._on_arrival = on_arrival
+        self._topic = topic
         self._lock = threading.Lock()
         self._partial_docs: dict[str, tuple[tuple[int, int], TableAssembly]] = {}
         self._peer_docs: dict[str, tuple[int, bytes]] = {}
@@ -69,9 +70,12 @@ class Documents:
         doc_version, compressed_doc = self.own
         document_id, offset, due_beat_seq = self._send_state_by_link.get(link_tag, ((0, 0), 0, 0))
         if document_id != (beat.incarnation, doc_version):
-            document_id, offset, due_beat_seq = (beat.incarnation, doc_version), 0, 0
+            document_id = (beat.incarnation, doc_version)
+            offset = 0
+            due_beat_seq = 0
         while compressed_doc and room_bytes > PIECE_HEADER.size and beat.sequence >= due_beat_seq:
-            piece_offset, piece = offset, compressed_doc[offset : offset + room_bytes - PIECE_HEADER.size]
+            piece_offset = offset
+            piece = compressed_doc[offset : offset + room_bytes - PIECE_HEADER.size]
             offset = (piece_offset + len(piece)) % len(compressed_doc)
             due_beat_seq = due_beat_seq if offset else beat.sequence + (REPEAT_BEATS if due_beat_seq else 1)
             self._send_state_by_link[link_tag] = (document_id, offset, due_beat_seq)

@@ -125,7 +125,11 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
             raise MalformedError("a duration is not a number of seconds")
     table_digest = reader.read_prefixed()
     config_digest = reader.read_prefixed()
-    acks, lease_bits, fingerprints, macs, sent_at = [], None, b"", b"", 0.0
+    acks = []
+    lease_bits = None
+    fingerprints = b""
+    macs = b""
+    sent_at = 0.0
     fence_turn = None
     for _ in range(reader.read_byte()):
         node = decode_name(reader.read_prefixed(), NODE_NAME_MAX_BYTES)
@@ -134,7 +138,8 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         link_acks = tuple(LinkAck(*reader.unpack(_LINK_ACK_STRUCT)) for _ in range(reader.read_byte()))
         lease_flags = (bool(flags & _LEASE_ACQUIRED_FLAG), bool(flags & _SLOT_UNREADABLE_FLAG))
         if node == _EXTRAS_NODE:
-            fingerprints, macs = _ACK.pack(ack_incarnation, ack_sequence), ack_digest
+            fingerprints = _ACK.pack(ack_incarnation, ack_sequence)
+            macs = ack_digest
             sent_at = link_acks[0].sequence / 1000 if link_acks else 0.0
             fence_turn = _decode_fence_turn(link_acks)
         elif node == _LEASE_BITS_PSEUDO_NODE:

@@ -70,7 +70,8 @@ class TableEncoder:
             if table is not self._last_table or standby != self._last_standby:
                 self._encoded = _encode_entries(table, self._last_table, self._encoded)
                 self._zipped_table = _compress_entries([*self._encoded, *self._notes.encode(table, standby)])
-                self._last_table, self._last_standby = table, standby
+                self._last_table = table
+                self._last_standby = standby
             return self._zipped_table
 
 
@@ -90,7 +91,8 @@ class TableDecoder:
         with self._lock:
             if compressed != self._data:
                 rows, standby = _decode_table(decompress_limited(compressed), self._cache, self._notes)
-                self._data, self._cache = compressed, dict(rows)
+                self._data = compressed
+                self._cache = dict(rows)
                 self._last_decoded = tuple(entry for _key, entry in rows), standby
             return self._last_decoded
 
@@ -149,10 +151,12 @@ def _decode_table(
     try:
         entry_count, pos = decode_varint(plaintext, 0)
         for index in range(entry_count):
-            shared_prefix_len, name_offset = plaintext[pos], pos + 2
+            shared_prefix_len = plaintext[pos]
+            name_offset = pos + 2
             name_end = name_offset + plaintext[pos + 1]
             if plaintext[name_end] & NOTE_FLAG:
-                notes, pos = notes_decoder.decode(plaintext[pos:], entry_count - index), len(plaintext)
+                notes = notes_decoder.decode(plaintext[pos:], entry_count - index)
+                pos = len(plaintext)
                 break
             if shared_prefix_len > len(previous_name):
                 raise MalformedError("a service name refers to more than the name before")

@@ -36,7 +36,8 @@ class TableAssembly:
         self._table_buffer[piece_offset:piece_end] = piece
         for range_start, range_end in sorted(self._filled.items()):
             if range_start <= piece_end and piece_offset <= range_end:
-                piece_offset, piece_end = min(piece_offset, range_start), max(piece_end, range_end)
+                piece_offset = min(piece_offset, range_start)
+                piece_end = max(piece_end, range_end)
                 del self._filled[range_start]
         self._filled[piece_offset] = piece_end
         bytes_before = self.received_bytes

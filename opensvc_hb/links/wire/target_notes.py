@@ -150,7 +150,8 @@ def _decode_notes(note_bytes: bytes, entry_count: int) -> Mapping[int, bytes]:
     notes: dict[int, bytes] = {}
     pos = 0
     for _ in range(entry_count):
-        text_pos, flags_pos = pos + 2 + len(_NOTE_PREFIX), pos + 2 + note_bytes[pos + 1]
+        text_pos = pos + 2 + len(_NOTE_PREFIX)
+        flags_pos = pos + 2 + note_bytes[pos + 1]
         if note_bytes[pos] or not note_bytes[flags_pos] & NOTE_FLAG:
             raise MalformedError("a service stands among the notes")
         position, count_at = decode_varint(note_bytes, flags_pos + 1)

@@ -116,7 +116,8 @@ def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, 
         if arg.startswith("--"):
             name, has_value, value = arg.partition("=")
         else:
-            name, value = arg[:2], arg[2:].removeprefix("=")
+            name = arg[:2]
+            value = arg[2:].removeprefix("=")
             has_value = arg[2:]
         if _VALUELESS_OPTIONS.fullmatch(name) and not (short and len(name) == 2):
             if len(name) == 2 and arg[2:3].isalpha():  # combined short options, such as -dit

@@ -92,11 +92,15 @@ def total_grace_s(containers: Sequence[Container]) -> float:
 def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
     """Return the processes whose control group has one of these ids; in user.slice anybody could forge it."""
 
-    def in_ctr(pid: int) -> bool:
+    def in_container(pid: int) -> bool:
         cgroup = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
         return "/user.slice/" not in cgroup and any(found_id in ids for found_id in _CTR_ID.findall(cgroup))
 
-    return tuple(proc for proc in list_processes().values() if proc.alive and in_ctr(proc.pid)) if ids else ()
+    return (
+        tuple(proc for proc in list_processes().values() if proc.alive and in_container(proc.pid))
+        if ids
+        else ()
+    )
 
 
 class Containers(ExternallyManaged):
@@ -138,10 +142,16 @@ class Containers(ExternallyManaged):
             return self._docker.select(lambda name, labels: self._is_declared("docker", name, labels))
         except EngineDownError:
             self._docker_error = "docker daemon is not running"
-            return [ctr for ctr in _orphaned_ctrs() if self._is_declared("docker", ctr.name, ctr.labels)]
+            return [
+                container
+                for container in _orphaned_containers()
+                if self._is_declared("docker", container.name, container.labels)
+            ]
 
     def _podman_containers(self) -> Iterator[Container]:
-        declared_names = [ctr.name for ctr in self._declarations if ctr.kind is HoldingKind.CONTAINER]
+        declared_names = [
+            container.name for container in self._declarations if container.kind is HoldingKind.CONTAINER
+        ]
         names = [name.removeprefix("podman:") for name in declared_names if not name.startswith("docker:")]
         for name in names if names and shutil.which("podman") else ():
             inspection = self._run(["podman", "container", "inspect", name], QUERY_S)
@@ -149,12 +159,12 @@ class Containers(ExternallyManaged):
                 raise ActionError(f"podman does not tell of {name}: {' '.join(inspection.stderr.split())}")
             with parsing_docker_reply():
                 inspect_json = json.loads(inspection.stdout or "[]")
-                containers = [replace(parse_entry(ctr), engine="podman") for ctr in inspect_json]
+                containers = [replace(parse_entry(container), engine="podman") for container in inspect_json]
             # `podman inspect` also accepts an id prefix, so keep only the exact name.
-            for ctr in (ctr for ctr in containers if ctr.name == name):
+            for container in (container for container in containers if container.name == name):
                 # Podman has no daemon, and keeps reporting a killed container as "running".
-                died_unnoticed = ctr.is_alive and not processes_of({ctr.id})
-                yield replace(ctr, state="dead") if died_unnoticed else ctr
+                died_unnoticed = container.is_alive and not processes_of({container.id})
+                yield replace(container, state="dead") if died_unnoticed else container
 
     def query(self, since: float = 0.0) -> ManagerReply:
         """Report up if a container runs and none has failed since a wall time; some may have finished."""
@@ -165,13 +175,20 @@ class Containers(ExternallyManaged):
             containers = list(filter(self._affects_state, self.existing()))
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
-        self.was_stopped = all(ctr.is_alive or ctr.may_have_been_stopped for ctr in containers)
-        failed_containers = [ctr for ctr in containers if ctr.has_failed and ctr.finished_at >= since]
+        self.was_stopped = all(
+            container.is_alive or container.may_have_been_stopped for container in containers
+        )
+        failed_containers = [
+            container for container in containers if container.has_failed and container.finished_at >= since
+        ]
         self.has_failed = bool(failed_containers)
         self.awaits_restart = self.has_failed and all(map(self._policies.would_restart, failed_containers))
         self.can_resume = self.awaits_restart and any(container.is_alive for container in containers)
-        reason = ", ".join(f"{ctr.name} is {ctr.state} ({ctr.exit_code})" for ctr in failed_containers)
-        if not any(ctr.is_alive for ctr in containers):
+        reason = ", ".join(
+            f"{container.name} is {container.state} ({container.exit_code})"
+            for container in failed_containers
+        )
+        if not any(container.is_alive for container in containers):
             return ManagerReply(ReportedState.DOWN, self._docker_error)
         if self._docker_error:
             return ManagerReply(ReportedState.UNKNOWN, reason or self._docker_error)
@@ -242,9 +259,12 @@ class Containers(ExternallyManaged):
 
         A container waits for those that need it, at most for their grace period and half of the stop's time.
         """
-        live_ctrs, now = [container for container in self.existing() if container.is_alive], boottime()
-        in_grace = [c for c in live_ctrs if now < min(self._grace_ends.get(c.id, math.inf), self._halfway_at)]
-        for container in live_ctrs:
+        live_containers = [container for container in self.existing() if container.is_alive]
+        now = boottime()
+        in_grace = [
+            c for c in live_containers if now < min(self._grace_ends.get(c.id, math.inf), self._halfway_at)
+        ]
+        for container in live_containers:
             has_dependents = any(_depends_on(dependent, container) for dependent in in_grace)
             if has_dependents or (container.id, container.started_at) in self._signalled:
                 continue
@@ -272,7 +292,7 @@ class Containers(ExternallyManaged):
         return True
 
 
-def _orphaned_ctrs() -> Iterator[Container]:
+def _orphaned_containers() -> Iterator[Container]:
     """Yield the containers that have outlived the system's docker daemon; raises ActionError if unknown."""
     for cid in (cid for cid in names_in(_RUNC_STATE) if processes_of({cid})):
         with parsing_docker_reply():

@@ -117,8 +117,8 @@ class Engine:
         """Return all containers, and these images; a list of all images may take many seconds."""
         api = self._connect(self._query_limit_s)
         inspect_json = (
-            api.request("GET", f"/containers/{ctr_summary['Id']}/json")
-            for ctr_summary in api.request("GET", "/containers/json?all=1") or ()
+            api.request("GET", f"/containers/{container_summary['Id']}/json")
+            for container_summary in api.request("GET", "/containers/json?all=1") or ()
         )
         with parsing_docker_reply():
             containers = tuple(parse_entry(entry) for entry in inspect_json if entry is not None)
@@ -130,9 +130,12 @@ class Engine:
         session = self._connect(self._query_limit_s)
         with parsing_docker_reply():
             inspect_json = [
-                session.request("GET", f"/containers/{ctr_row['Id']}/json")
-                for ctr_row in session.request("GET", "/containers/json?all=1") or ()
-                if any(is_wanted(name[1:], ctr_row.get("Labels") or {}) for name in ctr_row["Names"] or ())
+                session.request("GET", f"/containers/{container_row['Id']}/json")
+                for container_row in session.request("GET", "/containers/json?all=1") or ()
+                if any(
+                    is_wanted(name[1:], container_row.get("Labels") or {})
+                    for name in container_row["Names"] or ()
+                )
             ]
             return [parse_entry(entry) for entry in inspect_json if entry is not None]
 
@@ -209,14 +212,14 @@ def restart_warnings(container: Container) -> tuple[str, ...]:
     return (f"{cause}: {container.engine} update --restart=no {container.name}",)
 
 
-def parse_entry(ctr: Mapping[str, Any]) -> Container:
-    state_json = ctr.get("State") or {}
-    config = ctr.get("Config") or {}
-    restart_policy = ((ctr.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
+def parse_entry(container: Mapping[str, Any]) -> Container:
+    state_json = container.get("State") or {}
+    config = container.get("Config") or {}
+    restart_policy = ((container.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
     return Container(
-        id=str(ctr["Id"]),
-        name=str(ctr.get("Name") or "").lstrip("/"),
-        image_id=str(ctr.get("Image") or "").removeprefix(_DIGEST_PREFIX),
+        id=str(container["Id"]),
+        name=str(container.get("Name") or "").lstrip("/"),
+        image_id=str(container.get("Image") or "").removeprefix(_DIGEST_PREFIX),
         state=str(state_json.get("Status") or "exited"),
         restart_policy=str(restart_policy),
         exit_code=int(state_json.get("ExitCode") or 0),
@@ -224,16 +227,20 @@ def parse_entry(ctr: Mapping[str, Any]) -> Container:
         labels=config.get("Labels") or {},
         anonymous_volumes={
             mount["Destination"]: mount["Name"]
-            for mount in ctr.get("Mounts") or ()
+            for mount in container.get("Mounts") or ()
             if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(mount.get("Name") or "")
         },
-        writable={mnt["Destination"]: mnt["Source"] for mnt in ctr.get("Mounts") or () if mnt.get("RW")},
+        writable={
+            mnt["Destination"]: mnt["Source"] for mnt in container.get("Mounts") or () if mnt.get("RW")
+        },
         command=tuple(config.get("Cmd") or ()),
         image=str(config.get("Image") or ""),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         finished_at=_parse_time(str(state_json.get("FinishedAt") or "")),
         started_at=_parse_time(str(state_json.get("StartedAt") or "")),
-        mounts={it["Destination"]: it.get("Name") or it.get("Source", "") for it in ctr.get("Mounts") or ()},
+        mounts={
+            it["Destination"]: it.get("Name") or it.get("Source", "") for it in container.get("Mounts") or ()
+        },
     )
 
 

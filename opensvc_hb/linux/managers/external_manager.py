@@ -25,7 +25,8 @@ from opensvc_hb.linux.process.terminate import KILLED_WITHIN_S, command_of, end_
 
 GRACE_S = 5.0  # seconds that an urgent stop waits before it sends SIGKILL
 # The first and the longest pause between polls. The exit of a process is noticed at once.
-_POLL_PAUSE_S, _POLL_PAUSE_MAX_S = 0.02, 0.5
+_POLL_PAUSE_S = 0.02
+_POLL_PAUSE_MAX_S = 0.5
 _LAST_EXIT_PAUSE_S = 0.002  # the first pause after all processes have exited: the daemon reports that soon
 _RETRY_PAUSES_S = (0.2, 0.8, 1.5)
 SHOWN_MAX = 4
@@ -116,9 +117,13 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
     """Stop `item`, and kill it at `deadline`; raises ManagerError if it still runs."""
     item.begin_stop(deadline)
     problem_text = ""
-    next_stop_at, pause_s, had_procs = 0.0, _POLL_PAUSE_S, True
+    next_stop_at = 0.0
+    pause_s = _POLL_PAUSE_S
+    had_procs = True
     while True:
-        reply, procs, now = item.query(), item.processes(), boottime()
+        reply = item.query()
+        procs = item.processes()
+        now = boottime()
         # If the state is unknown, a socket or a timer may be active without a process, and needs its order.
         needs_order = reply.state is ReportedState.UNKNOWN and not next_stop_at and now < deadline
         if not procs and reply.state is not ReportedState.UP and not needs_order:
@@ -134,9 +139,11 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
             next_stop_at = now + item.repeat_stop_s
         pause_s = _LAST_EXIT_PAUSE_S if had_procs and not procs else pause_s
         _wait_for_processes(procs, min(pause_s, deadline - now))
-        pause_s, had_procs = min(2 * pause_s, _POLL_PAUSE_MAX_S), bool(procs)
+        pause_s = min(2 * pause_s, _POLL_PAUSE_MAX_S)
+        had_procs = bool(procs)
     _kill_leftovers(item, procs, log)
-    reply, procs = item.query(), item.processes()
+    reply = item.query()
+    procs = item.processes()
     if procs or reply.state is ReportedState.UP:
         cause = f"of {item.name} {pid_list(procs)} cannot be killed" if procs else f"{item.name} is still up"
         raise ManagerError(f"{cause}{f': {problem_text}' if problem_text else reason_suffix(reply)}")

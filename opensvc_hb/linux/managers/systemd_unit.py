@@ -162,7 +162,8 @@ class Unit(external_manager.ExternallyManaged):
         properties = parse_properties(reply.stdout)
         if reply.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(reply) or f'exit status {reply.status}'}")
-        self._last_properties, self.was_stopped = properties, was_stopped(properties)
+        self._last_properties = properties
+        self.was_stopped = was_stopped(properties)
         self.is_active = properties["ActiveState"] not in ("inactive", "failed")
         return properties
 
@@ -204,10 +205,12 @@ class Unit(external_manager.ExternallyManaged):
     def _failure_reason(self, start_result: CommandResult) -> str:
         argv = ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"]
         try:
-            properties, journal_result = self.properties(), self._run_tool(argv, 5.0)
+            properties = self.properties()
+            journal_result = self._run_tool(argv, 5.0)
         except HbError:
             return _output(start_result)
-        unit_result, exit_status = properties.get("Result", ""), properties.get("ExecMainStatus", "0")
+        unit_result = properties.get("Result", "")
+        exit_status = properties.get("ExecMainStatus", "0")
         reason = f"{unit_result}, exit status {exit_status}" if unit_result == "exit-code" else unit_result
         log_tail = " ".join(journal_result.stdout.split())[:160]
         if unit_result in ("", "success"):
@@ -221,7 +224,8 @@ def show_argv(name: str) -> Sequence[str]:
 
 def reply_from(properties: Mapping[str, str], now_s: float) -> ManagerReply:
     """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
-    state, phase = properties.get("ActiveState", ""), properties.get("SubState", "")
+    state = properties.get("ActiveState", "")
+    phase = properties.get("SubState", "")
     if state in ("active", "reloading", "refreshing"):
         return ManagerReply(ReportedState.UP, "" if state == "active" else f"systemd calls it {state}")
     if state == "deactivating":

@@ -119,7 +119,8 @@ class DropIns:
 
     def _write_drop_in(self, holding: Holding, svcname: str) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
-        unit, is_declared_unit = holding.name, holding.kind is HoldingKind.UNIT
+        unit = holding.name
+        is_declared_unit = holding.kind is HoldingKind.UNIT
         template = _DROP_IN_TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
         drop_in_bytes = template.format(
             head=_HEADER,

@@ -137,7 +137,8 @@ class UnitGraph:
 
     def _walk(self, units: Sequence[str], keys: Sequence[str], admit: Callable[[str], bool]) -> Iterator[str]:
         """Yield the units that can be reached by these dependencies, level by level."""
-        seen_units, frontier = set(units), list(units)
+        seen_units = set(units)
+        frontier = list(units)
         while frontier:
             self.fetch(frontier)
             linked_units = dict.fromkeys(name for unit in frontier for name in self.values_of(unit, *keys))

@@ -88,7 +88,8 @@ def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optio
 
 def _cgroups_of(unit: str, cgroup_root: str) -> list[str]:
     """Return the control groups of a unit, searching the root and its slices at any depth."""
-    pending_dirs, cgroup_dirs = [cgroup_root], []
+    pending_dirs = [cgroup_root]
+    cgroup_dirs = []
     for folder in pending_dirs:  # the list grows during the loop
         for name in names_in(folder):
             if name.endswith(".slice"):

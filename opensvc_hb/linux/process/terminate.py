@@ -84,7 +84,8 @@ def end_after(
 
 def _signal_and_wait(find: Callable[[], Sequence[Process]], signum: int, limit_s: float) -> Sequence[Process]:
     """Send a signal (0: none) to processes and to their successors; return those left after `limit_s`."""
-    deadline, survivors = boottime() + limit_s, find()
+    deadline = boottime() + limit_s
+    survivors = find()
     while survivors:
         for process in survivors if signum else ():
             signal_process(process, signum)

@@ -39,7 +39,8 @@ class DiskFile:
 
     def close(self) -> None:
         """Close the file, if it is open."""
-        disk_fd, self._disk_fd = self._disk_fd, -1
+        disk_fd = self._disk_fd
+        self._disk_fd = -1
         if disk_fd >= 0:
             os.close(disk_fd)
 
@@ -91,7 +92,8 @@ def _serve_requests(socket_fd: int) -> None:
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_REALTIME_PRIORITY))
     except OSError:
         pass  # the daemon itself reports that real-time priority is not permitted
-    connection, disk_file = _socket.socket(fileno=socket_fd), DiskFile()
+    connection = _socket.socket(fileno=socket_fd)
+    disk_file = DiskFile()
     request_buffer = memoryview(bytearray(MESSAGE_BYTES_MAX))
     try:
         while size_bytes := connection.recv_into(request_buffer):
@@ -104,7 +106,8 @@ def _serve_requests(socket_fd: int) -> None:
 
 def _handle_request(disk_file: DiskFile, request: memoryview) -> bytes:
     opcode, offset, size_bytes = REQUEST.unpack_from(request)
-    request_body, reply_body = bytes(request[REQUEST.size :]), b""
+    request_body = bytes(request[REQUEST.size :])
+    reply_body = b""
     try:
         if opcode == OPEN:
             disk_file.open(os.fsdecode(request_body), offset)

@@ -72,8 +72,10 @@ class DiskProcess:
         self._control_socket = parent_sock
 
     def _kill_helper(self) -> None:
-        control_socket, self._control_socket = self._control_socket, None
-        process, self._process = self._process, None
+        control_socket = self._control_socket
+        self._control_socket = None
+        process = self._process
+        self._process = None
         if control_socket is not None:
             control_socket.close()
         if process is not None:
@@ -100,7 +102,8 @@ class DiskProcessFile(DiskFile):
 
     def close(self) -> None:
         """Tell the process to close the file, without waiting, because the disk may hang."""
-        connection, self._socket = self._socket, None
+        connection = self._socket
+        self._socket = None
         if connection is not None:
             connection.close()
 

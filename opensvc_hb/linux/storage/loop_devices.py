@@ -29,7 +29,8 @@ def _is_same_file(bound_file: str, image: str, real_image: str) -> bool:
 
 def loop_devices_of(image: str, sys_path: Path) -> tuple[str, ...]:
     """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
-    sys_dir, real_image = f"{sys_path}/block", os.path.realpath(image)
+    sys_dir = f"{sys_path}/block"
+    real_image = os.path.realpath(image)
     loops = sorted((name for name in names_in(sys_dir) if name.startswith("loop")), key=lambda n: (len(n), n))
     backing_files = {name: text_of(f"{sys_dir}/{name}/loop/backing_file") for name in loops}
     return tuple(f"/dev/{name}" for name in loops if _is_same_file(backing_files[name], image, real_image))

@@ -40,7 +40,8 @@ def parse_mountinfo(mountinfo_text: str) -> tuple[Mount, ...]:
     mounts = []
     for line in mountinfo_text.splitlines():
         mount_part, _, fs_part = line.partition(" - ")
-        fields, fs_fields = mount_part.split(" "), fs_part.split(" ")
+        fields = mount_part.split(" ")
+        fs_fields = fs_part.split(" ")
         if len(fields) < 6 or len(fs_fields) < 2 or not (fields[0].isdecimal() and fields[1].isdecimal()):
             continue
         options, refuses_writes = _parse_options(fields[5], fs_fields[2] if len(fs_fields) > 2 else "")
@@ -62,7 +63,8 @@ def parse_mountinfo(mountinfo_text: str) -> tuple[Mount, ...]:
 @functools.lru_cache(maxsize=256)  # a node's mounts have few distinct options
 def _parse_options(mount_options: str, fs_options: str) -> tuple[frozenset[str], bool]:
     """Return all options of a mount, and whether the kernel refuses writes to its file system."""
-    mount_opts, fs_opts = frozenset(mount_options.split(",")), frozenset(fs_options.split(","))
+    mount_opts = frozenset(mount_options.split(","))
+    fs_opts = frozenset(fs_options.split(","))
     return mount_opts | fs_opts, "ro" in fs_opts - mount_opts or not FAILED_OPTIONS.isdisjoint(fs_opts)
 
 

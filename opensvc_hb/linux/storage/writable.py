@@ -22,7 +22,8 @@ def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_
     for folder in folders:
         try:
             existing_dir = next((path for path in (folder, *folder.parents) if path.exists()), folder)
-            fs_stat, device = look_at(existing_dir), existing_dir.stat().st_dev
+            fs_stat = look_at(existing_dir)
+            device = existing_dir.stat().st_dev
             refuses_writes = device not in checked_devices and _refuses_writes(existing_dir, device)
             checked_devices.add(device)
         except OSError as error:

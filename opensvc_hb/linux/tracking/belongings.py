@@ -187,7 +187,7 @@ class Belongings:
         project = self._project_of(unit, command.compose).holding
         return command._replace(started=(project,) if project else ())
 
-    def _ctr_cmds(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
+    def _container_commands(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
         """Yield the `ExecStart` lines that declare containers; root cannot see those of a user's podman."""
         for unit in units:
             settings = self.graph.settings_of(unit)
@@ -199,7 +199,9 @@ class Belongings:
                     yield command
 
     def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
-        current_holdings = (holding for command in self._ctr_cmds(units) for holding in command.started)
+        current_holdings = (
+            holding for command in self._container_commands(units) for holding in command.started
+        )
         return tuple(dict.fromkeys((*current_holdings, *self._recorded_of(units, CONTAINER_KINDS))))
 
     @property
@@ -212,7 +214,11 @@ class Belongings:
         """The containers that no unit's state reflects, and whose restart policy the cluster replaces."""
         if not all(unit.endswith(".service") for unit in self.units):  # a timer's containers are short-lived
             return ()
-        units = [u for u in (*self.units, *self.pulled_in) if any(c.is_detached for c in self._ctr_cmds([u]))]
+        units = [
+            u
+            for u in (*self.units, *self.pulled_in)
+            if any(c.is_detached for c in self._container_commands([u]))
+        ]
         return (*self._app_spec.containers, *self.containers_of(units))
 
     @property

@@ -48,7 +48,8 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
         if mount not in service_mounts and any(in_svc(path) for paths in layers for path in paths.split(":")):
             yield f"an overlay has a layer on the service's disk: umount {mount.mount_point}"
     for mount in service_mounts:
-        if (top_mount := hidden_by(mount_list, mount)) and top_mount not in service_mounts:
+        top_mount = hidden_by(mount_list, mount)
+        if top_mount and top_mount not in service_mounts:
             yield f"{top_mount.source} is mounted over {mount.mount_point}: umount {top_mount.mount_point}"
         elif reason := frozen(mount, wait_s):
             yield reason
@@ -61,7 +62,8 @@ def frozen(mount: Mount, wait_s: float) -> str:
         return ""
     # The kernel has no query for a frozen file system. rmdir blocks until the thaw, then rejects the long
     # name.
-    argv, null = ["rmdir", f"{mount.mount_point}/{'-' * 300}"], subprocess.DEVNULL
+    argv = ["rmdir", f"{mount.mount_point}/{'-' * 300}"]
+    null = subprocess.DEVNULL
     rmdir_proc = subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, cwd="/", start_new_session=True)
     if ended_within(rmdir_proc.pid, wait_s):
         rmdir_proc.wait()

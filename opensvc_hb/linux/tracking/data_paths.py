@@ -83,7 +83,8 @@ class DataFinder:
 
     def of_process(self, pid: int) -> Iterator[DataPlace]:
         """Yield the places of a process; one with another root directory runs in a container."""
-        comm, mount_list = text_of(f"/proc/{pid}/comm"), parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
+        comm = text_of(f"/proc/{pid}/comm")
+        mount_list = parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
         files = [(path, mount) for path, mount in written_files(pid) if not _NO_DATA.match(path)]
         if locate_path(mount_list, "/") in (None, locate_path(self._mounts, "/")):
             for path in (path for path, _ in files if self._is_on_local_disk(path) and Path(path).is_file()):
@@ -101,9 +102,13 @@ class DataFinder:
             elif _DISK_FS_TYPES.fullmatch(mount.fs_type):
                 yield from self.of_mount(list(self._host_paths_of(mount)), mount.mount_point)
 
-    def of_mount(self, sources: Sequence[str], ctr_path: str) -> Iterator[DataPlace]:
+    def of_mount(self, sources: Sequence[str], container_path: str) -> Iterator[DataPlace]:
         """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
-        if not sources or _NO_DATA.match(ctr_path) or any(is_below(path, self._skipped) for path in sources):
+        if (
+            not sources
+            or _NO_DATA.match(container_path)
+            or any(is_below(path, self._skipped) for path in sources)
+        ):
             return
         # If a directory is bind-mounted over a container volume's directory, the engine uses the last such
         # path.
@@ -111,11 +116,11 @@ class DataFinder:
         volume = volume_of(path)
         if _ANONYMOUS_VOLUME.fullmatch(volume):
             is_empty = not any(files for _, _, files in os.walk(path))
-            yield DataPlace(ctr_path, "a volume without a name", "give the volume a name", is_empty)
+            yield DataPlace(container_path, "a volume without a name", "give the volume a name", is_empty)
         elif volume and self._is_on_local_disk(path):
             yield DataPlace(path, f"volume {volume}")
         else:
-            yield from self.of_folder(path, f"a container's {ctr_path}")
+            yield from self.of_folder(path, f"a container's {container_path}")
 
     def of_folder(self, path: str, usage_text: str) -> Iterator[DataPlace]:
         if self._is_on_local_disk(path) and not _NO_DATA.match(path):

@@ -79,7 +79,8 @@ class HandOffScanner:
             argv[:1] = argv[0].split()
         if not argv or depth > _SCRIPT_DEPTH_MAX:
             return
-        program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
+        program = argv[0].rpartition("/")[2]
+        arguments = " ".join(argv[1:])
         if _WRAPPER_COMMAND.fullmatch(program):
             i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
             is_inline = " " in "".join(argv[i : i + 1])
@@ -91,7 +92,8 @@ class HandOffScanner:
         elif argv[0].startswith("/etc/init.d/") and not self._is_unit and _SYSTEMD_RUN_DIR.is_dir():
             yield from self._scan_manager("service", f"{program} {arguments}")
         elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
-            outer_source, self._caller = self._caller, argv[0]
+            outer_source = self._caller
+            self._caller = argv[0]
             yield from self._scan_text(_as_shell_text(script_text(argv[0])), depth)
             self._caller = outer_source
 
@@ -110,9 +112,9 @@ class HandOffScanner:
             if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
                 yield HandOff(self._caller, argv[0].rpartition("/")[2])
             return
-        for ctr in cmd.started:
-            word = f"compose:{ctr.name}" if ctr.kind is HoldingKind.PROJECT else ctr.name
-            yield HandOff(self._caller, cmd.engine, ctr, f"containers = {word}")
+        for container in cmd.started:
+            word = f"compose:{container.name}" if container.kind is HoldingKind.PROJECT else container.name
+            yield HandOff(self._caller, cmd.engine, container, f"containers = {word}")
         if cmd.is_nameless:
             hint = "" if self._caller.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
             yield HandOff(self._caller, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{hint}")
@@ -155,7 +157,8 @@ def _split_commands(script: str) -> tuple[tuple[str, ...], ...]:
             continue
         word = _QUOTED_TEXT.sub(lambda match: match[1] or match[2] or "", token)
         nested_commands += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
-        is_redirect_target, is_redirect_op = is_redirect_op, re.fullmatch(r"\d?[<>]+", token) is not None
+        is_redirect_target = is_redirect_op
+        is_redirect_op = re.fullmatch(r"\d?[<>]+", token) is not None
         is_argument = not is_redirect_target and not re.match(r"\d?[<>]", token)
         if is_argument and (argv_list[-1] or not _KEYWORD_OR_ASSIGNMENT.fullmatch(word)):
             argv_list[-1].append(word)

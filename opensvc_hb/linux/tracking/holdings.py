@@ -163,11 +163,11 @@ def drbd_primaries(sys_path: str, dev_path: str) -> Names:
     primary_devices = {device.name for device in devices if text_of(device / "ro") != "1"}
     if not primary_devices:
         return frozenset()
-    res_dir = Path(dev_path) / "drbd/by-res"
+    resource_dir = Path(dev_path) / "drbd/by-res"
     names: dict[str, str] = {}
-    for name in names_in(str(res_dir)):
-        links = [f"{name}/{volume}" for volume in names_in(str(res_dir / name))] or [name]
-        names.update((os.path.basename(os.path.realpath(res_dir / link)), name) for link in links)  # noqa: PTH119
+    for name in names_in(str(resource_dir)):
+        links = [f"{name}/{volume}" for volume in names_in(str(resource_dir / name))] or [name]
+        names.update((os.path.basename(os.path.realpath(resource_dir / link)), name) for link in links)  # noqa: PTH119
     return frozenset(names[device] for device in primary_devices) if primary_devices <= names.keys() else None
 
 

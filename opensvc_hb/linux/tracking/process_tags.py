@@ -37,7 +37,8 @@ FOLDER = "marks"
 # Owner links start with this. The link named just "=" holds the time since which tokens are required.
 _OWNER_PREFIX = "="
 # Tag numbers come in pairs: the even one marks a start's processes, the odd one a stop's.
-_FIRST_TAG_NUMBER, _TAG_PAIR_COUNT = 10_000, 20_000
+_FIRST_TAG_NUMBER = 10_000
+_TAG_PAIR_COUNT = 20_000
 _TAG_CLAIM_ATTEMPTS = 200
 REAPED_WITHIN_S = 0.5  # a working init process reaps a zombie well within this time
 _DEFAULT_SLACK_NS = 50_000
@@ -68,7 +69,8 @@ _new_tags: dict[str, _TagAlloc] = {}
 def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
     """Tag the processes that this thread starts from now on; return their secret token, or ""."""
     global _current_tag  # noqa: PLW0603  # the tag is process-wide, like the environment
-    tag_dir, owner_key = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
+    tag_dir = f"{runtime}/{FOLDER}"
+    owner_key = f"{svcname} {rid}"
     path = f"{tag_dir}/{_OWNER_PREFIX}{owner_key}"
     allocation = _new_tags.get(path)
     if allocation is None:
@@ -126,7 +128,8 @@ def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[],
 
 def _allocate_tag(tag_dir: str, owner_key: str, allocation: Optional[_TagAlloc]) -> Optional[_TagAlloc]:
     """Return a resource's existing allocation `allocation`, or a new one; None if that is impossible."""
-    path, session = f"{tag_dir}/{_OWNER_PREFIX}{owner_key}", _own_session()
+    path = f"{tag_dir}/{_OWNER_PREFIX}{owner_key}"
+    session = _own_session()
     try:
         if allocation is None:
             _create_tag_folder(tag_dir)
@@ -214,7 +217,8 @@ class TagReader:
 
     def reload(self) -> bool:
         """Forget the links that were read; tell whether any process may have a tag."""
-        self._link_targets, self._link_names = {}, []
+        self._link_targets = {}
+        self._link_names = []
         ticks = self._link_target(_OWNER_PREFIX)
         self._has_tags = ticks is not None or bool(names_in(self._folder))
         self._tokens_since = int(ticks or 0) if ticks is not None or not self._has_tags else table.ticks_now()

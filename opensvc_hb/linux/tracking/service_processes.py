@@ -81,7 +81,8 @@ class ServiceProcesses:
 
     def track(self, holdings: Mapping[str, Sequence[Holding]], cids: Mapping[Holding, Sequence[str]]) -> None:
         """Take what each service declares, and the ids of the declared containers."""
-        self._holdings_by_name, self._container_ids = holdings, cids
+        self._holdings_by_name = holdings
+        self._container_ids = cids
 
     def spare(self, pid: int) -> None:
         """Protect the daemon, which has this pid, and its own helper processes from being killed."""

@@ -15,8 +15,10 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
 
-BOOT_ID, FIRST_PROCESS = Path("/proc/sys/kernel/random/boot_id"), Path("/proc/1/stat")
-_ENDED_PREFIX, _STOPPED_PREFIX = "ended ", "stopped "
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+FIRST_PROCESS = Path("/proc/1/stat")
+_ENDED_PREFIX = "ended "
+_STOPPED_PREFIX = "stopped "
 
 
 @functools.cache
@@ -37,7 +39,8 @@ def _flag_file(root: Root, svcname: str) -> str:
 
 def set_started(root: Root, svcname: str) -> None:
     """Record until the next boot that the whole service was started; a failure to write is ignored."""
-    path, flag_bytes = _flag_file(root, svcname), f"{boot_identity()}\n".encode("ascii")
+    path = _flag_file(root, svcname)
+    flag_bytes = f"{boot_identity()}\n".encode("ascii")
     with contextlib.suppress(OSError):
         try:
             run_file.add(path, flag_bytes)

@@ -312,7 +312,8 @@ class Supervisor:
         self._unsent_requests.clear()
 
     def _on_runner_lost(self, reason: str, exit_within_s: float = 0.0) -> None:
-        child, self._runner = self._runner, None
+        child = self._runner
+        self._runner = None
         now = self.clock()
         if child is None:
             return

@@ -39,7 +39,8 @@ def decode_status(encoded_text: str) -> dict[str, Any]:
 
 def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
     health = health_of(probes_of(document))
-    is_in_action, reports = document.get("in_hand"), resource_reports(document)
+    is_in_action = document.get("in_hand")
+    reports = resource_reports(document)
     failures, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
     check_rows = document.get("checks", ())
     checks = None
@@ -64,6 +65,7 @@ def resource_reports(status_doc: Mapping[str, Any]) -> tuple[ResourceReport, ...
         if rid in unknown_rids:
             status = ProbeStatus.UNKNOWN
         elif caveat and status is not ProbeStatus.UP:
-            status, detail_text = ProbeStatus.UNKNOWN, caveat
+            status = ProbeStatus.UNKNOWN
+            detail_text = caveat
         rid_reports.append(ResourceReport(rid, status, detail_text))
     return tuple(rid_reports)

@@ -224,7 +224,8 @@ class Dispatcher:
             if report.svcname is None:
                 self._on_report(worker, job, report)
             else:
-                failure_text, request_id = report.failure or "", job.request.request_id
+                failure_text = report.failure or ""
+                request_id = job.request.request_id
                 self._channel.send(Evaluated(request_id, report.svcname, report.status, failure_text))
 
     def _on_report(self, worker: Worker, job: Job, report: WorkerReport) -> None:
@@ -302,7 +303,8 @@ class Dispatcher:
             self._kill(job, ActionResult.TIMED_OUT, "cancelled")
 
     def _kill(self, job: Job, outcome: ActionResult, detail_text: str) -> None:
-        job.outcome, job.detail = outcome, detail_text
+        job.outcome = outcome
+        job.detail = detail_text
         if job.session is None:
             self._queue.remove_start_check(job)
             self._finish_job(job)

@@ -18,7 +18,9 @@ from opensvc_hb.runner.server.pool import Worker, WorkerExit
 _LOG_LINE_RE = re.compile(r"\d\d:\d\d:\d\d (?P<level>[A-Z]+) +(?P<said>(?P<whose>\S+).*)")
 _ERROR_CHARS_MAX = 400
 # The pause between probes of a service that is not ready yet: first value, growth factor and maximum.
-RECHECK_FIRST_S, RECHECK_BACKOFF, RECHECK_MAX_S = 0.2, 1.5, 2.0
+RECHECK_FIRST_S = 0.2
+RECHECK_BACKOFF = 1.5
+RECHECK_MAX_S = 2.0
 READY_PROBE_LIMIT_S = 60.0  # the time limit of one readiness probe
 PERMIT_EXPIRED_TEXT = "not begun: the leave to start had run out while it waited"
 
@@ -125,21 +127,25 @@ class Job:
 
 
 def job_result(job: Job) -> Finished:
-    outcome, detail = job.outcome, job.detail
+    outcome = job.outcome
+    detail = job.detail
     if job.unreadable:
         return Finished(job.request.request_id, ActionResult.FAILED, detail=job.unreadable)
     report = job.report
     if outcome is ActionResult.DONE:
         if report.failure:
-            outcome, detail = ActionResult.FAILED, report.failure
+            outcome = ActionResult.FAILED
+            detail = report.failure
         elif not report.complete and not _is_abandoned(job):
             outcome = ActionResult.FAILED
             exit_status = job.exit.status if job.exit else 0
             detail = f"the action's process ended with status {exit_status} before it had reported"
         elif report.late:
-            outcome, detail = ActionResult.NOT_RUN, report.because or PERMIT_EXPIRED_TEXT
+            outcome = ActionResult.NOT_RUN
+            detail = report.because or PERMIT_EXPIRED_TEXT
         elif report.exit_status:
-            outcome, detail = ActionResult.FAILED, f"exit status {report.exit_status}"
+            outcome = ActionResult.FAILED
+            detail = f"exit status {report.exit_status}"
             detail += "".join(f": {text}" for text in (job.error_text, report.because) if text)
         else:
             detail = report.because or job.error_text
@@ -159,7 +165,9 @@ def continue_termination(job: Job, now: float, processes: Processes, warn: Calla
 
     If the worker survives SIGKILL, `warn` is called once.
     """
-    terminator, worker, request = job.terminator, job.worker, job.request
+    terminator = job.terminator
+    worker = job.worker
+    request = job.request
     assert terminator is not None, "it is being ended"
     kill_state = terminator.step(now, processes)
     if kill_state is TerminationState.IN_PROGRESS and terminator.is_overdue(now) and not job.warned_overdue:

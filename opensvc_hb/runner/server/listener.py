@@ -76,7 +76,8 @@ class WorkerListener:
         total_bytes = 0
         while total_bytes < _DRAIN_BYTES_MAX and (byte_count := self._read_output(worker)):
             total_bytes += byte_count
-        if partial_line := worker.output_lines.take_partial():
+        partial_line = worker.output_lines.take_partial()
+        if partial_line:
             self.handle_output(worker, [partial_line])
 
     def close(self, worker: Worker) -> None:

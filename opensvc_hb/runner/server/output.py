@@ -43,7 +43,8 @@ class OutputForwarder:
         for line in lines:
             line_bytes, separator, request_id = line.partition(OUTPUT_SEPARATOR)
             if not request_id.isdigit():  # no request ID: this is a program's output, not a separator
-                line_bytes, separator = line, b""
+                line_bytes = line
+                separator = b""
             if line_bytes or not separator:
                 output_lines.append(line_bytes.decode("utf-8", errors="replace").rstrip("\r"))
             if separator:
@@ -81,8 +82,10 @@ class OutputForwarder:
         self.flush_if_due(is_quiet=False)
         dropped_count = self._dropped_line_counts.pop(job.request.label, 0)
         if dropped_count:
-            drop_msg = f"({dropped_count} lines of output were dropped: the daemon did not take them in time)"
-            self._channel.send(Printed(job.request.label, (drop_msg,)))
+            drop_message = (
+                f"({dropped_count} lines of output were dropped: the daemon did not take them in time)"
+            )
+            self._channel.send(Printed(job.request.label, (drop_message,)))
 
     def send_rejection(self, request: Request, outcome: ActionResult, detail_text: str = "") -> None:
         self._channel.send(Finished(request.request_id, outcome, detail=detail_text))
@@ -93,11 +96,12 @@ class OutputForwarder:
         if job.report.warning and not self._warned_of_cgroup:
             self._warned_of_cgroup = True
             self.warn(job.report.warning)
-        result_msg = job_result(job)
-        self._channel.send(result_msg)
-        should_log = request.is_action and result_msg.outcome is not ActionResult.NOT_RUN
+        result_message = job_result(job)
+        self._channel.send(result_message)
+        should_log = request.is_action and result_message.outcome is not ActionResult.NOT_RUN
         if should_log and not self._channel.is_open():
-            _log(f"{request.svcname}: {request.verb.value}: {result_msg.outcome.value} {result_msg.detail}")
+            result_text = f"{result_message.outcome.value} {result_message.detail}"
+            _log(f"{request.svcname}: {request.verb.value}: {result_text}")
 
     def warn(self, warning: str) -> None:
         self._channel.send(Warned(warning))

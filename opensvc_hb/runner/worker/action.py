@@ -89,7 +89,9 @@ class RunResult(NamedTuple):
 
 
 def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: WorkerSettings) -> RunResult:
-    verb, svcname, lock_directories = request.verb, request.svcname, settings.lock_directories
+    verb = request.verb
+    svcname = request.svcname
+    lock_directories = settings.lock_directories
     if verb is ActionVerb.STATUS:
         svcnames = (svcname, *request.others)
         adapter.gather(svcnames)

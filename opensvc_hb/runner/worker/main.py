@@ -176,7 +176,8 @@ def rebind_streams() -> None:
     """Rebind Python's standard streams to the descriptors 0, 1 and 2, which each worker redirects."""
     sys.stdin = open(0, closefd=False)  # noqa: SIM115  # stays open until the process exits
     open_text_stream = partial(open, buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False)
-    sys.stdout, sys.stderr = open_text_stream(1, "w"), open_text_stream(2, "w")
+    sys.stdout = open_text_stream(1, "w")
+    sys.stderr = open_text_stream(2, "w")
 
 
 def warm_up_threading() -> None:

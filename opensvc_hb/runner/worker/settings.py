@@ -41,7 +41,8 @@ def settings_of_this_process(
         is_oom_protected = int(OOM_SCORE_ADJ_FILE.read_text()) < 0
     except OSError:
         is_oom_protected = False
-    cgroups, ancestor_pids = setup_service_groups(), with_ancestors(os.getppid()) - {0}
+    cgroups = setup_service_groups()
+    ancestor_pids = with_ancestors(os.getppid()) - {0}
     return WorkerSettings(
         lock_directories, files_max, cgroups, ancestor_pids, log_fd, permit_fd, custom_sigs, is_oom_protected
     )

@@ -190,7 +190,8 @@ class Runner:
     def wake(self) -> None:
         """Resume the machine's processes; actions that were due to end during the pause end now."""
         self._is_suspended = False
-        deferred_calls, self._deferred_calls = self._deferred_calls, []
+        deferred_calls = self._deferred_calls
+        self._deferred_calls = []
         for end_action in deferred_calls:
             end_action()
 
@@ -258,7 +259,8 @@ class Runner:
     def _begin(self, action: Action) -> None:
         if action.has_ended:
             return
-        verb, service = action.request.verb, action.request.service
+        verb = action.request.verb
+        service = action.request.service
         action_key = (self.node, service, verb)
         if verb not in CHANGING_VERBS:
             self.timeline.after(self.faults.duration_s(action_key), self._finish_probe, action)
@@ -294,7 +296,8 @@ class Runner:
         if self._is_suspended:
             self._deferred_calls.append(lambda: self._end(action, outcome, detail))
             return
-        service, verb = action.request.service, action.request.verb
+        service = action.request.service
+        verb = action.request.verb
         ran = action.is_running
         if ran:
             self._apply_outcome(service, verb, outcome)

@@ -54,7 +54,8 @@ def poll_slot(link: Link, disk: Disk, disk_io: DaemonPort, is_sending: Callable[
         slot_content = disk_io.open(disk).get(link.id, _EMPTY_SLOT)
         restart_grace_s = slot_content.beat.restarting_for_s if slot_content.beat is not None else 0.0
         if is_disk_ok is not (not disk_io.path.fails):
-            is_disk_ok, last_content = not disk_io.path.fails, None
+            is_disk_ok = not disk_io.path.fails
+            last_content = None
             disk_io.put(OwnLinkListening(link.id, is_disk_ok, restart_grace_s if is_disk_ok else 0.0))
         if is_disk_ok:
             if last_content is not None and slot_content != last_content:

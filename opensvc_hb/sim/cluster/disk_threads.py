@@ -73,7 +73,8 @@ def _disk_of(sim_state: SimState, host: Host, link: Link) -> Disk:
 
 def _port(sim_state: SimState, host: Host) -> DaemonPort:
     """Return the `DaemonPort` through which the threads of a host's current links reach its daemon."""
-    daemon_run_id, link_generation = host.run_id, host.links_opened
+    daemon_run_id = host.run_id
+    link_generation = host.links_opened
 
     def post(event: Event) -> None:
         if host.run_id == daemon_run_id and host.links_opened == link_generation:
@@ -83,7 +84,8 @@ def _port(sim_state: SimState, host: Host) -> DaemonPort:
         if host.links_opened == link_generation:
             when_running(host, callback, daemon_run_id)
 
-    clock, duration = partial(sim_state.local_time, host.name), host.clock.true_duration
+    clock = partial(sim_state.local_time, host.name)
+    duration = host.clock.true_duration
     return DaemonPort(sim_state.timeline, sim_state.random, host.path, post, clock, unless_relinked, duration)
 
 

@@ -25,7 +25,8 @@ from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.sim.cluster.seeded_random import SeededRandom
 from opensvc_hb.sim.cluster.timeline import Timeline
 
-TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
+TRANSFER_MIN_S = 0.0005
+TRANSFER_MAX_S = 0.003
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
 
@@ -72,12 +73,17 @@ class DiskPath:
 
     def clear(self) -> None:
         """End the failure; transfers that were stuck continue."""
-        self.fails, self.is_read_only, self.slow_s, self.loses, self.tears = False, False, 0.0, 0, 0
+        self.fails = False
+        self.is_read_only = False
+        self.slow_s = 0.0
+        self.loses = 0
+        self.tears = 0
         self.release()
 
     def release(self) -> None:
         self.hangs = False
-        stuck_io, self.stuck = self.stuck, []
+        stuck_io = self.stuck
+        self.stuck = []
         for resume_io in stuck_io:
             resume_io()
 
@@ -147,7 +153,8 @@ class SlotWriter:
     def _write_loop(self) -> Iterator[Wait]:
         self._is_writing = True
         while self._queued_beat is not None:
-            queued_beat, self._queued_beat = self._queued_beat, None
+            queued_beat = self._queued_beat
+            self._queued_beat = None
             error_text = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued_beat))
             if error_text:
                 self._slot_beat_id = self._last_content = None
@@ -165,7 +172,8 @@ class SlotWriter:
         while port.path.hangs:
             yield port.path.stuck.append
         yield from port.wait_for_transfer(f"look {self._link.id}")
-        failed, content = port.path.fails, self._slots.get(self._link.id)
+        failed = port.path.fails
+        content = self._slots.get(self._link.id)
         yield port.call_when_unpaused
         if failed:
             return "the slot cannot be read"
@@ -187,13 +195,15 @@ class SlotWriter:
         problem = (yield from self._write(content)) or (yield from self._read_back(content))
         if not problem:
             self._last_write_failed = False
-            self._last_content, self._has_written = content, True
+            self._last_content = content
+            self._has_written = True
             self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
         return problem
 
     def _is_overwritten(self) -> bool:
         """Tell whether another machine has overwritten our slot with a beat at least as new as ours."""
-        actual, last = self._slots.get(self._link.id), self._last_content
+        actual = self._slots.get(self._link.id)
+        last = self._last_content
         if self._port.path.fails or actual is None or last is None or actual == last:
             return False
         if actual.beat is None or last.beat is None:
@@ -202,7 +212,8 @@ class SlotWriter:
 
     def _write(self, slot_content: Content) -> Work:
         """Complete a write, unless the path hangs, fails, or loses or tears the write."""
-        port, path = self._port, self._port.path
+        port = self._port
+        path = self._port.path
         while path.hangs:
             yield path.stuck.append
             yield partial(port.timeline.after, port.draw_transfer_s(f"late {self._link.id}"))
@@ -273,7 +284,9 @@ class SlotReader:
         port = self.port
         self._is_reading = True
         self._read_count += 1
-        drain_tokens, self._pending_drain_ids, began_at = self._pending_drain_ids, [], port.clock()
+        drain_tokens = self._pending_drain_ids
+        self._pending_drain_ids = []
+        began_at = port.clock()
         while port.path.hangs:
             yield port.path.stuck.append
         stream = f"read {self.link.id}"
@@ -283,7 +296,8 @@ class SlotReader:
         yield partial(port.timeline.after, read_duration_s)
         while port.path.hangs:
             yield port.path.stuck.append
-        old_slots, self._slots = self._slots, port.open(self.disk)
+        old_slots = self._slots
+        self._slots = port.open(self.disk)
         has_io_error = port.path.fails or self.is_cut() or self._slots is not old_slots
         read_content = content_at_start if is_early else self._slots.get(self.link.id)
         yield port.call_when_unpaused
@@ -312,20 +326,25 @@ class SlotReader:
         now = self.port.clock()
         beat = read_content.beat if read_content is not None else None
         if read_content is None or beat is None:
-            self._last_content, self._is_first_read = None, False
+            self._last_content = None
+            self._is_first_read = False
             digest = read_content.digest if read_content else b""
             return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=read_content is None)
         write_id = (beat.incarnation, beat.sequence, read_content.digest)
         if write_id < self._accepted_id and self._is_provisional and beat.incarnation >= self.min_incarnation:
             self._is_first_read = True  # treat this content as a new first read
         elif write_id < self._accepted_id:
-            self._last_content, self._is_first_read = None, False
+            self._last_content = None
+            self._is_first_read = False
             return ev.SlotView(read_at, now, read_content.digest, "older than what was read before")
         if read_content != self._last_content:
-            is_first_read, self._is_first_read = self._is_first_read, False
-            self._last_content, self._unchanged_since = read_content, now
+            is_first_read = self._is_first_read
+            self._is_first_read = False
+            self._last_content = read_content
+            self._unchanged_since = now
             is_known_write = write_id == self._accepted_id
-            self._accepted_id, self._is_provisional = write_id, is_first_read
+            self._accepted_id = write_id
+            self._is_provisional = is_first_read
             if is_known_write:
                 pass  # as for the real listener, content from before a failed read is no new beat
             elif not is_first_read:

@@ -54,7 +54,8 @@ class SimExecutor:
                 self._sim.timeline.after(blocked_s, self._unblock_loop, node, daemon_run_id)
                 return
         if not pending_effects and host.step_effects:
-            done_effects, host.step_effects = host.step_effects, ()
+            done_effects = host.step_effects
+            host.step_effects = ()
             self._sim.on_step(node, done_effects, True)
 
     def _crash_if_due(self, node: str, host: Host) -> bool:
@@ -165,7 +166,8 @@ class SimExecutor:
         if host.store.fails:
             host.stored_and_failed_seq = (host.stored_and_failed_seq[0], write_number)
         else:
-            host.stored, host.stored_and_failed_seq = stored_state, (write_number, 0)
+            host.stored = stored_state
+            host.stored_and_failed_seq = (write_number, 0)
         when_running(host, lambda: self._begin_next_write(node, daemon_run_id, is_late))
 
     def _begin_next_write(self, node: str, daemon_run_id: int, is_late: bool) -> None:

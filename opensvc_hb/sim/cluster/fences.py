@@ -39,7 +39,8 @@ def _on_order_arrived(sim: SimState, node: str, run_id: int, order: fx.FenceNode
         return
     if sim.hosts[node].run_id == run_id and not order.status_only:
         sim.on_fence_order(node, order.node)
-    half_fence_s, device_mode = sim.settings.fence_s / 2, sim.faults.power.get(order.node, "works")
+    half_fence_s = sim.settings.fence_s / 2
+    device_mode = sim.faults.power.get(order.node, "works")
     if device_mode in ("works", "powered"):
         sim.timeline.after(half_fence_s, _power_off_or_query, sim, node, run_id, order)
     elif device_mode == "lies":

@@ -129,7 +129,8 @@ class Guardian:
     def wake(self) -> None:
         """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
         self._is_suspended = False
-        deferred_calls, self._deferred_calls = self._deferred_calls, []
+        deferred_calls = self._deferred_calls
+        self._deferred_calls = []
         for callback in deferred_calls:
             callback()
         self._check_deadlines()

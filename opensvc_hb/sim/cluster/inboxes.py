@@ -125,9 +125,11 @@ class Inboxes:
 
     def wake_daemon(self, node: str, host: Host) -> None:
         """Resume a paused daemon; with a seed, its threads resume in random order."""
-        deferred_calls, host.deferred = host.deferred, []
+        deferred_calls = host.deferred
+        host.deferred = []
         if self._sim.settings.seed is None:
-            queued_events, host.queued_events = [ev.Ticked(), *host.queued_events], []
+            queued_events = [ev.Ticked(), *host.queued_events]
+            host.queued_events = []
             for event in queued_events:
                 self.give(node, event)
             for callback in deferred_calls:
@@ -154,7 +156,8 @@ class Inboxes:
         self._executor.resume(node, host)
         if host.core is None or host.is_busy:
             return
-        events, host.queued_events = host.queued_events, []
+        events = host.queued_events
+        host.queued_events = []
         new_events = tuple(event for event in events if self._is_not_replay(host, event))
         if new_events:
             self._run_step(node, host, new_events)

@@ -34,7 +34,8 @@ def new_host(sim: SimState, reservations: DiskReservations, config: Config, node
         if action.run_id == sim.hosts[node].run_id:
             sim.post(node, event)
 
-    on_finished, on_down = partial(agents.action_ended, sim, node), partial(reservations.release, node)
+    on_finished = partial(agents.action_ended, sim, node)
+    on_down = partial(reservations.release, node)
     runner = Runner(node, sim.timeline, sim.faults, on_finished, on_await, on_svc_up, on_down, true_duration)
     runner.starts_indirectly = sim.settings.has_others_begin
     host = Host(config, runner, new_guardian(sim, node, runner), node)
@@ -67,7 +68,9 @@ def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
     def to_true_s(local_time: float) -> float:
         return sim.hosts[node].clock.true_time(local_time)
 
-    clock, reset, conf = partial(sim.local_time, node), partial(sim.reset, node), sim.settings
+    clock = partial(sim.local_time, node)
+    reset = partial(sim.reset, node)
+    conf = sim.settings
     return Guardian(
         sim.timeline,
         runner,

@@ -86,7 +86,8 @@ class OpenHaNode:
         """Process the end of a script; ignore scripts that another program started."""
         if self._is_dead or event.action_id not in self._running_action_ids:
             return
-        name, has_succeeded = event.service, event.outcome is ActionResult.DONE
+        name = event.service
+        has_succeeded = event.outcome is ActionResult.DONE
         if event.verb is ActionVerb.START:
             self._starting_services.discard(name)
             self._set_state(name, State.STARTED if has_succeeded else State.START_FAILED)

@@ -20,7 +20,8 @@ from opensvc_hb.sim.cluster.shared_state import SimState
 
 CLOSE_S = 0.005  # how long it takes to close healthy links, in true seconds
 # How long a reload waits for a hung disk: these seconds, or this fraction of the timeout if that is less.
-LINK_CLOSE_MAX_S, CLOSE_TIMEOUT_SHARE = 2.0, 0.2
+LINK_CLOSE_MAX_S = 2.0
+CLOSE_TIMEOUT_SHARE = 0.2
 INVALID_FILE = "its file is wrong"  # why a service with an invalid file cannot start
 
 
@@ -39,7 +40,8 @@ def config_seen_by_daemon(host: Host) -> Config:
 def change_config(sim_state: SimState, node: str, config: Config) -> None:
     """Give a node another configuration, which a running daemon reads at once."""
     host = sim_state.hosts[node]
-    old_config, host.config = host.config, config
+    old_config = host.config
+    host.config = config
     if host.core is None:
         return
     if config.links == old_config.links:

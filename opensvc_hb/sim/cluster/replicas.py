@@ -18,9 +18,11 @@ from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState
 
 # Nodes that hear each other must agree on the valid replica within this many heartbeats plus these seconds.
-AGREE_WITHIN_BEATS, MARGIN_S = 4.0, 0.5
+AGREE_WITHIN_BEATS = 4.0
+MARGIN_S = 0.5
 # Exit statuses of DRBD's fence-peer handler; only with the first may a possibly outdated replica be used.
-EXIT_PEER_OUTDATED, EXIT_PEER_GONE = 4, 5
+EXIT_PEER_OUTDATED = 4
+EXIT_PEER_GONE = 5
 
 
 @dataclass
@@ -86,14 +88,16 @@ class Replicas:
         if all(replica.solo_writes for replica in replicas.values()):
             self.errors.append(f"both copies of {name} have grown")
         for replica in replicas.values():
-            replica.writes, replica.solo_writes = newest_replica.writes, 0
+            replica.writes = newest_replica.writes
+            replica.solo_writes = 0
             replica.is_old = replica.may_be_old = replica.knows_other_old = False
         self._connected_by_service[name] = True
 
     def _write(self, node: str, host: Host, name: str, replicas: dict[str, SimReplica]) -> None:
         """Simulate a write by the node that runs a service; without a proof a disconnected write waits."""
         replica = replicas[node]
-        blocked_since, replica.wait_since = replica.wait_since, None
+        blocked_since = replica.wait_since
+        replica.wait_since = None
         if name not in host.running:
             return
         if replica.is_old:
@@ -109,7 +113,8 @@ class Replicas:
         elif host.core is not None and not host.is_busy and name in host.core.instances:
             exit_rc = DRBD_EXIT_STATUS.get(write_permit(host.core, name, host.local_time(self._sim.now)), 0)
             if exit_rc == EXIT_PEER_OUTDATED or (exit_rc == EXIT_PEER_GONE and not replica.may_be_old):
-                replica.knows_other_old, replica.may_be_old = True, False
+                replica.knows_other_old = True
+                replica.may_be_old = False
                 self._sim.log_line(node, f"writes to {name} go on without the other copy: exit {exit_rc}")
             elif self._nodes_in_contact():
                 replica.wait_since = self._sim.now if blocked_since is None else blocked_since
@@ -132,7 +137,9 @@ class Replicas:
         if must_outdate and not self._connected_by_service[name] and name not in host.running:
             replica.is_old = True
         if replica.daemon_run != host.run_id:
-            replica.daemon_run, replica.connected_at, replica.last_report = host.run_id, None, None
+            replica.daemon_run = host.run_id
+            replica.connected_at = None
+            replica.last_report = None
         if self._connected_by_service[name]:
             replica.connected_at = host.clock.reading_at(self._sim.now)
         stale_text = "it is old" if replica.is_old else "it may be old" if replica.may_be_old else ""

@@ -58,7 +58,8 @@ class DiskReservations:
         sim_state = self._sim_state
         if not sim_state.settings.watch_s or service in sim_state.hosts[node].running:
             return
-        old_holder, self._holders[service] = self._holders.get(service), node
+        old_holder = self._holders.get(service)
+        self._holders[service] = node
         lost_at, _ = self.disks_lost_at.pop((node, service), (0.0, 0))
         self.unreserved_since.pop(service, None)
         if service in self.steal_delays_s:

@@ -33,14 +33,16 @@ class Snapshot:
 
 def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
     """Return a snapshot of a machine; None if it is in the middle of a step, or was just restored."""
-    core, runner = host.core, host.runner
+    core = host.core
+    runner = host.runner
     is_busy = host.is_busy or host.effects or host.queued_events or host.writing is not None or runner.actions
     if core is None or core.phase is not Phase.RUNNING or is_busy or host.store.fails:
         return None
     if core.dup_check is not None or core.duplicates.raised_by_peer_at is not None:
         return None
     sets = tuple(frozenset(names) for names in (runner.running, runner.mixed, runner.broken, runner.hidden))
-    memory, clock_s = host.guardian.memory, host.clock.reading_at(now)
+    memory = host.guardian.memory
+    clock_s = host.clock.reading_at(now)
     stops = frozenset(host.force_stopped)
     return Snapshot(core, host.stored, host.timer, dict(host.newest_beat_ids), sets, memory, clock_s, stops)
 
@@ -48,7 +50,9 @@ def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
 def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
     """Load a snapshot's memory and store into a machine, which stays paused."""
     runner = host.runner
-    host.core, host.stored, host.timer = snapshot.core, snapshot.stored, snapshot.timer
+    host.core = snapshot.core
+    host.stored = snapshot.stored
+    host.timer = snapshot.timer
     host.config = snapshot.core.config  # the node's configuration files are reverted too
     host.newest_beat_ids.update(snapshot.newest_beats)
     for names, saved_set in zip((runner.running, runner.mixed, runner.broken, runner.hidden), snapshot.sets):

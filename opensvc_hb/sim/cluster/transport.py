@@ -24,7 +24,8 @@ def send_beat(sim: SimState, node: str, beat: Beat, with_services: bool) -> None
     host = sim.hosts[node]
     if host.pending_relinks:
         return
-    host.has_sent_beat, host.listens_to_self = True, False
+    host.has_sent_beat = True
+    host.listens_to_self = False
     sim.beats.append((sim.now, node, beat))
     sim.on_send(node, beat)
     sent_beat = replace(beat, table=beat.table if with_services else None, claimed_node="")

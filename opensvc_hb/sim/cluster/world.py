@@ -63,18 +63,21 @@ class World(SimState):
             host.guardian.power_off()
             host.guardian = new_guardian(self, node, host.runner)
             host.clock = new_clock(self, node)
-            host.is_on, host.asleep = True, False
+            host.is_on = True
+            host.asleep = False
             host.has_sent_beat = not self.settings.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
         host.forget_daemon()
         host.woke_at = self.now
         config = config_seen_by_daemon(host)
-        host.core, host.permit = new_node(config), StartPermit()
+        host.core = new_node(config)
+        host.permit = StartPermit()
         start_disk_threads(self, host)
         self.log_line(node, "boots" if booted else "daemon starts")
         is_first_run = not host.has_sent_beat
-        old_lease, is_boot = host.guardian.lease(), booted or is_first_run
+        old_lease = host.guardian.lease()
+        is_boot = booted or is_first_run
         started = ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run)
         self.inboxes.give(node, started, *host.guardian.take_unsent_reports())
         if host.is_deaf:
@@ -98,7 +101,8 @@ class World(SimState):
         self.kill_daemon(node)
         host.runner.power_off()
         host.guardian.power_off()
-        host.is_on, host.asleep = False, False
+        host.is_on = False
+        host.asleep = False
         host.paused_clock_s = None
         self.switched_at = self.now
         random_stream = f"stuck {node}"
@@ -110,7 +114,8 @@ class World(SimState):
         host = self.hosts[node]
         if booted:
             host.runner.power_off()
-            host.is_on, host.asleep = True, False
+            host.is_on = True
+            host.asleep = False
         host.openha = OpenHaNode(self, node)
 
     def kill_daemon(self, node: str) -> None:
@@ -179,9 +184,11 @@ class World(SimState):
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
         """Give an operator's command for `SVC[,SVC...]`; return its last id, the key in `replies`."""
-        state, events = self.hosts[node].core, []
+        state = self.hosts[node].core
+        events = []
         for name in service.split(","):
-            command_id, dest = self.timeline.next_id(), ""
+            command_id = self.timeline.next_id()
+            dest = ""
             if state is not None:
                 self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {name}")
                 is_idle = name in state.instances and state.instances[name].state is State.STOPPED

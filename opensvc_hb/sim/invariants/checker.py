@@ -167,14 +167,19 @@ class Checker:
         core = self.world.hosts[other_node].core
         if core is None or core.phase is not Phase.RUNNING or core.config.lease_links:
             return
-        peer, needs_consent = core.peers[node], core.config.policies.takeover is TakeoverPolicy.ASK
+        peer = core.peers[node]
+        needs_consent = core.config.policies.takeover is TakeoverPolicy.ASK
         acts_on_fence = peer.fence is not None or peer.confirmed_dead or needs_consent
         may_act = peer.liveness is Liveness.UNKNOWN and peer.heard
         is_peer_gone = peer.left_until is not None or peer.promise.within_s > 0
         running_services = (name for name, instance in core.instances.items() if instance.state in RUNNING)
         shares_service = any(node in core.config.services[name].nodes for name in running_services)
-        error_msg = f"{other_node} runs what {node} may, and does nothing against it, which switches it off"
-        self.must(acts_on_fence or is_peer_gone or not (shares_service and may_act), error_msg, "defenceless")
+        error_message = (
+            f"{other_node} runs what {node} may, and does nothing against it, which switches it off"
+        )
+        self.must(
+            acts_on_fence or is_peer_gone or not (shares_service and may_act), error_message, "defenceless"
+        )
 
     def _check_guardian_action(self, node: str, service: str) -> None:
         """Check that a responsive daemon stops services without a lease before its guardian has to."""
@@ -217,8 +222,8 @@ class Checker:
                 self._check_restart(node, core_state, effect.service)
             elif isinstance(effect, fx.FenceNode) and not effect.status_only:
                 knows_peer = core_state.peers[effect.node].heard or bool(core_state.config.lease_links)
-                error_msg = f"{node} has {effect.node} switched off, and does not know what that one runs"
-                self.must(knows_peer, error_msg, "shot back")
+                error_message = f"{node} has {effect.node} switched off, and does not know what that one runs"
+                self.must(knows_peer, error_message, "shot back")
             elif isinstance(effect, fx.ResetNode) and effect.service:
                 self._check_move(node, core_state, effect.service)
         if last_state is not None and commanded:
@@ -231,7 +236,8 @@ class Checker:
                 old_inst = last_state.instances.get(name)
                 if old_inst is not None and old_inst.state is not instance.state and name not in commanded:
                     self._check_freeze_kept(name, old_inst, instance)
-        order, stored_order = order_for(core_state.standby, node), order_for(host.stored.standby, node)
+        order = order_for(core_state.standby, node)
+        stored_order = order_for(host.stored.standby, node)
         self.must(order >= stored_order, f"{node} has lost {stored_order}", "standby forgotten")
         peers_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core_state.peers.values())
         for name, inst in core_state.instances.items() if order.is_entering and peers_known else ():
@@ -255,7 +261,8 @@ class Checker:
         """Check that the core does not set its timer to the present moment again and again."""
         world = self.world
         if world.now > self._livelock_window_at + LIVELOCK_WINDOW_S:
-            self._livelock_window_at, self._steps_before_window = world.now, world.steps_count
+            self._livelock_window_at = world.now
+            self._steps_before_window = world.steps_count
         is_livelock = world.steps_count - self._steps_before_window > LOOP_STEPS
         self.must(not is_livelock, f"{LOOP_STEPS} steps within {LIVELOCK_WINDOW_S} s", "no time passes")
 
@@ -281,8 +288,10 @@ class Checker:
                 send_count += 1
             elif isinstance(effect, fx.CancelAction) and effect.action_id in by_id:
                 action = by_id[effect.action_id]
-                error_msg = f"{node} begins a {action.verb.value} of {action.service}, and cancels it at once"
-                self.must(False, error_msg, "begun and cancelled")
+                error_message = (
+                    f"{node} begins a {action.verb.value} of {action.service}, and cancels it at once"
+                )
+                self.must(False, error_message, "begun and cancelled")
             elif isinstance(effect, fx.ArmGuardian):
                 acts = any(isinstance(e, (fx.SendNow, fx.RunAction)) for e in effects[:index])
                 adds_guard = not set(effect.services) <= self._guarded_by_node.get(node, frozenset())
@@ -322,7 +331,8 @@ class Checker:
         self, node: str, core: NodeState, last_state: NodeState, effect: fx.RunAction, forced: bool
     ) -> None:
         name = effect.service
-        instance, old = core.instances[name], last_state.instances[name]
+        instance = core.instances[name]
+        old = last_state.instances[name]
         blocker = core.config.services[name].obstacle
         self.must(not blocker, f"{node} starts {name}, although {blocker}", "started against its file")
         if instance.action is not None and instance.action.purpose is Purpose.REPAIR:

@@ -93,7 +93,8 @@ class BeatChecker:
 
     def _check_interval(self, node: str, host: Host) -> None:
         """Check that a running daemon sends its beats on time, even if its store or disks fail."""
-        core_state, now = host.core, self._world.now
+        core_state = host.core
+        now = self._world.now
         assert core_state is not None, "it sends"
         last_beat_at, link_generation = self._last_beat_at.get(node, (now, 0))
         self._last_beat_at[node] = (now, host.links_opened)

@@ -99,7 +99,8 @@ class LivenessPhase:
         # The sum of: a hung action and the stop after it, each at its limit; a leave or an expiring restart
         # promise, and a boot; the duplicate name check and the wait for the peer; the peer's timeout, lease
         # or fencing; a start.
-        spec, timeout_s = self._spec, self._spec.longest_timeout_s
+        spec = self._spec
+        timeout_s = self._spec.longest_timeout_s
         action_time_s = 2 * spec.limit_s + 2 * spec.start_s
         absence_s = spec.leave_within_s + spec.restart_within_s + spec.reboot_s
         fencing_s = 4 * spec.fence_turn_s + spec.fence_s

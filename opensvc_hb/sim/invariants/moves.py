@@ -19,7 +19,8 @@ class MoveChecker:
     """Keeps its own record of which peers each node has seen able to take a service."""
 
     def __init__(self, world: World, assert_that: Callable[[bool, str, str], None]) -> None:
-        self._world, self._must = world, assert_that
+        self._world = world
+        self._must = assert_that
         self._able_since: dict[tuple[str, str, str], float] = {}  # since when a peer can take a service over
         self._unready: set[tuple[str, str, str]] = set()  # peers unable to take a service since it started
         # by (node, service), the true beginning of the failure of a check that the node knows of
@@ -28,7 +29,8 @@ class MoveChecker:
         self._failback_times: dict[tuple[str, int, str], list[float]] = {}  # by node, its run and service
 
     def check(self, node: str, core: NodeState, effects: Sequence[fx.Effect], stable_since: float) -> None:
-        now, services = self._world.now, core.config.services
+        now = self._world.now
+        services = core.config.services
         self._note_failed_checks(node, core)
         for key in product([node], [name for name in services if services[name].failback_s], core.peers):
             if could_take(core, *key[1:]):
@@ -43,18 +45,23 @@ class MoveChecker:
             if core.instances[key[1]].state in PERMISSIVE:
                 self._unready.discard(key)
         for log in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> STOPPING")):
-            name, to_node = log.service, core.instances[log.service].switchover.to
-            error_msg = f"{node} moves {name} to {to_node} by {log.rule}"
+            name = log.service
+            to_node = core.instances[log.service].switchover.to
+            error_message = f"{node} moves {name} to {to_node} by {log.rule}"
             if to_node and services[name].required_checks and _is_unforced_move(core, name, effects):
-                self._must(self._has_passed(core, name, to_node), error_msg, "moved without a passed check")
+                self._must(
+                    self._has_passed(core, name, to_node), error_message, "moved without a passed check"
+                )
             if log.rule in ("A4", "A5") and (to_node, name) in self._world.faults.unfit:
                 # The target's check fails too, which it had time to notice unless a fault interfered.
                 has_fault_interfered = stable_since > self._failing_since.get((node, name), now)
-                self._must(has_fault_interfered, error_msg, "moved to an unfit node")
+                self._must(has_fault_interfered, error_message, "moved to an unfit node")
             elif log.rule == "A6":
                 peer_ready_s = (now - self._able_since.get((node, name, to_node), now)) * RATE_RATIO_MAX
-                self._must(peer_ready_s >= services[name].failback_s, error_msg, "failback too early")
-                self._must((node, name, to_node) in self._unready, error_msg, "failback against an operator")
+                self._must(peer_ready_s >= services[name].failback_s, error_message, "failback too early")
+                self._must(
+                    (node, name, to_node) in self._unready, error_message, "failback against an operator"
+                )
                 self._count_failback(core, name)
 
     def _count_failback(self, core: NodeState, name: str) -> None:

@@ -38,7 +38,8 @@ def check_relations(
     old: NodeState, core: NodeState, effects: Sequence[fx.Effect], must: Callable[[bool, str, str], None]
 ) -> None:
     """Check the starts, the stops and the moves of one step."""
-    relation_graph, node = core.config.relations, core.config.node
+    relation_graph = core.config.relations
+    node = core.config.node
     logged_rules = {(entry.service, entry.rule) for entry in effects if isinstance(entry, fx.Journal)}
     stopping_svcs = {name for name, instance in core.instances.items() if instance.state is State.STOPPING}
     are_stops_queued = core.summary is not None and core.summary.queued_stops and core.lease.is_expired
@@ -48,7 +49,9 @@ def check_relations(
             is_target_idle = core.peers[switchover.to].state_of(name) is State.STOPPED
             must(is_target_idle, f"{node} stops {name}, which {switchover.to} cannot take", "stopped in vain")
     for act in (effect for effect in effects if isinstance(effect, fx.RunAction)):
-        name, instance, old_inst = act.service, core.instances[act.service], old.instances.get(act.service)
+        name = act.service
+        instance = core.instances[act.service]
+        old_inst = old.instances.get(act.service)
         if act.verb is ActionVerb.START and instance.state is State.STARTING and old_inst is not None:
             unmet = set(unmet_here(core, name)) & set(unmet_here(old, name))
             unmet -= _met_in_between(old, unmet, effects[effects.index(act) :])

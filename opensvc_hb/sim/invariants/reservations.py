@@ -36,7 +36,8 @@ class ReservationChecker:
         """Check a node that has just made a step."""
         # `fault_free_since`: the true time of the last fault or command.
         world = self._world
-        reservations, host = world.reservations, world.hosts[node]
+        reservations = world.reservations
+        host = world.hosts[node]
         unprobed_keys = [(node, name) for name, instance in core.instances.items() if not instance.verified]
         self._probing_until.update(dict.fromkeys(unprobed_keys, world.now))
         if core.phase not in (Phase.VERIFYING, Phase.RUNNING) or host.is_busy:

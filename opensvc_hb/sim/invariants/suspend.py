@@ -81,7 +81,8 @@ class SuspendChecker:
 
     def on_journal_entry(self, node: str, entry: fx.Journal) -> None:
         """Record acquired leases from the journal, and check that no node obeys an outdated poison pill."""
-        now, service = self._world.now, entry.service
+        now = self._world.now
+        service = entry.service
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             peer = entry.text.split()[3]
             self._lease_lost_at[peer] = now

@@ -56,14 +56,18 @@ class TakeoverChecker:
             is_waiting = is_waiting and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
             is_pinned = any(is_pinned_to_peer(core, core.peers[other], name) for other in other_nodes)
             if is_waiting and not is_pinned and name not in self._world.reservations.steal_delays_s:
-                msg = f"{node} has not taken {name} {min(s for s in delays if s is not None):.1f} s too late"
-                self._require(False, msg, "no takeover")
+                message = (
+                    f"{node} has not taken {name} {min(s for s in delays if s is not None):.1f} s too late"
+                )
+                self._require(False, message, "no takeover")
 
     def _late_by_s(
         self, node: str, core: NodeState, stable_since: float, beat_delay_s: float, victim: Host
     ) -> Optional[float]:
         """Return by how many seconds a takeover is overdue; None if it is not overdue or is excused."""
-        host, peer, policies = self._world.hosts[node], core.peers[victim.config.node], core.config.policies
+        host = self._world.hosts[node]
+        peer = core.peers[victim.config.node]
+        policies = core.config.policies
         # The node may not have heard the peer's newest timeout, so allow for any earlier one that it knows.
         timeouts_s = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
         timeouts = [timeout for timeout in timeouts_s if timeout in self._announced_s.get(peer.node, ())]

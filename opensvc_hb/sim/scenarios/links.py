@@ -163,7 +163,8 @@ class LinkScenarios(NodeScenarios):
         self._last_pause_at = self.now
         stop, back = self.random.choice([("daemon-kill", "daemon-start"), ("daemon-pause", "daemon-resume")])
         power_off_at_s = self._rnd_s(1.5, 3.0)
-        recover_at_s, repair_at_s = power_off_at_s + self._rnd_s(-0.02, 0.1), power_off_at_s + 4 * self.t
+        recover_at_s = power_off_at_s + self._rnd_s(-0.02, 0.1)
+        repair_at_s = power_off_at_s + 4 * self.t
         absence_lines = [f"{stop} {node}", f"+{recover_at_s:.4f} {back} {node}"]
         script_lines = ["copies apart", *absence_lines, f"+{power_off_at_s:.4f} kill {other_node}"]
         return [*script_lines, f"+{repair_at_s:.4f} boot {other_node}", f"+{repair_at_s:.4f} copies together"]

@@ -12,7 +12,8 @@ class NearTimeoutScenarios(SuspendScenarios):
     def almost_silent(self, node: str) -> list[str]:
         """A node is silent for almost the timeout, again and again."""
         path = f"all {node}>{self.other(node)}"
-        script_lines, delay_s = [], 0.0
+        script_lines = []
+        delay_s = 0.0
         for _ in range(self.random.choice([1, 3, 8])):
             script_lines.append(f"+{delay_s:.4f} cut {path}")
             delay_s += self._rnd_s(0.85, 0.98)
@@ -39,7 +40,8 @@ class NearTimeoutScenarios(SuspendScenarios):
 
     def _random_fault(self, node: str) -> list[str]:
         choose = self.random.choice
-        name, duration_s = choose(self.spec.service_names), self._rnd_s(0.0, 1.0)
+        name = choose(self.spec.service_names)
+        duration_s = self._rnd_s(0.0, 1.0)
         script_lines = [
             f"{choose(['freeze-stop', 'force-start', 'start'])} {name} on {node}",
             f"daemon-kill {node}",

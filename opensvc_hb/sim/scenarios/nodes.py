@@ -41,7 +41,8 @@ class NodeScenarios:
         self.t = spec.longest_timeout_s  # the longest heartbeat timeout, in seconds
         self.now = 0.0  # the simulated time at which the scenario being written begins
         # The range within which scenarios may change timeouts, as multiples of the longest timeout.
-        self.min_timeout_factor, self.max_timeout_factor = 1.0, 1.0
+        self.min_timeout_factor = 1.0
+        self.max_timeout_factor = 1.0
         self.offset = 1  # how many places after a node in the list its partner in a scenario is
         self.cuts_all = False  # whether a cut isolates a node from all other nodes, or only from one
         self._last_pause_at = float("-inf")
@@ -96,7 +97,8 @@ class NodeScenarios:
     def one_path_cut(self, node: str) -> list[str]:
         """One of two networks is cut, always the same one in a run; the other delivers every beat."""
         path_number = 1 + self.spec.seed % 2
-        path, recover_at_s = f"net{path_number} {node}<>{self.other(node)}", self._rnd_s(2.0, 12.0)
+        path = f"net{path_number} {node}<>{self.other(node)}"
+        recover_at_s = self._rnd_s(2.0, 12.0)
         return [f"cut {path}", f"+{recover_at_s:.4f} heal {path}"]
 
     def restart(self, node: str) -> list[str]:
@@ -134,7 +136,8 @@ class NodeScenarios:
         pause_lines = self.machine_paused(node)
         if not pause_lines or not self.spec.uses_lease:
             return pause_lines
-        heal_s, at_s = self._rnd_s(2.0, 4.0), self._rnd_s(0.5, 0.8)
+        heal_s = self._rnd_s(2.0, 4.0)
+        at_s = self._rnd_s(0.5, 0.8)
         cut = [*self._cut_networks(node, heal_s), f"disk {node} readonly", f"+{heal_s:.4f} disk {node} works"]
         name = self._service()
         duration_s = self.random.choice([0.1, 0.5]) * self.t

@@ -23,7 +23,8 @@ _RELATION_PATTERNS = (
 def with_placement(spec: Spec, random: Random) -> Spec:
     """Return a spec whose services have random keywords for their placement."""
     timeout_s = spec.longest_timeout_s
-    svcnames, relation_kinds = spec.service_names, [kind.value for kind in RelationKind]
+    svcnames = spec.service_names
+    relation_kinds = [kind.value for kind in RelationKind]
     fields = (svcnames, relation_kinds, [*svcnames * 8, *(f"{name}/deb1" for name in svcnames), "nobody"])
     relations = ["/".join(map(random.choice, fields)) for _ in svcnames[1:] * random.choice([0, 1, 2, 4])]
     return replace(
@@ -59,7 +60,8 @@ class PlacementScenarios(NearTimeoutScenarios):
         """A node goes into standby, perhaps just before a reboot or a start; most standbys are ended."""
         command = f"standby {node} on {self.random.choice(self.spec.node_names)}"
         off_at_s, boot_s, online_s = sorted(self._rnd_s(0.0, 6.0) for _ in range(3))
-        off, peer = f"+{off_at_s:.4f} {self.random.choice(['kill', 'leave'])} {node}", self.other(node)
+        off = f"+{off_at_s:.4f} {self.random.choice(['kill', 'leave'])} {node}"
+        peer = self.other(node)
         offers = [f"stop {self._service()} on {node}", f"daemon-pause {peer}"]
         script = [
             line for line in (*offers, off, f"+{online_s:.4f} {command} online") if self.random.random() < 0.5
@@ -80,7 +82,8 @@ class PlacementScenarios(NearTimeoutScenarios):
 
     def check_fails(self, node: str) -> list[str]:
         """A check fails on one node or on all; mostly it passes again, on each node at its own moment."""
-        name, nodes = self._service(), self.random.choice([[node], self.spec.node_names])
+        name = self._service()
+        nodes = self.random.choice([[node], self.spec.node_names])
         return_s = self._rnd_s(0.2, 8.0)
         fixes = [f"+{return_s + self._rnd_s(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
         return [*(f"check {name} on {host} fails" for host in nodes), *fixes[self.random.random() < 0.2 :]]
@@ -112,7 +115,8 @@ class PlacementScenarios(NearTimeoutScenarios):
 
     def returns(self, node: str) -> list[str]:
         """A node is frozen for a while; later an operator moves the service or gives it back."""
-        name, recover_at_s = self._service(), self._rnd_s(0.5, 3.0)
+        name = self._service()
+        recover_at_s = self._rnd_s(0.5, 3.0)
         command_line = f"{self.random.choice(['switch', 'giveback'])} {name} on {node}"
         script_lines = [f"freeze-stop {name} on {node}", f"+{recover_at_s:.4f} unfreeze {name} on {node}"]
         return [*script_lines, f"+{recover_at_s + self._rnd_s(0.0, 6.0):.4f} {command_line}"]

@@ -201,7 +201,8 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
             scenario = random.choices(choices, weights)[0][0]
             scenarios.now = now
             if spec.nodes > 2:
-                scenarios.offset, scenarios.cuts_all = random.randrange(1, spec.nodes), random.random() < 0.5
+                scenarios.offset = random.randrange(1, spec.nodes)
+                scenarios.cuts_all = random.random() < 0.5
             for delay_s, line in map(split_delay, scenario(random.choice(spec.node_names))):
                 schedule.append(ScriptLine(now + delay_s, line))
             now += random.choice([0.0, random.uniform(0.0, 0.02), random.uniform(0.0, 0.5) * t])
@@ -237,8 +238,10 @@ def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
 
 def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tuple[Scenario, float]]:
     """Return the scenarios that a run may use, with weights; most runs get only a subset."""
-    spec, random = cases.spec, cases.random
-    uses_lease, forbid_double_run = spec.uses_lease, spec.judged
+    spec = cases.spec
+    random = cases.random
+    uses_lease = spec.uses_lease
+    forbid_double_run = spec.judged
     may_cut_links = uses_lease or not forbid_double_run or bool(spec.fence_s)
     pool: list[tuple[Scenario, float]] = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
     pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
@@ -327,7 +330,8 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.other_disk, 1.5)] if profile is Profile.DISK else []
         pool += [(cases.slow_answers, 2.0), (cases.slow_writes, 2.0), (cases.disk_hangs_long, 2.0)]
     if profile is Profile.RELOAD:
-        cases.min_timeout_factor, cases.max_timeout_factor = MIN_TIMEOUT_FACTOR, MAX_TIMEOUT_FACTOR
+        cases.min_timeout_factor = MIN_TIMEOUT_FACTOR
+        cases.max_timeout_factor = MAX_TIMEOUT_FACTOR
         pool += [(cases.undeclared, 1.5), (cases.files_gone, 1.5), (cases.file_wrong, 1.5)]
         pool += [(cases.file_wrong_while_offering, 0.7), (cases.cut_off, 2.0), (cases.unstored, 1.5)]
         pool += [(cases.longer_while_unstored, 1.0), (cases.paused_with_longer_timeout, 1.0)]

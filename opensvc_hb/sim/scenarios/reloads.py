@@ -12,7 +12,8 @@ from typing import Callable
 from opensvc_hb.sim.scenarios.links import LinkScenarios
 from opensvc_hb.sim.scenarios.services import ServiceScenarios
 
-MIN_TIMEOUT_FACTOR, MAX_TIMEOUT_FACTOR = 0.5, 3.0
+MIN_TIMEOUT_FACTOR = 0.5
+MAX_TIMEOUT_FACTOR = 3.0
 # Changed timeouts, as multiples of the longest original timeout.
 TIMEOUT_FACTORS = (MIN_TIMEOUT_FACTOR, 0.7, 1.0, 1.5, MAX_TIMEOUT_FACTOR)
 

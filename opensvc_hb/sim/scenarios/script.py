@@ -466,7 +466,8 @@ class ScriptRunner:
             host.path.clear()
             host.path.other = host.path.booted_with = None
             host.runner.broken.clear()
-            host.store.fails, host.store.takes_s = False, 0.0
+            host.store.fails = False
+            host.store.takes_s = 0.0
             host.guardian.make_reachable()
             host.reads_late_s = 0.0
             host.key = "same"

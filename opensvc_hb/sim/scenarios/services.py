@@ -70,13 +70,15 @@ class ServiceScenarios(NodeScenarios):
         """Some processes cannot be killed, and their stop hangs."""
         name = self._service()
         back = self._offset_str()
-        kill_cmd, stop = f"processes {name} on {node}", f"action {name} stop on {node}"
+        kill_cmd = f"processes {name} on {node}"
+        stop = f"action {name} stop on {node}"
         return [f"{kill_cmd} stuck", f"{stop} hangs", f"{back} {kill_cmd} mortal", f"{back} {stop} works"]
 
     def leaves_with_a_failed_stop(self, node: str) -> list[str]:
         """A node leaves, but the stop of a service fails."""
         name = self._service()
-        stop, back = f"action {name} stop on {node}", f"+{self._rnd_s(2.0, 6.0):.4f}"
+        stop = f"action {name} stop on {node}"
+        back = f"+{self._rnd_s(2.0, 6.0):.4f}"
         return [f"{stop} fails", f"leave {node}", f"{back} {stop} works", f"{back} daemon-start {node}"]
 
     def not_ready(self, node: str) -> list[str]:
@@ -101,7 +103,8 @@ class ServiceScenarios(NodeScenarios):
         """A start hangs until its limit and leaves something active; then the node is silent."""
         name = self._service()
         delay_s = self.spec.limit_s + self.spec.start_s + self._rnd_s(0.0, 2.0)
-        start, stop = f"action {name} start on {node}", f"action {name} stop on {node}"
+        start = f"action {name} start on {node}"
+        stop = f"action {name} stop on {node}"
         script = [f"{stop} keeps", f"{start} hangs", f"{start} dirty", f"switch {name} on {self.other(node)}"]
         end_at = f"+{delay_s + 5 * self.t:.4f}"
         return [*script, *self._isolate(node, delay_s), f"{end_at} {start} works", f"{end_at} {stop} works"]

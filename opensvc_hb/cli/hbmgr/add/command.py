@@ -145,7 +145,8 @@ class AddCommand:
             self._call(self._node, "forget")
 
     def _report_result(self, has_started: bool) -> None:
-        plan, name = self._plan, self._svc
+        plan = self._plan
+        name = self._svc
         for node, old_dirs in ((node, old_dirs) for node, old_dirs in self._renamed.items() if old_dirs):
             old = " ".join(f"{folder}{plan.suffix}" for folder in old_dirs)
             self._run.report(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
@@ -172,14 +173,16 @@ class AddCommand:
 
     def _all_steps(self, is_resumed: bool, file_nodes: Sequence[str] = ()) -> list[Step]:
         """Return the steps for a new service; an interrupted run has left its file on `file_nodes`."""
-        request, plan = self._request, self._plan
+        request = self._request
+        plan = self._plan
         if is_resumed:
             request.disk = plan.device
             request.discover()
             request.check_disk(may_format=True)
         else:
             request.prompt_for_missing()
-            plan.text, (known_settings, plan.definition) = request.render(), request.existing_settings
+            plan.text = request.render()
+            (known_settings, plan.definition) = request.existing_settings
             plan.called = known_settings.get("project") or request.program or plan.called
             plan.device = request.disk
             plan.directories = [request.mount] if request.disk else []
@@ -189,9 +192,11 @@ class AddCommand:
         if not is_resumed:
             request.extra_dirs = [path for path in disk_survey.contents if path != request.mount]
             request.resolve_local_data()
-            plan.text, plan.directories = request.render(), [*plan.directories, *request.extra_dirs]
+            plan.text = request.render()
+            plan.directories = [*plan.directories, *request.extra_dirs]
         self._run.report(f"--- {self._svc}, on {' and '.join(self._clients)}\n{plan.text}")
-        restarts, former = self._validate_nodes(is_final_check=True), request.node_facts[self._node]["former"]
+        restarts = self._validate_nodes(is_final_check=True)
+        former = request.node_facts[self._node]["former"]
         if former and not plan.device:
             self._run.report(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
         if plan.device and request.extra_dirs:
@@ -259,7 +264,8 @@ class AddCommand:
 
     def _copy_steps(self, disk: DataDisk, disk_survey: DiskSurvey, restarts: Container[str]) -> list[Step]:
         """Settle whose data the service gets; return the step that copies them, if any."""
-        plan, by_node = self._plan, {}
+        plan = self._plan
+        by_node = {}
         for node in self._clients:
             reply = self._call(node, "contents", directories=plan.directories, disk=self._request.disk)
             by_node[node] = {d: DirStats(*reply["contents"][d]) for d in plan.directories}
@@ -284,14 +290,16 @@ class AddCommand:
         for node, by_dir in by_node.items():
             old_dirs = [p for p in plan.directories if by_dir[p].files or (node in restarts and p in copied)]
             plan.renamed.update({node: old_dirs} if old_dirs else {})
-        program, mount = self._request.program, plan.directories[0]
+        program = self._request.program
+        mount = plan.directories[0]
         if mount in copied and program.startswith(f"{mount}/") and not os.path.exists(program):  # noqa: PTH110
             raise SetupRefused(
                 f"{program} is nowhere: {plan.device} is empty, and {mount} does not have it either"
             )
         copy_stats = total_content(copied.values())
         if copy_stats.needs_bytes > disk_survey.free_bytes:
-            needed, free_size = size_text(copy_stats.needs_bytes), size_text(max(0, disk_survey.free_bytes))
+            needed = size_text(copy_stats.needs_bytes)
+            free_size = size_text(max(0, disk_survey.free_bytes))
             raise SetupRefused(
                 f"the data need {needed}, and {plan.device} takes {free_size}: choose a larger disk"
             )

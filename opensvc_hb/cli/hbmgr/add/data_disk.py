@@ -86,7 +86,8 @@ class DataDisk:
         """Return the directories whose files on the disk are a copy that nobody has used."""
         copy_note = json.loads(text_of(disk_root / _UNFINISHED_FILE) or "{}")
         if copy_note and copy_note["source"] != self._copy_source:
-            node, mount_point = copy_note["source"]["node"], copy_note["source"]["mount"]
+            node = copy_note["source"]["node"]
+            mount_point = copy_note["source"]["mount"]
             problem = f"{self.device} has only a part of the files of {node}:{mount_point}"
             raise StepFailed(
                 f"{problem}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self.device}"

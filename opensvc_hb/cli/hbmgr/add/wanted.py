@@ -128,7 +128,8 @@ class AddRequest:
 
     def resolve_local_data(self) -> None:
         """Move, or leave behind, the data outside the disk; only the operator may decide that."""
-        reply, is_embedded = self._query_places(self.render()), not self.node_facts[self._own_node]["dialect"]
+        reply = self._query_places(self.render())
+        is_embedded = not self.node_facts[self._own_node]["dialect"]
         places = [DataPlace(*place) for place in reply["places"] if not is_below(place[0], self.extra_dirs)]
         if is_embedded and reply.get("config_paths") and "\nconfig_paths " not in self.render():
             self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(reply['config_paths'])}"]
@@ -140,7 +141,8 @@ class AddRequest:
             dialogue.confirm(f"Move them to {self.disk}, too?") if should_prompt else self._options.move_data
         ):
             self.extra_dirs += [place.path for place in movable_dirs]
-            places, movable_dirs = [place for place in places if place not in movable_dirs], []
+            places = [place for place in places if place not in movable_dirs]
+            movable_dirs = []
         paths = " ".join(place.path for place in places)
         is_empty = all(place.is_empty for place in places)
         if places and not (

@@ -108,7 +108,8 @@ class _ConfigChecker:
             self._warnings += () if outdated else incomplete_units(self._root)
         hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
         self._notes += [*self._warnings, *self._caveats]
-        links, svc_count = len(cluster_files.links) if cluster_files else 0, len(declarations.services)
+        links = len(cluster_files.links) if cluster_files else 0
+        svc_count = len(declarations.services)
         return CheckFindings(
             errors=tuple(self._errors),
             notes=tuple(self._notes),

@@ -62,7 +62,8 @@ def check_lease(
             return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _io_advice(link, late_links))
         if problem and node != config.node:
             return LeaseCheck(False, f"the slot of {node}: {problem}", (_slot_advice(node, problem),))
-        peer, link_status = status.get("peers", {}).get(node), status_by_link.get(link.id)
+        peer = status.get("peers", {}).get(node)
+        link_status = status_by_link.get(link.id)
         if peer and peer["liveness"] == "alive" and link_status and link_status["status"] == "DOWN":
             message = f"{node} is heard, and does not write here: it cannot, or it writes to another place"
             return LeaseCheck(False, message, (f"hbmgr guard test, on {node}",))

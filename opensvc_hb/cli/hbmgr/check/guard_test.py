@@ -61,7 +61,8 @@ def _show_progress(guard: GuardStep, wants_progress: bool) -> Iterator[None]:
     if not wants_progress or not guard.limit_s or not is_terminal(sys.stdout, os.environ):
         yield
         return
-    write_raw, get_columns = raw_writer(sys.stdout.fileno()), width_getter(sys.stdout.fileno())
+    write_raw = raw_writer(sys.stdout.fileno())
+    get_columns = width_getter(sys.stdout.fileno())
     text = sanitize(f"asking {guard.name}, {guard.limit_s:g} s at most")
     write_raw(text[: max(get_columns() - 1, 0)])
     try:

@@ -142,7 +142,8 @@ def _unconfigured_step(ctx: GuardContext, kind: str, name: str, hint: str) -> li
 
 
 def _watchdog_steps(ctx: GuardContext) -> list[GuardStep]:
-    device, timeout_s = watchdog_device_in_use(ctx.files.settings), ctx.config.longest_timeout_s
+    device = watchdog_device_in_use(ctx.files.settings)
+    timeout_s = ctx.config.longest_timeout_s
     if not device:
         return _unconfigured_step(ctx, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
@@ -174,7 +175,8 @@ def _lease_steps(context: GuardContext) -> list[GuardStep]:
         return _unconfigured_step(context, "lease", "lease", hint)
     if any(link.type is LinkType.ETCD for link in lease_links.values()):
         import opensvc_hb.links.etcd.carrier  # noqa: F401  # import now, outside the timed test
-    files, limit_s = context.files, lease_check_limit_s(context.config)
+    files = context.files
+    limit_s = lease_check_limit_s(context.config)
     credentials = (files.keyring, files.settings.etcd, files.settings.late)
     run_check = partial(check_lease, context.config, *credentials, context.status)
     name = f"lease, {lease_links[context.node].type.value} {lease_links[context.node].device}"
@@ -223,7 +225,8 @@ def _check_device(ctx: GuardContext, device: Device, is_1st_level: bool) -> Guar
     """Ask a device whether its node is on, as `hbmgr fence test` does."""
     power_info = perform("check", [device])
     took_s = power_info.took_s
-    node, text = device.node, power_info.detail.replace(f"{device.name} says that it is", f"{device.node} is")
+    node = device.node
+    text = power_info.detail.replace(f"{device.name} says that it is", f"{device.node} is")
     section_label = f"{device.location}: {device.section}"
     for prefix in (f"{device.name}: ", f"{section_label}: ", f"{section_label}."):
         text = text.replace(prefix, "")

@@ -14,7 +14,8 @@ from opensvc_hb.daemon.watchers.silence_history import DISK_AS_NODE, HOUR_S, rea
 from opensvc_hb.node.paths import Root
 
 # The shortest timeout that we suggest; the second value applies until a week of heartbeat gaps is recorded.
-MIN_TIMEOUT_S, FIRST_WEEK_MIN_TIMEOUT_S = 2.0, 5.0
+MIN_TIMEOUT_S = 2.0
+FIRST_WEEK_MIN_TIMEOUT_S = 5.0
 WEEK_HOURS = 7 * 24
 TIMEOUT_CHOICES_S = (2, 3, 4, 5, 7, 10, 15, 20, 30, 45, 60, 90, 120, 180)
 STOP_SHARE = 0.15  # the fraction of the timeout that an isolated node has for a clean stop (docs/lease.md)

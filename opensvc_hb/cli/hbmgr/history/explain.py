@@ -68,7 +68,9 @@ def explain(journals: Journals, names: Sequence[str]) -> Story:
 
 def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
     """Return the story of a move as text within 80 columns; the default zone is the local one."""
-    outage, target, (reason, rule) = story.outage, story.outage.target, story.why
+    outage = story.outage
+    target = story.outage.target
+    (reason, rule) = story.why
     away = away_text(outage, 0.0)
     results = {"STARTED": f"away for {away}" if away else "and is up", "STARTING": "still being started"}
     verb = "taken over" if outage.is_takeover else "moved"

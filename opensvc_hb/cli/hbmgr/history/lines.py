@@ -65,7 +65,8 @@ def history_lines(history: History, count: int, tz: Optional[tzinfo] = None) -> 
         rows.append(_Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already"))
     for outage in history.outages:
         rows += [_Row(fail.at_s, fail.node, fail.state, fail.why, True) for fail in outage.failures]
-        text, nodes = cause_text(outage, tz), dict.fromkeys((outage.source, outage.target))
+        text = cause_text(outage, tz)
+        nodes = dict.fromkeys((outage.source, outage.target))
         if outage.end is not None:
             away = away_text(outage, 0.0)
             is_uncut = not outage.begin.is_exact

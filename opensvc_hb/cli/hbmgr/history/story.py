@@ -56,12 +56,14 @@ class Story(NamedTuple):
     @property
     def why(self) -> tuple[str, str]:
         """Return what allowed or caused the move, with its rule."""
-        cause, start = self.outage.cause, self.outage.start
+        cause = self.outage.cause
+        start = self.outage.start
         return (cause.why, cause.rule) if cause.why and not cause.is_node_loss else (start.why, start.rule)
 
     def as_json(self) -> dict[str, Any]:
         """Return the document that `--format json` prints; times are seconds since 1970."""
-        outage, (reason, rule) = self.outage, self.why
+        outage = self.outage
+        (reason, rule) = self.why
         is_exact = outage.end is not None and outage.begin.is_exact and outage.end.is_exact
         return {
             "service": self.service,
@@ -106,7 +108,8 @@ class _StoryBuilder:
     """Tells the story of one outage."""
 
     def __init__(self, timeline: Sequence[TimedRecord], service: str, outage: Outage) -> None:
-        self._service, self._outage = service, outage
+        self._service = service
+        self._outage = outage
         end = Moment(*[timeline[-1].at_s] * 3) if outage.end is None else outage.end
         self._down_at_s = outage.begin.at_s if outage.begin.is_exact else outage.begin.latest_s
         self._outage_end_s = end.at_s
@@ -119,7 +122,8 @@ class _StoryBuilder:
 
     def steps(self) -> list[TimelineStep]:
         """Return the steps of the move in order, followed by the return of a lost node, if any."""
-        source_node, node_lost = self._outage.source, self._outage.cause.is_node_loss
+        source_node = self._outage.source
+        node_lost = self._outage.cause.is_node_loss
         records = sorted([*self._holds[-1:], *filter(self._is_relevant, self._records)], key=lambda m: m.at_s)
         steps = [TimelineStep(m.at_s, m.record.node, self._step_text(m)) for m in records]
         if node_lost and self._outage.begin.is_exact:
@@ -154,7 +158,8 @@ class _StoryBuilder:
 
     def parts(self) -> list[MovePhase]:
         """Return the parts of the move, each with its duration."""
-        outage, begin_s = self._outage, self._down_at_s
+        outage = self._outage
+        begin_s = self._down_at_s
         during = [m for m in self._records if m.at_s >= begin_s]
         peer_entries = (m for m in during if m.record.facts.node == outage.source and m.record.kind == "peer")
         silent_at_s = next((m.at_s for m in peer_entries if m.record.facts.after == SILENT), None)
@@ -170,7 +175,8 @@ class _StoryBuilder:
             phases.append(MovePhase(self._start_s - begin_s, "until its start"))
         svc_records = [m for m in during if m.record.service == self._service]
         waits = (m for m in svc_records if m.record.node == outage.target and m.record.rule in RULE_SENTENCES)
-        if first_wait := next((m for m in waits if m.at_s <= self._start_s), None):
+        first_wait = next((m for m in waits if m.at_s <= self._start_s), None)
+        if first_wait:
             reason = first_wait.record.reason.partition(":")[0]
             phases.append(MovePhase(self._start_s - first_wait.at_s, f"of that: {reason}"))
         for record in (m.record for m in svc_records):

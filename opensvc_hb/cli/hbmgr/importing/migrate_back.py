@@ -66,7 +66,8 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     _refuse_if_unsafe(job, status, local_states)
     running_names = [name for name, state in local_states.items() if state in UP]
     for name in running_names:
-        if refusal := give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA"):
+        refusal = give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA")
+        if refusal:
             raise MigrationRefused(refusal)
     migrate.stop_daemon(job.root)
     if is_locked(str(job.root.lock)):
@@ -193,6 +194,7 @@ def _unfreeze_services(
             _write_state(job, name, State.STOPPED)
             job.report(f"{name}: unfrozen here")
         else:
-            peer, cmd = other_node(job, status, name), f"{job.source.service_command} -A {name} unfreeze"
+            peer = other_node(job, status, name)
+            cmd = f"{job.source.service_command} -A {name} unfreeze"
             manual_steps.append(f"{name} is frozen here, and not heard to run on {peer}: look, then {cmd}")
     return tuple(manual_steps)

@@ -115,7 +115,8 @@ def _check_other_installations(openha: OpenHaSetup, root: Root, import_draft: Im
     for other_setup in usual_sources(root):
         if other_setup.monitor == openha.monitor or not other_setup.monitor.exists():
             continue
-        own_mtime, other_mtime = states_written_at(openha.states), states_written_at(other_setup.states)
+        own_mtime = states_written_at(openha.states)
+        other_mtime = states_written_at(other_setup.states)
         if other_mtime > own_mtime:
             message = (
                 f"the last state there is of {date_text(own_mtime) if own_mtime else 'no day at all'}, "
@@ -130,7 +131,9 @@ def _check_other_installations(openha: OpenHaSetup, root: Root, import_draft: Im
 
 def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]]) -> tuple[ServiceLine, ...]:
     """Parse the planned files as the daemon will; return the valid lines of the services file."""
-    openha, root, node = draft.source, draft.root, draft.node
+    openha = draft.source
+    root = draft.root
+    node = draft.node
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
         temp_dir = Path(folder)
         (temp_dir / "conf.d").mkdir()
@@ -163,16 +166,18 @@ def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]
         service_lines = try_read(lambda: read_services(temp_dir / "services")) or ()
         settings = try_read(lambda: read_settings(temp_dir, under_root=root.top != Path("/")))
         if settings is not None and settings.protocol is not Protocol.BOTH:
-            msg = "is not both after all: remove it there, and import again"
-            draft.error(root.hb / "conf.d", 0, "protocol", msg)
+            message = "is not both after all: remove it there, and import again"
+            draft.error(root.hb / "conf.d", 0, "protocol", message)
     if len(service_lines) > SERVICES_MAX:
-        msg = f"{len(service_lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
-        draft.error(openha.services, 0, "", msg)
+        message = (
+            f"{len(service_lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
+        )
+        draft.error(openha.services, 0, "", message)
     for line in service_lines:
         unknown_nodes = [name for name in line.nodes if nodes is not None and name not in nodes]
         if unknown_nodes and node in line.nodes:
-            msg = f"{', '.join(unknown_nodes)} is not in {openha.nodes}: add it there"
-            draft.error(openha.services, line.line, "primary, secondary", msg)
+            message = f"{', '.join(unknown_nodes)} is not in {openha.nodes}: add it there"
+            draft.error(openha.services, line.line, "primary, secondary", message)
     return service_lines
 
 

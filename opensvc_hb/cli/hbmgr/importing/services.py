@@ -46,7 +46,8 @@ class PlannedService:
 
 def planned_service(draft: ImportDraft, line: ServiceLine, svcnames: Mapping[str, str]) -> PlannedService:
     """Return the import plan for one line of OpenHA's services file."""
-    svcname, path = _agent_svcname(draft, line, svcnames), draft.source.services
+    svcname = _agent_svcname(draft, line, svcnames)
+    path = draft.source.services
     if draft.node not in line.nodes:
         draft.note(path, line.line, f"{line.name} is not this node's: kept, and not cared for")
         return PlannedService(line, svcname, False, None, False)
@@ -102,7 +103,8 @@ def _competing_node(import_draft: ImportDraft, line: ServiceLine, own_state: Opt
 
 def _agent_svcname(draft: ImportDraft, line: ServiceLine, svcnames: Mapping[str, str]) -> Optional[str]:
     """Return a service's name in the agent; None if only scripts drive the service."""
-    root, linked_svcname = draft.root, linked_service(line.script)
+    root = draft.root
+    linked_svcname = linked_service(line.script)
     name = linked_svcname or svcnames.get(line.name, line.name)
     files = [path for path in (root.etc / f"{name}.env", root.etc / f"{name}.conf") if path.exists()]
     if linked_svcname is not None and not files:

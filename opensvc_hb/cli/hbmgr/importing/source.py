@@ -92,16 +92,22 @@ def find_openha_setup(directory: Path, root: Root, environment: Mapping[str, str
     # in OpenHA's tunables file, relative to the installation's root (`root` for a legacy layout). Raises
     # NotOpenHA if there is no installation.
     if any((directory / "conf" / name).exists() for name in ("nodes", "monitor", "services")):
-        layout, root_dir = OpenHaLayout.LEGACY, root.top
-        conf_dir, var_dir, bin_dir = directory / "conf", directory, directory / "bin"
+        layout = OpenHaLayout.LEGACY
+        root_dir = root.top
+        conf_dir = directory / "conf"
+        var_dir = directory
+        bin_dir = directory / "bin"
         init_scripts = [directory / "ezha", directory / "ezha.init", root_dir / "etc/init.d/ezha"]
     elif (directory / "etc/openha").is_dir():
-        layout, root_dir = OpenHaLayout.FHS, directory
-        conf_dir, var_dir = directory / "etc/openha", directory / "var/lib/openha"
+        layout = OpenHaLayout.FHS
+        root_dir = directory
+        conf_dir = directory / "etc/openha"
+        var_dir = directory / "var/lib/openha"
         bin_dir = directory / "usr/lib/openha/bin"
         init_scripts = [root_dir / "usr/share/openha/init/openha.init", root_dir / "etc/init.d/openha"]
     elif all(environment.get(name) for name in EZ_VARIABLES):
-        layout, root_dir = OpenHaLayout.NAMED, root.top
+        layout = OpenHaLayout.NAMED
+        root_dir = root.top
         conf_dir = var_dir = bin_dir = directory
         init_scripts = [root_dir / "etc/init.d/openha", root_dir / "etc/init.d/ezha"]
     else:
@@ -180,8 +186,10 @@ def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationErr
         if assignment:
             tunables.update({name: Tunable(value, line_number) for name, value in assignment.items()})
         elif _PATH_VARIABLE_PATTERN.search(line):
-            msg = f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
-            errors.append(ConfigurationError(str(path), line_number, "", msg))
+            message = (
+                f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
+            )
+            errors.append(ConfigurationError(str(path), line_number, "", message))
         else:
             notes.append(f"{path}:{line_number}: {line!r} is not read: it names no file of OpenHA's")
     return tunables, errors, notes

@@ -60,7 +60,9 @@ class NewService:
 
     @property
     def units(self) -> list[str]:
-        units = [str(res.options["unit"]) for res in self.resources("app") if "unit" in res.options]
+        units = [
+            str(resource.options["unit"]) for resource in self.resources("app") if "unit" in resource.options
+        ]
         return units + [script for script, is_unit in installed.start_scripts(self.config) if is_unit]
 
     def _holdings(self) -> Sequence[Holding]:
@@ -108,17 +110,22 @@ class NewService:
 
     def _live_containers(self) -> list[Any]:
         containers = Containers([h for h in self._holdings() if h.kind in CONTAINER_KINDS], run).existing()
-        return sorted((ctr for ctr in containers if ctr.is_alive), key=lambda ctr: ctr.started_at)
+        return sorted(
+            (container for container in containers if container.is_alive),
+            key=lambda container: container.started_at,
+        )
 
     def restarts(self) -> list[Sequence[str]]:
         """Return the commands that bring back what runs now, after `stop`."""
         cmds: list[Sequence[str]] = [("systemctl", "start", unit) for unit in self.units]
         cmds += [(script, "start") for script, is_unit in installed.start_scripts(self.config) if not is_unit]
         cmds += [(*VIRSH, "start", vm.name) for vm in self._holdings() if vm.kind is HoldingKind.MACHINE]
-        for ctr in self._live_containers():
-            has_restart_policy = ctr.engine == "docker" and ctr.restart_policy != "no"
-            cmds += [("docker", "update", f"--restart={ctr.restart_policy}", ctr.id)] * has_restart_policy
-            cmds.append((ctr.engine, "start", ctr.id))
+        for container in self._live_containers():
+            has_restart_policy = container.engine == "docker" and container.restart_policy != "no"
+            cmds += [
+                ("docker", "update", f"--restart={container.restart_policy}", container.id)
+            ] * has_restart_policy
+            cmds.append((container.engine, "start", container.id))
         return cmds
 
     def stop(self) -> None:

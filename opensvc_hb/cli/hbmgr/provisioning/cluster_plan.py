@@ -154,7 +154,8 @@ def _monitor_text(cluster: WantedCluster) -> str:
             *align([(n, "dio", cluster.disk, str(lba), timeout) for n, lba in zip(_nodes(cluster), OFFSETS)]),
         ]
     if cluster.etcd is not None:
-        key_prefix, urls = cluster.etcd.prefix.rstrip("/"), cluster.etcd.urls
+        key_prefix = cluster.etcd.prefix.rstrip("/")
+        urls = cluster.etcd.urls
         lines += [
             "",
             "# The etcd on a third machine. Who reaches neither it nor the other node stops",

@@ -35,16 +35,20 @@ class ContainersUnclear(HbError):
 
 def running_applications(kind: str) -> list[str]:
     """Return the first file of each running compose project, or the containers that nothing else manages."""
-    live_ctrs = [ctr for ctr in _docker_ctrs() if ctr.is_alive]
+    live_containers = [container for container in _docker_containers() if container.is_alive]
     if kind == "compose":
-        return sorted({path for ctr in live_ctrs for path in paths_of(ctr)[:1]})
-    unit_ctrs = set(_unit_containers())
-    ctr_names = [ctr.name for ctr in live_ctrs if PROJECT not in ctr.labels and ctr.name not in unit_ctrs]
+        return sorted({path for container in live_containers for path in paths_of(container)[:1]})
+    unit_containers = set(_unit_containers())
+    container_names = [
+        container.name
+        for container in live_containers
+        if PROJECT not in container.labels and container.name not in unit_containers
+    ]
     with parsing_docker_reply():
-        for ctr in json.loads(_podman("ps", "--format=json") or "[]"):
-            is_managed = {"PODMAN_SYSTEMD_UNIT", PROJECT}.intersection(ctr.get("Labels") or ())
-            ctr_names += [] if is_managed or ctr.get("IsInfra") else ctr["Names"][:1]
-    return sorted(set(ctr_names))
+        for container in json.loads(_podman("ps", "--format=json") or "[]"):
+            is_managed = {"PODMAN_SYSTEMD_UNIT", PROJECT}.intersection(container.get("Labels") or ())
+            container_names += [] if is_managed or container.get("IsInfra") else container["Names"][:1]
+    return sorted(set(container_names))
 
 
 def _unit_containers() -> Iterator[str]:
@@ -62,34 +66,39 @@ def container_keywords(kind: str, name: str) -> dict[str, str]:
         if kind == "compose":
             return _project_keywords(name)
         inspect_output = json.loads(_podman("container", "inspect", name) or "[]")
-        docker_ctr = next((candidate for candidate in _docker_ctrs() if candidate.name == name), None)
-        if inspect_output and (docker_ctr is None or not docker_ctr.is_alive):
+        docker_container = next(
+            (candidate for candidate in _docker_containers() if candidate.name == name), None
+        )
+        if inspect_output and (docker_container is None or not docker_container.is_alive):
             return podman_keywords(inspect_output[0])
-        if docker_ctr is None:
+        if docker_container is None:
             return {}
         if inspect_output and inspect_output[0]["State"]["Running"]:
             raise ContainersUnclear(f"podman and docker each run a container {name}: rename one of them")
-        if PROJECT in docker_ctr.labels:
-            compose_file = "".join(paths_of(docker_ctr)[:1]) or "FILE"
+        if PROJECT in docker_container.labels:
+            compose_file = "".join(paths_of(docker_container)[:1]) or "FILE"
             raise ContainersUnclear(f"{name} belongs to a compose project: use --compose {compose_file}")
         docker_api = Conversation(SYSTEM_SOCKET, LIMIT_S)
-        container = docker_api.request("GET", f"/containers/{docker_ctr.id}/json")
-        return docker_keywords(container, docker_api.request("GET", f"/images/{docker_ctr.image_id}/json"))
+        container = docker_api.request("GET", f"/containers/{docker_container.id}/json")
+        return docker_keywords(
+            container, docker_api.request("GET", f"/images/{docker_container.image_id}/json")
+        )
 
 
 def _project_keywords(compose_file: str) -> dict[str, str]:
-    ctrs = _compose_containers(compose_file)
-    ctrs = [container for container in ctrs if container.is_alive] or ctrs
-    names = sorted({container.labels[PROJECT] for container in ctrs})
+    containers = _compose_containers(compose_file)
+    containers = [container for container in containers if container.is_alive] or containers
+    names = sorted({container.labels[PROJECT] for container in containers})
     if len(names) > 1:
         remedy = "run only the one that the service is to have, then repeat this command"
         raise ContainersUnclear(f"the projects {' and '.join(names)} were made from {compose_file}: {remedy}")
     if not Path(compose_file).exists():  # the compose file may be on a disk that is not mounted
         return {"project": names[0]} if names else {}
     compose = Compose(_run_as_daemon, compose_file, socket=SYSTEM_SOCKET)
-    if ctrs:  # the newest container's labels show how compose was last called
-        main_file, *other_files = paths_of(ctrs[0])
-        folder, env_files = ctrs[0].labels[f"{PROJECT}.working_dir"], paths_of(ctrs[0], "environment_file")
+    if containers:  # the newest container's labels show how compose was last called
+        main_file, *other_files = paths_of(containers[0])
+        folder = containers[0].labels[f"{PROJECT}.working_dir"]
+        env_files = paths_of(containers[0], "environment_file")
         directory = "" if Path(folder) == Path(main_file).parent else folder
         compose = replace(compose, file=main_file, project=names[0], directory=directory, env_files=env_files)
         compose = replace(compose, overrides=other_files or [NONE] * (len(compose.files) > 1))
@@ -98,7 +107,7 @@ def _project_keywords(compose_file: str) -> dict[str, str]:
     list_settings = {
         "overrides": compose.overrides or compose.files[1:],
         "env_files": compose.env_files or [".env"] * (compose.folder / ".env").exists(),
-        "profiles": _needed_profiles(compose, config, ctrs),
+        "profiles": _needed_profiles(compose, config, containers),
     }
     settings = {"file": compose.file, "project": config["name"], "directory": compose.directory}
     for key, values in list_settings.items():
@@ -106,18 +115,24 @@ def _project_keywords(compose_file: str) -> dict[str, str]:
     return {key: value for key, value in settings.items() if value}
 
 
-def _needed_profiles(compose: Compose, cfg: Mapping[str, Any], file_ctrs: Sequence[Container]) -> list[str]:
+def _needed_profiles(
+    compose: Compose, cfg: Mapping[str, Any], file_containers: Sequence[Container]
+) -> list[str]:
     """Return the profiles of which each service has a container; none if the project needs none."""
-    if {*map(service_of, file_ctrs)} <= cfg["services"].keys():
+    if {*map(service_of, file_containers)} <= cfg["services"].keys():
         return []
     svcs = compose.config(all_profiles=True)["services"]
-    project = [container for container in _docker_ctrs() if container.labels.get(PROJECT) == compose.project]
+    project = [
+        container for container in _docker_containers() if container.labels.get(PROJECT) == compose.project
+    ]
 
     def profiles(names: Iterable[str]) -> set[str]:
         return {profile for name in names for profile in svcs.get(name, {}).get("profiles", ())}
 
-    needed = sorted(profiles(map(service_of, file_ctrs)) - profiles(svcs.keys() - map(service_of, project)))
-    if needed and not file_ctrs[0].is_alive:  # may be a one-off job, which a start must not repeat
+    needed = sorted(
+        profiles(map(service_of, file_containers)) - profiles(svcs.keys() - map(service_of, project))
+    )
+    if needed and not file_containers[0].is_alive:  # may be a one-off job, which a start must not repeat
         problem = f"{compose.project} is stopped, and has containers of the profile {needed[0]}"
         raise ContainersUnclear(f"{problem}: start the project as usual, then repeat this command")
     return needed
@@ -125,36 +140,48 @@ def _needed_profiles(compose: Compose, cfg: Mapping[str, Any], file_ctrs: Sequen
 
 def compose_differences(section: Mapping[str, str]) -> list[str]:
     """Return a line for each way in which a start of a compose section would not give what runs now."""
-    file, name = section["file"], section.get("project", "")
-    containers = [ctr for ctr in _docker_ctrs() if ctr.labels.get(PROJECT) == name]
-    live_ctrs = [ctr for ctr in containers if ctr.is_alive]
-    if not live_ctrs:
-        other_projects = sorted({ctr.labels[PROJECT] for ctr in _compose_containers(file) if ctr.is_alive})
+    file = section["file"]
+    name = section.get("project", "")
+    containers = [container for container in _docker_containers() if container.labels.get(PROJECT) == name]
+    live_containers = [container for container in containers if container.is_alive]
+    if not live_containers:
+        other_projects = sorted(
+            {container.labels[PROJECT] for container in _compose_containers(file) if container.is_alive}
+        )
         return [f"{file} runs as the project {other}: write project = {other}" for other in other_projects]
     compose = _compose_for(section)
     cfg = compose.config()
     lines: list[str] = []
-    for ctr in live_ctrs:
-        if service_of(ctr) in cfg["services"]:
-            lines += _mount_differences(cfg, ctr)
+    for container in live_containers:
+        if service_of(container) in cfg["services"]:
+            lines += _mount_differences(cfg, container)
         else:
-            lines.append(f"{ctr.name} runs, and would not be started: stop it, or name its profile or file")
+            lines.append(
+                f"{container.name} runs, and would not be started: stop it, or name its profile or file"
+            )
     for svc, service_spec in cfg["services"].items():
         replicas = service_spec.get("scale", (service_spec.get("deploy") or {}).get("replicas", 1))
-        alive_count = sum(service_of(ctr) == svc and not ctr.has_failed for ctr in containers)
+        alive_count = sum(
+            service_of(container) == svc and not container.has_failed for container in containers
+        )
         if alive_count != replicas:
             remedy = f"run as many, or write scale: {alive_count} into the compose file"
             lines.append(f"{svc} has {alive_count} running containers, and would have {replicas}: {remedy}")
     remedy = f"write your shell's variables into {compose.folder}/.env, or apply the change first"
-    outdated = _names_to_recreate(compose, [ctr for ctr in live_ctrs if service_of(ctr) in cfg["services"]])
-    return lines + [f"{ctr} would be replaced, as its settings or image differ: {remedy}" for ctr in outdated]
+    outdated = _names_to_recreate(
+        compose, [container for container in live_containers if service_of(container) in cfg["services"]]
+    )
+    return lines + [
+        f"{container} would be replaced, as its settings or image differ: {remedy}" for container in outdated
+    ]
 
 
 def data_places(section: Mapping[str, str]) -> Iterator[DataPlace]:
     """Yield where a compose section's containers would keep data, also those that do not exist now."""
     if not Path(section["file"]).exists():
         return
-    config, data_finder = _compose_for(section).config(all_profiles=True), DataFinder(read_mounts(), ())
+    config = _compose_for(section).config(all_profiles=True)
+    data_finder = DataFinder(read_mounts(), ())
     with parsing_docker_reply():
         docker_root = Conversation(SYSTEM_SOCKET, LIMIT_S).request("GET", "/info")["DockerRootDir"]
         for mount in (vol for service in config["services"].values() for vol in service.get("volumes", ())):
@@ -174,34 +201,46 @@ def _compose_for(section: Mapping[str, str]) -> Compose:
     return Compose(_run_as_daemon, compose_file, name, directory, socket=SYSTEM_SOCKET, **lists)
 
 
-def _mount_differences(config: Mapping[str, Any], ctr: Container) -> Iterator[str]:
-    for mount in config["services"][service_of(ctr)].get("volumes", ()):
-        wanted_src, actual_src = mount.get("source"), ctr.mounts.get(os.path.normpath(mount["target"]), "")
+def _mount_differences(config: Mapping[str, Any], container: Container) -> Iterator[str]:
+    for mount in config["services"][service_of(container)].get("volumes", ()):
+        wanted_src = mount.get("source")
+        actual_src = container.mounts.get(os.path.normpath(mount["target"]), "")
         if wanted_src and mount["type"] == "volume":
             wanted_src = config["volumes"][wanted_src]["name"]
         has_source = wanted_src and mount["type"] in ("bind", "volume")
         if has_source and os.path.realpath(wanted_src) != os.path.realpath(actual_src):
-            yield f"{ctr.name} has {actual_src or 'nothing'} at {mount['target']}, and would get {wanted_src}"
+            present = actual_src or "nothing"
+            yield f"{container.name} has {present} at {mount['target']}, and would get {wanted_src}"
 
 
-def _names_to_recreate(compose: Compose, live_ctrs: Sequence[Container]) -> list[str]:
+def _names_to_recreate(compose: Compose, live_containers: Sequence[Container]) -> list[str]:
     """Return the containers that compose would replace; since 2.18 its own digests do not tell that."""
     if not compose.is_v1 and "--dry-run" in compose.query("up", "--help").stdout:
         dry_run = compose.query("--dry-run", "up", "--no-start", "--pull=never", "--no-build")
         recreated_names = re.findall(r"Container (\S+) +Recreate", dry_run.stderr + dry_run.stdout)
-        return [c.name for c in live_ctrs if c.name in recreated_names]
+        return [c.name for c in live_containers if c.name in recreated_names]
     config_hashes = compose.query("config", "--hash=*").stdout.split()
-    return [c.name for c in live_ctrs if c.labels.get("com.docker.compose.config-hash") not in config_hashes]
+    return [
+        c.name for c in live_containers if c.labels.get("com.docker.compose.config-hash") not in config_hashes
+    ]
 
 
 def _compose_containers(file: str) -> list[Container]:
-    return [ctr for ctr in _docker_ctrs() if os.path.realpath(file) in map(os.path.realpath, paths_of(ctr))]
+    return [
+        container
+        for container in _docker_containers()
+        if os.path.realpath(file) in map(os.path.realpath, paths_of(container))
+    ]
 
 
-def _docker_ctrs() -> list[Container]:
+def _docker_containers() -> list[Container]:
     """Return docker's containers, the youngest first; none if docker does not run."""
     try:
-        return [ctr for ctr in Engine(SYSTEM_SOCKET).select(lambda *_: True) if not is_one_off(ctr)]
+        return [
+            container
+            for container in Engine(SYSTEM_SOCKET).select(lambda *_: True)
+            if not is_one_off(container)
+        ]
     except EngineDownError:
         return []
 

@@ -48,7 +48,11 @@ def state_file(root: Root, service: str, file_kind: str) -> Path:
 
 def measure(folder: str) -> DirStats:
     """Measure a directory; one that is missing is empty. Raises OSError."""
-    files, size, disk_bytes, mtime, small = 0, 0, 0, 0.0, []
+    files = 0
+    size = 0
+    disk_bytes = 0
+    mtime = 0.0
+    small = []
     for entry in _walk_entries(folder, IGNORED) if Path(folder).is_dir() else ():
         try:
             lstat = entry.stat(follow_symlinks=False)
@@ -56,7 +60,9 @@ def measure(folder: str) -> DirStats:
             continue
         disk_bytes += lstat.st_blocks * 512 // (1 if stat.S_ISDIR(lstat.st_mode) else lstat.st_nlink or 1)
         if stat.S_ISREG(lstat.st_mode) or stat.S_ISLNK(lstat.st_mode):
-            files, size, mtime = files + 1, size + lstat.st_size, max(mtime, lstat.st_mtime)
+            files = files + 1
+            size = size + lstat.st_size
+            mtime = max(mtime, lstat.st_mtime)
             small += [entry.path] * (size <= COMPARED_BYTES)
     return DirStats(files, size, disk_bytes, mtime, _digest(folder, small) if size <= COMPARED_BYTES else "")
 

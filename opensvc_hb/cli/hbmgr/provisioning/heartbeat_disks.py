@@ -68,7 +68,8 @@ def _write_refusal(files: ClusterFiles, link: Link) -> str:
 
 
 def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
-    device, disk_facts = options.device, device_facts(options.device)
+    device = options.device
+    disk_facts = device_facts(options.device)
     if isinstance(disk_facts, str):
         raise NotCleared(f"{device} {disk_facts}")
     if disk_facts.in_use_by:
@@ -80,11 +81,15 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
             raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
         refusal_texts = [refusal for link in links if (refusal := _write_refusal(files, link))]
         slot_extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
-        node, tag = links[0].node, files.keyring.cluster_tag
+        node = links[0].node
+        tag = files.keyring.cluster_tag
         next_step = "the daemon of each node writes there within seconds"
     else:  # no cluster is configured yet, as before `hbmgr setup`
         refusal_texts = [f"{device} holds {old_data}" for old_data in [disk_content(device)] if old_data]
-        slot_extents, node, tag, next_step = [SLOT_EXTENT], "", b"", f"now: hbmgr setup NODE --disk {device}"
+        slot_extents = [SLOT_EXTENT]
+        node = ""
+        tag = b""
+        next_step = f"now: hbmgr setup NODE --disk {device}"
     if refusal_texts:
         _confirm_data_loss(options, device, refusal_texts[0].partition(": ")[0])
         _erase_slots(device, slot_extents, node, tag)

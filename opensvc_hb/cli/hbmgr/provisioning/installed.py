@@ -107,7 +107,8 @@ def remove_links(agent: InstalledAgent, config: ResolvedConfig) -> None:
 
 def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[Path, str], dict[Path, str]]:
     """Return the links with their targets, and the scripts with their texts."""
-    name, folder = config.svcname, Path(config.file.path).with_suffix(".d")
+    name = config.svcname
+    folder = Path(config.file.path).with_suffix(".d")
     hbmgr = shutil.which("hbmgr") or "/usr/bin/hbmgr"
     links = {folder.with_name(name): str(agent.command)} if agent.family is Family.V1 else {}
     links.update({folder: f"{name}.dir"} if is_1_5(agent) else {})

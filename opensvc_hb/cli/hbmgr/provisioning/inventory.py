@@ -119,12 +119,14 @@ def disk_facts(disk: str) -> dict[str, Any]:
     if isinstance(facts, str):
         return {"problem": facts}
     props = parse_properties(stdout_of("blkid", "--probe", "--output", "export", dev))
-    fs_type, problem = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else "", ""
+    fs_type = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else ""
+    problem = ""
     usage = not fs_type and (facts.in_use_by or props.get("TYPE") or disk_content(dev) or props.get("PTTYPE"))
     if usage:
         usage = "a heartbeat's slot" if usage.startswith("a slot") else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"
-    label, uuid = props.get("LABEL", "").replace("\\", ""), props.get("UUID")
+    label = props.get("LABEL", "").replace("\\", "")
+    uuid = props.get("UUID")
     return {"problem": problem, "size_bytes": facts.size_bytes, "type": fs_type, "label": label, "uuid": uuid}
 
 

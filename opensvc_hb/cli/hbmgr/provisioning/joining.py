@@ -14,7 +14,8 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.parsing.text_file import split_columns
 
 MonitorRow = tuple[str, ...]  # the columns of a line of `monitor`
-DISK_TYPES, NETWORK_TYPES = ("dio", "disk"), ("unicast", "net")
+DISK_TYPES = ("dio", "disk")
+NETWORK_TYPES = ("unicast", "net")
 SLOT_SPACING = OFFSETS[1]
 
 

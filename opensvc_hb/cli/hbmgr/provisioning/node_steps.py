@@ -382,9 +382,11 @@ def _start(root: Root, _node: str, _request: Mapping[str, Any]) -> dict[str, Any
     if not drop_in.has_systemd(root):
         return {"started": False}
     argv = ["systemctl", "enable", "--now", DAEMON_UNIT]
-    res = run_bounded(argv, REPLY_TIMEOUT_S)
-    if res.returncode != 0:
-        raise SetupRefused(f"{' '.join(argv)}: {remote.reason_of(res.stderr, res.stdout, res.returncode)}")
+    result = run_bounded(argv, REPLY_TIMEOUT_S)
+    if result.returncode != 0:
+        raise SetupRefused(
+            f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.returncode)}"
+        )
     return {"started": True}
 
 

@@ -39,7 +39,9 @@ class UnknownRunOptions(HbError):
 
 
 def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> dict[str, str]:
-    config, image_cfg, name = container["Config"], image.get("Config") or {}, container["Name"].lstrip("/")
+    config = container["Config"]
+    image_cfg = image.get("Config") or {}
+    name = container["Name"].lstrip("/")
     image_tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
     # Use the image id if the tag now names another image; otherwise a start would replace the container.
     is_tagged = any(f"/{_with_tag(config['Image'])}".endswith(f"/{tag}") for tag in image_tags)
@@ -107,7 +109,8 @@ def _items(value: Any) -> list[Any]:
 
 def podman_keywords(container: Mapping[str, Any]) -> dict[str, str]:
     """Return the keywords of a podman container; its mounts tell what the relative paths meant."""
-    image, args = container["ImageName"], list(container["Config"].get("CreateCommand") or ())
+    image = container["ImageName"]
+    args = list(container["Config"].get("CreateCommand") or ())
     sources = {mount["Destination"].rstrip("/"): mount["Source"] for mount in container.get("Mounts") or ()}
     for i, arg in enumerate(args):
         src_match = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", arg)

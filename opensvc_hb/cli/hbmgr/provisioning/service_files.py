@@ -34,7 +34,8 @@ _SERVICE_SUFFIXES = (".dir", ".d", ".stonith", *SUFFIXES)  # the service's own f
 
 def services(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Return all services of this node, and those that the node `for` may run."""
-    names, eligible_names = list_services(root), []
+    names = list_services(root)
+    eligible_names = []
     for name in names:
         try:
             config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, request["nodes"])
@@ -53,7 +54,8 @@ def pack(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
 
 def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Add the parts of a service that this node lacks; all else in the archive is dropped."""
-    name, agent = request["service"], choose_agent(root).active
+    name = request["service"]
+    agent = choose_agent(root).active
     root.etc.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
         Path(temp_dir, ".tar").write_bytes(base64.b64decode(request["archive"]))

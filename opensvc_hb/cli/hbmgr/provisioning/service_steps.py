@@ -86,7 +86,9 @@ def _service_file(root: Root, name: str) -> Optional[Path]:
 
 def _discover_node(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Return this node's addresses and, if requested, its running programs and its disks."""
-    loader, kind, program = Loader(root, node), request["kind"], request["program"]
+    loader = Loader(root, node)
+    kind = request["kind"]
+    program = request["program"]
     file_path = _service_file(root, request["service"])
     if not (file_path and request.get("may_exist")):
         require_unused_name(loader, request["service"])
@@ -100,7 +102,8 @@ def _discover_node(root: Root, node: str, request: Request) -> dict[str, Any]:
     settings = {} if file_path else inventory.existing_settings(kind, program)
     if former_service and not Path(program).exists():  # the compose file is on the unmounted data disk
         settings = {**settings, **former_service["keywords"]}
-    old_disk, new_disk = former_service.get("disk"), request["disk"] or ""
+    old_disk = former_service.get("disk")
+    new_disk = request["disk"] or ""
     is_other_disk = old_disk and inventory.device_of(old_disk) != inventory.device_of(new_disk)
     return {
         "former": former_service if is_other_disk else {},
@@ -163,8 +166,10 @@ def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], 
     undeclared_texts = [text for text in danger_texts if UNDECLARED in text or TIE_ADVICE in text]
     warnings += undeclared_texts
     errors = [line for line in errors if not line.endswith(tuple(undeclared_texts))]
-    conflict_msg = conflict_text(svc.loader, svc.service, svc.config.file) if svc.service is not None else ""
-    errors += [conflict_msg.rpartition(": ")[0]] if conflict_msg else []
+    conflict_message = (
+        conflict_text(svc.loader, svc.service, svc.config.file) if svc.service is not None else ""
+    )
+    errors += [conflict_message.rpartition(": ")[0]] if conflict_message else []
     if request["starts"] and svc.compose_section():
         errors += containers.compose_differences(svc.compose_section())
     if app is not None and request["definition"]:
@@ -194,7 +199,8 @@ def _disk_users(_root: Root, _node: str, request: Request) -> dict[str, Any]:
 
 def _measure_directories(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
-    own_mounts, dir_summaries = _disk_users(root, node, request)["mounted"], {}
+    own_mounts = _disk_users(root, node, request)["mounted"]
+    dir_summaries = {}
     for folder in request["directories"]:
         real = os.path.realpath(folder)
         for mount in (m for m in read_mounts() if is_below(m.mount_point, [real]) and real not in own_mounts):
@@ -249,7 +255,8 @@ def _write_service(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Write the file with its links, and have the daemon read it."""
     from opensvc_hb.cli.configure import link_svcmgr_command
 
-    svc, file_path = NewService(root, node, request), _service_file(root, request["service"])
+    svc = NewService(root, node, request)
+    file_path = _service_file(root, request["service"])
     if request["definition"]:  # a virtual machine: libvirt loads this XML at the first start here
         vm_xml_path = f"/etc/libvirt/qemu/{value_of(svc.config, 'container#1', 'name')}.xml"
         vm_xml_path = svc.application.files_to_push()[0] if svc.application is not None else vm_xml_path
@@ -275,7 +282,9 @@ def _write_service(root: Root, node: str, request: Request) -> dict[str, Any]:
 
 def _remove_service(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Remove the file and the links to the command; data and logs stay."""
-    name, removed_paths, agent = request["service"], [], choose_agent(root).active
+    name = request["service"]
+    removed_paths = []
+    agent = choose_agent(root).active
     while (path := _service_file(root, name)) is not None:
         with contextlib.suppress(HbError):  # if the file is invalid, we cannot know its links
             if agent is not None:

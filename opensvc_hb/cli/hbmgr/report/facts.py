@@ -177,7 +177,8 @@ class _SilenceFinder:
         return list(self._longest_by_path.values())
 
     def _on_link_entry(self, at_s: float, record: JournalRecord) -> None:
-        facts, path_key = record.facts, (record.facts.part, record.node)
+        facts = record.facts
+        path_key = (record.facts.part, record.node)
         if facts.after == "DOWN":
             self._silent_since_s[path_key] = at_s - (facts.seconds or 0.0)
         elif facts.after == "UP" and path_key in self._silent_since_s:

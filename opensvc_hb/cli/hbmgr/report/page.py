@@ -135,8 +135,10 @@ class _ReportPage:
         return f'style="left:{left_pct:.3f}%;width:{max(to_pct - left_pct, 0):.3f}%"'
 
     def _run_bar_html(self, run: UpPeriod) -> str:
-        nodes, node = self._report.nodes, run.node
-        begin_s, end_s = run.begin.at_s, self._end_s(run)
+        nodes = self._report.nodes
+        node = run.node
+        begin_s = run.begin.at_s
+        end_s = self._end_s(run)
         colour_index = nodes.index(node) % _COLOUR_COUNT if node in nodes else 0
         tooltip = f"{_escape(node)}, {self._date(begin_s)} to {self._date(end_s)}"
         bar_label = _escape(node) if (end_s - begin_s) / self._period_s * _BAR_WIDTH_CHARS > len(node) else ""

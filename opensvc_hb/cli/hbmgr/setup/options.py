@@ -97,7 +97,8 @@ def fence_names(node: str) -> tuple[str, str]:
 
 def fence_files(options: argparse.Namespace, new: Mapping[str, Any], model: Mapping[str, Any]) -> list[File]:
     """Return the files by which a cluster that powers its nodes off can do so with a new node."""
-    node, names = new["node"], fence_names(new["node"])
+    node = new["node"]
+    names = fence_names(new["node"])
     if names[1] in new["files"] or not _has_fences(model["files"]):
         return [File(name, new["files"][name], new["modes"][name]) for name in names if name in new["files"]]
     if not options.card:
@@ -122,7 +123,8 @@ def _parse_disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
 def _choose_networks(
     options: argparse.Namespace, own_facts: Mapping[str, Any], remote: Mapping[str, Any], is_interactive: bool
 ) -> Sequence[SharedNet]:
-    node, peer = own_facts["node"], remote["node"]
+    node = own_facts["node"]
+    peer = remote["node"]
     addrs = ([cluster_plan.Address(*fields) for fields in info["addresses"]] for info in (own_facts, remote))
     networks = cluster_plan.shared_nets(*addrs)
     if not networks:

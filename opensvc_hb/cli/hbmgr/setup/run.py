@@ -104,7 +104,8 @@ class Setup:
     def _discover(self, client: Client, with_disks: bool = False) -> str:
         """Collect the facts of a node; return its name."""
         facts = client({"do": "look", "disks": with_disks})
-        self._clients[facts["node"]], self._facts[facts["node"]] = client, facts
+        self._clients[facts["node"]] = client
+        self._facts[facts["node"]] = facts
         return str(facts["node"])
 
     def _request(self, node: str, step: str, **arguments: object) -> Callable[[], dict[str, Any]]:
@@ -136,7 +137,8 @@ class Setup:
     def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
         source, dest = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
-        facts, members = self._facts[source], self._nodes(source)
+        facts = self._facts[source]
+        members = self._nodes(source)
         files = {name: File(name, text, facts["modes"][name]) for name, text in facts["files"].items()}
         if source not in members:
             raise SetupRefused(f"{source} is not in its own {facts['folder']}/nodes: nothing was changed")
@@ -197,7 +199,8 @@ class Setup:
         mismatches = []
         for name, text in self._node_files(node).items():
             if name in _SHARED_FILES and name in files:
-                own, wanted = significant_lines(text), significant_lines(files[name].text)
+                own = significant_lines(text)
+                wanted = significant_lines(files[name].text)
                 mismatches += [] if own == wanted or (own < wanted and may_lack and name != "key") else [name]
         if mismatches:
             raise SetupRefused(
@@ -208,9 +211,11 @@ class Setup:
 
     def _missing_files(self, node: str, files: Sequence[File]) -> list[File]:
         """Return the files to write on a node that is not set up; settings of its own stay."""
-        missing_files, on_node = [], self._node_files(node)
+        missing_files = []
+        on_node = self._node_files(node)
         for file in sorted(files, key=lambda file: file.name == "monitor"):
-            actual, expected = significant_lines(on_node.get(file.name, "")), significant_lines(file.text)
+            actual = significant_lines(on_node.get(file.name, ""))
+            expected = significant_lines(file.text)
             if file.name not in on_node or actual < expected:  # lines are missing, as in the packaged hb.conf
                 missing_files.append(file)
             elif actual != expected and file.name in _SHARED_FILES:
@@ -221,7 +226,8 @@ class Setup:
         return missing_files
 
     def _write_step(self, node: str, files: Sequence[File]) -> Step:
-        old, modes = self._node_files(node), self._facts[node]["modes"]
+        old = self._node_files(node)
+        modes = self._facts[node]["modes"]
         old_files = [File(file.name, old[file.name], modes[file.name]) for file in files if file.name in old]
 
         def write_files() -> None:

@@ -25,7 +25,9 @@ from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
 _COLOUR_ESCAPE = re.compile(r"(\x1b\[\d+m)")
-_CURSOR_HOME, _ERASE_LINE, _ERASE_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
+_CURSOR_HOME = "\x1b[H"
+_ERASE_LINE = "\x1b[K"
+_ERASE_BELOW = "\x1b[J"
 
 
 def live_lines(document: NodeStatus, height: int, colours: bool = False) -> list[str]:
@@ -47,7 +49,8 @@ def live_lines(document: NodeStatus, height: int, colours: bool = False) -> list
 
 def truncate(line: str, columns: int) -> str:
     """Return the part of a line that fits this number of columns; colours do not count."""
-    kept_pieces, columns_left = [], columns
+    kept_pieces = []
+    columns_left = columns
     for text_or_escape in _COLOUR_ESCAPE.split(line):
         if _COLOUR_ESCAPE.fullmatch(text_or_escape):
             kept_pieces.append(text_or_escape)

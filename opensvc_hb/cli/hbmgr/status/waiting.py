@@ -34,7 +34,8 @@ def _selected(status: NodeStatus, services: Optional[Sequence[str]]) -> Iterator
 def downtime_warnings(status: NodeStatus, verb: str, services: Optional[Sequence[str]]) -> list[str]:
     """Return a line for each of these services that will stay down because no node can take it."""
     # After a `stop` this node may restart the service, but not after `freeze-stop` or `leave`.
-    own_node, lines = status["node"], []
+    own_node = status["node"]
+    lines = []
     for name, service in _selected(status, services):
         start_blockers = service.get("cannot_start", {})
         peer_blockers = [reason for node, reason in start_blockers.items() if node != own_node]
@@ -51,12 +52,14 @@ def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     if status["phase"] == "verifying":  # a service has no rule until it is checked
         probe_flags = [bool(service["rule"]["id"]) for service in status["services"].values()]
         return f"the daemon is starting, and has checked {sum(probe_flags)} of {len(probe_flags)} services"
-    wait_texts, rule_texts = [], []
+    wait_texts = []
+    rule_texts = []
     for name, service in _selected(status, services):
         if service["rule"]["id"]:
             rule_texts.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
         for node, instance in service["instances"].items():
-            if action := instance.get("action"):
+            action = instance.get("action")
+            if action:
                 wait_texts.append(f"{name}: {_action_text(action)}")
             elif node != status["node"] and instance["state"] in _CHANGING_STATES:
                 wait_texts.append(f"{name}: {instance['state']} on {node}")
@@ -80,7 +83,8 @@ def show_progress(
 ) -> Iterator[None]:
     """Show the progress of these services on stderr while a command waits for the daemon."""
     on_terminal = is_terminal(sys.stderr, environment)
-    write, columns = raw_writer(sys.stderr.fileno()), width_getter(sys.stderr.fileno())
+    write = raw_writer(sys.stderr.fileno())
+    columns = width_getter(sys.stderr.fileno())
     done_event = threading.Event()
 
     def print_progress() -> None:

@@ -20,7 +20,9 @@ from opensvc_hb.node.findings import WELL, verdict_of
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
-MOVES_SHOWN_MAX, MOVES_READ_MAX, NAMES_SHOWN_MAX = 4, 1000, 4
+MOVES_SHOWN_MAX = 4
+MOVES_READ_MAX = 1000
+NAMES_SHOWN_MAX = 4
 
 
 def read_asset(name: str) -> str:
@@ -37,12 +39,15 @@ def status_page(
     now_s: float,
 ) -> str:
     """Return the page; services with a problem come first."""
-    document, status_by_svc = escape_document(document), escape_document(status_by_svc)
-    services, nodes = document["services"], sorted([document["node"], *document["peers"]])
+    document = escape_document(document)
+    status_by_svc = escape_document(status_by_svc)
+    services = document["services"]
+    nodes = sorted([document["node"], *document["peers"]])
     conditions = {name: condition_of(document, name) for name in services}
     rows = []
     for name in sorted(services, key=lambda name: (not is_problem(conditions[name]), name)):
-        evaluation, history = status_by_svc.get(services[name]["service"]), histories.get(name, History(name))
+        evaluation = status_by_svc.get(services[name]["service"])
+        history = histories.get(name, History(name))
         rows.append(service_row(document, name, nodes, evaluation, history, now_s))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ_MAX)
     verdict = verdict_of(document)
@@ -95,7 +100,8 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
     if verdict["level"] == WELL:
         return verdict["text"].capitalize()
     troubled = [name for name, condition in conditions.items() if is_problem(condition)]
-    if names := troubled or [name for name, condition in conditions.items() if condition == CHANGING]:
+    names = troubled or [name for name, condition in conditions.items() if condition == CHANGING]
+    if names:
         subject = f"{len(names)} services are" if len(names) > 1 else f"{names[0]} is"
         kinds = {conditions[name] for name in names}
         return f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"

@@ -27,13 +27,15 @@ _READINESS_CELLS = {
     "unknown": ("not known to be ready", "unknown"),
 }
 _CHANGING_STATES = frozenset({"START_READY", "STARTING", "STOPPING"})
-CONDITION_OFF, CHANGING = "off", "starting or stopping"
+CONDITION_OFF = "off"
+CHANGING = "starting or stopping"
 
 
 def condition_of(document: NodeStatus, name: str) -> str:
     """Return "" if a service runs on one node, or else the words that follow `SVC is`."""
     service = document["services"][name]
-    states, running_nodes = states_of(service), runs_on(service)
+    states = states_of(service)
+    running_nodes = runs_on(service)
     if len(running_nodes) > 1:
         return "running twice"
     if running_nodes:
@@ -71,9 +73,12 @@ def service_row(
     now_s: float,
 ) -> str:
     """Return the HTML of a service's row, which a click opens."""
-    service, condition = document["services"][name], condition_of(document, name)
+    service = document["services"][name]
+    condition = condition_of(document, name)
     resources = last_status["status"]["resources"] if last_status else {}
-    addresses = [res["label"].partition("@")[0] for rid, res in resources.items() if rid.startswith("ip#")]
+    addresses = [
+        resource["label"].partition("@")[0] for rid, resource in resources.items() if rid.startswith("ip#")
+    ]
     remark = condition or _service_remark(service)
     if condition and history.outages and history.outages[-1].end is None:
         remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
@@ -112,7 +117,8 @@ def _service_remark(service: ServiceStatus) -> str:
     """Return in a few words what is unusual about a service that runs; its open row has the sentences."""
     remarks = [f"{rid} {result}" for rid, result in service.get("checks", {}).items() if result != "up"]
     remarks += [relation["text"] for relation in service.get("relations", ()) if not relation["holds"]]
-    if placement := service.get("placement"):
+    placement = service.get("placement")
+    if placement:
         remarks.append(placement["sentence"] if placement["id"] else "not on its first node")
     return ", ".join(remarks)
 
