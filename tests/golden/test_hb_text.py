@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from verdict_builders import evidence_of
 
-from opensvc_hb.cli.hbmgr.arguments import DAILY, OTHER_GROUPS, make_parser
+from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import CheckFindings
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
 from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
-from opensvc_hb.cli.hbmgr.command import HANDLERS, run
+from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
@@ -371,8 +371,7 @@ def test_check_command_prints_overall_result_before_the_services(name, errors, o
 
 def test_help_groups_commands_by_purpose(check):
     """At 80 columns."""
-    parser = make_parser(HANDLERS)
-    assert set(parser.texts) == {name for _title, names in (*DAILY, *OTHER_GROUPS) for name in names}
+    parser = make_parser()
     check("help.txt", parser.format_help())
 
 

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import argparse
 from typing import Any
 
 from opensvc_hb.cli.hbmgr import agent_driver
+from opensvc_hb.cli.hbmgr.arguments import Command
+from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
 
@@ -40,3 +44,23 @@ def agent_text(agent_info: dict[str, Any]) -> str:
     else:
         lines.append("nobody starts or stops services but those of scripts alone (the services file)")
     return "\n".join(lines) + "\n"
+
+
+def _run_agent(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    if options.what is None:
+        document = agent_document(node_root)
+        print_result(options, document, agent_text(document))
+        return ExitCode.DONE
+    actions = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.verify}
+    result_text = actions[options.what](node_root)
+    print_result(options, {"ok": True, "text": result_text}, f"{result_text}\n")
+    return ExitCode.DONE
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "what", nargs="?", choices=("install", "remove", "check"), help="our driver in the OpenSVC agent"
+    )
+
+
+COMMANDS = {"agent": Command(_run_agent, _add_options)}

@@ -7,11 +7,14 @@ Further slots of a disk are under "slots".
 
 from __future__ import annotations
 
+import argparse
 import datetime
 from pathlib import Path
 from typing import Any, Optional, Union
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file
+from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.openha import packet as openha_packet
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket
 from opensvc_hb.links.wire import keyring as keys
@@ -19,6 +22,7 @@ from opensvc_hb.links.wire.codec import MAGIC, ClearHeader, Rejected, open_captu
 from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, parse_unverified
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
+from opensvc_hb.node.paths import Root
 
 DecodeResult = Union[dict[str, Any], Rejected]  # the decoded fields, or the reason why decoding failed
 READ_MAX_BYTES = 1 << 24  # read at most this much, even if the file is a whole disk
@@ -232,3 +236,16 @@ def _field_lines(decoded_fields: dict[str, Any]) -> list[str]:
         elif value not in (None, ""):
             lines.append(f"{name} {value}")
     return lines
+
+
+def _run_decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    document = decode_file(options.file, node_root.hb / "key")
+    print_result(options, document, decoded_text(document))
+    return ExitCode.DONE
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_file(parser, "file")
+
+
+COMMANDS = {"decode": Command(_run_decode, _add_options)}

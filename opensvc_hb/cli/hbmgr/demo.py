@@ -15,6 +15,7 @@ from itertools import groupby
 from pathlib import Path
 
 from opensvc_hb.cli.folding import fold_table
+from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import line_width
 from opensvc_hb.cli.hbmgr.installation import HBMGR, SHIPPED, SITE_FOLDER
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
@@ -130,3 +131,6 @@ def _kill(root_prefix: str) -> None:
         for signum in (signal.SIGSTOP, signal.SIGKILL):  # no process may react to the death of another
             for process in found:
                 signal_process(process, signum)
+
+
+COMMANDS = {"demo": Command(run_demo)}

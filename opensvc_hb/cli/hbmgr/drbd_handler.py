@@ -23,6 +23,7 @@ import sys
 import time
 from typing import Any, Callable
 
+from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode
@@ -76,3 +77,10 @@ def fence_peer(
                 print(f"hbmgr: {resource}: {answer['proof']}", file=sys.stderr)
                 return int(answer["status"])
         sleep(DAEMON_POLL_S)  # poll: the daemon's verdict may change at any time
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("handler", choices=("fence-peer", "split-brain"), help="as in DRBD's configuration")
+
+
+COMMANDS = {"replica": Command(run, _add_options)}

@@ -16,6 +16,7 @@ from typing import Mapping, Sequence
 from opensvc_hb.agent.adapters.comparison import FIRST_RANDOM_PORT
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query, require_current_daemon
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
@@ -238,3 +239,12 @@ def last_moves(root: Root, services: Mapping[str, Service]) -> list[str]:
 
 def _outage_line(outage: Outage) -> str:
     return f"{outage.source} to {outage.target}: away for {duration_text(outage.away_s(time.time()))}"
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC[,SVC...]", nargs="?")
+    add_flag(parser, "--all", "each service that runs, one after the other")
+    add_flag(parser, "--yes", "begin without a question")
+
+
+COMMANDS = {"drill": Command(drill, _add_options, has_json_errors=True)}

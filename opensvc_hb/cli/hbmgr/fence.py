@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.support.daemon_link import ask_daemon
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
@@ -199,3 +200,12 @@ def last_heard_at(root: Root, node: str) -> Optional[float]:
     status: NodeStatus = ask_daemon(root, {"request": "status"}).get("status", {})
     beat_age_s = status["peers"][node]["last_beat_age_s"] if node in status.get("peers", ()) else None
     return None if beat_age_s is None else boottime() - beat_age_s
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("what", choices=("list", "describe", "test"))
+    add_value(parser, "name", "AGENT|NODE", "describe AGENT, test NODE", nargs="?")
+    add_flag(parser, "--off", "with test: really switch the node off")
+
+
+COMMANDS = {"fence": Command(run, _add_options)}

@@ -18,6 +18,7 @@ from typing import Iterator, Mapping, Union
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
+from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, has_package, query
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
@@ -245,3 +246,6 @@ def _write(root: Root, contents: Mapping[Path, Content]) -> None:
         elif "opensvc-hb" in path.parent.parts and not any(path.parent.iterdir()):
             os.removedirs(path.parent)
     reload_systemd(root)
+
+
+COMMANDS = {"install": Command(run_command), "uninstall": Command(run_command)}

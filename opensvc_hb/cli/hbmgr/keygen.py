@@ -6,6 +6,7 @@ import argparse
 from pathlib import Path
 from typing import Any
 
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result, query
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
@@ -70,3 +71,11 @@ def _refuse_if_node_lags(root: Root, path: Path, keyring: Any) -> None:
             f"{', '.join(sorted(late))} has not taken the last step: copy {path} there, hbmgr reload there, "
             "then again; after --force the nodes would not understand each other"
         )
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_flag(parser, "--rotate", "add a new key, then use it, then drop the old")
+    add_flag(parser, "--force", "rotate although a node may have missed a step")
+
+
+COMMANDS = {"keygen": Command(make_key, _add_options)}

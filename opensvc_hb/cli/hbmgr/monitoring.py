@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 
+from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import print_result, query
 from opensvc_hb.client import DaemonForbidden
 from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -68,3 +69,10 @@ def send_test(options: argparse.Namespace, root: Root) -> ExitCode:
     result_text = f"{command} accepted a test: see whether it arrives. If notify has an alarm: hbmgr reload"
     print_result(options, {"ok": True, "text": result_text}, f"{result_text}\n")
     return ExitCode.DONE
+
+
+def _add_notify_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("what", choices=("test",))
+
+
+COMMANDS = {"health": Command(show_health), "notify": Command(send_test, _add_notify_options)}

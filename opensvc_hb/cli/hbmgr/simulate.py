@@ -6,12 +6,17 @@ operators are all played in this process, around the very core that decides on r
 
 from __future__ import annotations
 
+import argparse
+import sys
 import time
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Callable, Optional
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value, as_count
+from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.paths import Root
 from opensvc_hb.sim.campaign import Run, run
 from opensvc_hb.sim.conversation import format_replay_script
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -100,3 +105,23 @@ def simulated_text(run: dict[str, Any]) -> str:
     cmd = f"hbmgr simulate --faults {run['faults']} --seed {run['seed']} --steps {run['steps']}{nodes_option}"
     lines.append(f"the same again: {cmd}")
     return "\n".join([*lines, ""])
+
+
+def _run_simulate(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    report = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
+    fault_profile = Profile(options.faults)
+    document = simulate(fault_profile, options.seed, options.steps, options.save, report, nodes=options.nodes)
+    print_result(options, document, simulated_text(document))
+    return ExitCode.DONE if document["ok"] else ExitCode.FAILED
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    profiles = [profile.value for profile in Profile]
+    add_value(parser, "--seed", "N", "same seed, same trace", type=as_count, default=1)
+    add_value(parser, "--steps", "N", "events given to a node (%(default)s)", type=as_count, default=20_000)
+    parser.add_argument("--faults", choices=profiles, default="chaos", help="what goes wrong (chaos)")
+    parser.add_argument("--nodes", type=int, choices=range(2, 9), default=2, help="in each cluster (2)")
+    add_file(parser, "--save", "write a failing schedule there")
+
+
+COMMANDS = {"simulate": Command(_run_simulate, _add_options)}

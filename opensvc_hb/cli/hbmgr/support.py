@@ -17,6 +17,7 @@ from pathlib import Path
 
 from opensvc_hb.agent.support.remote import reason_of, ssh_argv
 from opensvc_hb.cli import masking
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.daemon.journal.format import wall_clock_s
 from opensvc_hb.errors import ExitCode, HbError
@@ -124,3 +125,11 @@ def _run_commands() -> dict[str, str]:
             output = str(error)
         texts[f"commands/{re.sub('[ /-]+', '-', line)}.txt"] = output
     return texts
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_file(parser, "--output", "(hbmgr-support-NODE-TIME.tar.gz)")
+    add_flag(parser, "--told", argparse.SUPPRESS)
+
+
+COMMANDS = {"support": Command(write_archive, _add_options)}

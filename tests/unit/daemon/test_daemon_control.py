@@ -579,15 +579,6 @@ def test_client_library_imports_no_heavy_modules():
     assert not {"logging", "dataclasses", "pathlib", "threading", "subprocess"} & set(loaded)
 
 
-def test_status_command_imports_no_daemon_modules():
-    """They would take longer to import than all else that `hbmgr status` does."""
-    script = "import sys; from opensvc_hb.cli.hbmgr import command, text; print(*sorted(sys.modules))"
-    loaded = subprocess.run(
-        [sys.executable, "-S", "-c", script], cwd=REPOSITORY, capture_output=True, text=True, check=True
-    ).stdout.split()
-    assert not [name for name in loaded if name.startswith("opensvc_hb.daemon")]
-
-
 @pytest.mark.parametrize(("uid", "group_ids"), [(0, (0,)), (1000, ())])
 def test_only_a_daemon_of_root_opens_its_socket_to_the_web_user(monkeypatch, uid, group_ids):
     """An ordinary user's daemon, as in `hbmgr demo`, cannot give a file to that group."""

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.command import HANDLERS, reorder_arguments
+from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
+from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.cli.svcmgr_options import read_command_line
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -19,13 +19,13 @@ from documented import PAGES, commands
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_every_command_and_option_shown_in_documentation_exists(page, capsys):
     """Whoever is woken copies it."""
-    parser = make_parser(HANDLERS)
+    parser = make_parser()
     wrong = []
     for typed in dict.fromkeys(commands(page)):
         program, *words = shlex.split(typed)
         try:
             if program == "hbmgr":
-                parser.parse_args(reorder_arguments(words, parser.texts))
+                parser.parse_args(reorder_arguments(words, all_entries()))
             else:
                 read_command_line(words)
         except (SystemExit, Exception) as refused:  # whatever it is refused by

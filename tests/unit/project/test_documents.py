@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.command import HANDLERS
 from opensvc_hb.cli.hbmgr.history.events import SHOWN_COUNT
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -49,9 +48,7 @@ def test_the_navigation_of_the_site_lists_each_page_once():
 
 def parser_defaults():
     """Return the default of each option that has one, by command and option."""
-    (commands,) = [
-        each for each in make_parser(HANDLERS)._actions if isinstance(each, argparse._SubParsersAction)
-    ]
+    (commands,) = [each for each in make_parser()._actions if isinstance(each, argparse._SubParsersAction)]
     found = {("events", "--last"): str(SHOWN_COUNT)}  # the command applies it, because --since lifts it
     for command, parser in commands.choices.items():
         for action in parser._actions:

@@ -24,6 +24,7 @@ from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders, content_text, total_content
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_value, as_list
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, run_ok, state_file
@@ -359,3 +360,30 @@ def _sync_to_peers(service: str) -> None:
     if subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode:
         cmd = f"svcmgr -s {service} syncnodes --force"
         print_text(f"{service}: its files were not copied to the other nodes; to see why: {cmd}", sys.stderr)
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+    add_value(parser, "--unit", "UNIT", "a systemd unit")
+    add_value(parser, "--container", "NAME", "a container that podman or docker has here")
+    add_value(parser, "--image", "IMAGE", "for a new container of podman's")
+    add_value(parser, "--compose", "FILE", "a compose file")
+    add_value(parser, "--script", "FILE", "called with start, stop or status")
+    add_value(parser, "--vm", "NAME", "a virtual machine of libvirt's")
+    add_value(parser, "--disk", "DEVICE", "with its data; all nodes see it")
+    add_value(parser, "--mount", "DIRECTORY", "where the disk is mounted")
+    add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
+    add_flag(parser, "--move-data", "move its volumes and other data there, too")
+    add_value(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
+    add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
+    add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
+    add_value(parser, "--failback", "SECONDS", "after which it returns to its first node")
+    add_value(
+        parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
+    )
+    add_flag(parser, "--start", "start it, too")
+    add_flag(parser, "--dry-run", "show the file and the steps; write nothing")
+
+
+COMMANDS = {"add": Command(add, _add_options, needs_cluster=True, has_json_errors=True)}

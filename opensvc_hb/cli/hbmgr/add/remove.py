@@ -9,6 +9,7 @@ from typing import Any, Iterator, Mapping
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
@@ -78,3 +79,10 @@ def _leftover_data_text(name: str, node_info: Mapping[str, Any]) -> Iterator[str
         yield from (f"    {command}" for command, _ in node_info["mounts"])
         for path in node_info["drop_ins"]:
             yield f"If you put the data on the node's own disk instead, delete {path}"
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+
+
+COMMANDS = {"remove": Command(remove, _add_options, needs_cluster=True, has_json_errors=True)}

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Iterator
 
 from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.asking import WIDTH, line_width, print_json, print_text, service_names
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict, guard_steps, read_context
 from opensvc_hb.errors import ExitCode
@@ -98,3 +99,11 @@ def as_json(guard: GuardStep, guard_result: GuardResult, took_s: float) -> dict[
         "took_s": round(took_s, 3) if guard.limit_s else None,
         "limit_s": guard.limit_s or None,
     }
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "what", "test", choices=("test",))
+    add_value(parser, "services", "SVC[,SVC...]", "only these services' reserved disks", nargs="?")
+
+
+COMMANDS = {"guard": Command(run, _add_options, needs_cluster=True)}

@@ -10,6 +10,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import TYPE_CHECKING, Sequence
 
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value, as_count
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query, query_daemon
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
@@ -161,3 +162,16 @@ def _hb_names(service: str, root: Root) -> list[str]:
         return [service]  # no daemon answers, so use the name as given
     instances = answer.get("instances", {})
     return [service, *(hb for hb, instance in instances.items() if instance.get("service") == service != hb)]
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC", "only this service", nargs="?")
+    add_flag(parser, "--all", "every entry, not only each move of SVC")
+    add_value(parser, "--last", "N", "so many entries (50; 0: all)", type=as_count)
+    add_value(parser, "--since", "WHEN", "later than that: 2h, 30min, 03:12, '2014-06-12 03:12'")
+    add_flag(parser, "--follow", "then each new one as it comes, until Ctrl-C", "-f")
+    add_flag(parser, "--explain", "how SVC last came from another node")
+    add_file(parser, "--journal", "with --explain: another node's journal", action="append")
+
+
+COMMANDS = {"events": Command(show_events, _add_options)}

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Sequence
 
 from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.cli.hbmgr.provisioning.discovery import (
     DISK_TIMEOUT_S,
@@ -129,3 +130,11 @@ def _erase_slots(device: str, slot_extents: Sequence[Extent], node: str, cluster
             file.sync()
     except OSError as error:
         raise NotCleared(f"{device}: {error_text(error)}") from error
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "device", "DEVICE", "as the monitor file names it")
+    add_flag(parser, "--force", "do not ask: what is on the disk is lost")
+
+
+COMMANDS = {"clear-disk": Command(clear_disk, _add_options)}

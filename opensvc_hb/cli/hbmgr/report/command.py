@@ -6,6 +6,7 @@ import argparse
 import sys
 from datetime import datetime
 
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query
 from opensvc_hb.cli.hbmgr.history.events import NoJournalEntry, flush_journal, parse_since_option
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
@@ -65,3 +66,11 @@ def _read_links(root: Root) -> tuple[Link, ...]:
         return read_monitor(root.hb / "monitor", read_nodes(root.hb / "nodes"))
     except HbError:
         return ()
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "--since", "WHEN", "from then on: 12h, 2026-06-01 (30d)", default="30d")
+    add_file(parser, "--journal", "another node's journal, if ssh gets none", action="append")
+
+
+COMMANDS = {"report": Command(show_report, _add_options)}

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Callable, Mapping, Sequence
 
 from opensvc_hb.agent.config.names import cluster_nodes
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_repeated, add_value, as_seconds
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
@@ -334,3 +335,32 @@ class Setup:
         for line in down_texts:
             self._report(line)
         return not down_texts
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "node", "NODE", "the other node, as ssh reaches it", nargs="?")
+    add_value(parser, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
+    add_value(parser, "--disk", "DEVICE", "an empty disk that all nodes see")
+    add_value(parser, "--etcd", "URL[,URL]", "an etcd on a third machine")
+    add_value(parser, "--etcd-prefix", "KEY", "its keys begin so (%(default)s)", default="/web/")
+    add_file(parser, "--etcd-ca", "certificate that its own is signed by")
+    add_value(parser, "--etcd-user", "USER")
+    add_file(parser, "--etcd-password-file")
+    add_repeated(parser, "--card", "NODE=ADDRESS", "a node's management card (IPMI)")
+    add_value(parser, "--card-user", "USER")
+    add_file(parser, "--card-password-file")
+    add_flag(parser, "--networks-alone", "no guard: cut off, each node runs the services")
+    add_value(
+        parser,
+        "--timeout",
+        "SECONDS",
+        "of silence before a takeover (5); 10 for machines that are moved or snapshotted running, or "
+        "services that take longer than a second to stop",
+        type=as_seconds,
+        default=5.0,
+    )
+    add_flag(parser, "--dry-run", "show what would be written; write nothing")
+    add_flag(parser, "--told", argparse.SUPPRESS)
+
+
+COMMANDS = {"setup": Command(run, _add_options, has_json_errors=True)}

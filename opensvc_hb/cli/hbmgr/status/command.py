@@ -7,6 +7,7 @@ import contextlib
 import json
 from typing import Optional, Sequence
 
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value, as_seconds
 from opensvc_hb.cli.hbmgr.asking import (
     WrongInvocation,
     print_json,
@@ -127,3 +128,20 @@ def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
         show_text(daemon_down_metrics())
         raise
     return ExitCode.DONE
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "services", "SVC[,SVC...]", "only these, with their alarms", nargs="?")
+    add_flag(parser, "--all", "also the lease, each link, and each rule")
+    add_flag(parser, "--exit-code", "1 if any node has found a fault, else 0")
+    add_flag(parser, "--watch", "draw it again and again, until Ctrl-C", "-w")
+    add_value(
+        parser, "--interval", "SECONDS", "with --watch: between two looks (1)", type=as_seconds, default=1.0
+    )
+
+
+COMMANDS = {
+    "status": Command(show_status, _add_options),
+    "links": Command(show_links),
+    "metrics": Command(show_metrics),
+}

@@ -14,6 +14,7 @@ from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
 from typing import Optional, cast
 
+from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
@@ -152,3 +153,13 @@ def _metrics_text(root: Root) -> str:
         return metrics_text(_get_status(root), time.time())
     except HbError:
         return daemon_down_metrics()
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480)", default="127.0.0.1:8480")
+    add_file(parser, "--password-file", "needed for an address that others reach")
+    add_file(parser, "--certificate", "PEM; the page is served by TLS")
+    add_file(parser, "--certificate-key", "if it has a file of its own")
+
+
+COMMANDS = {"web": Command(serve, _add_options)}

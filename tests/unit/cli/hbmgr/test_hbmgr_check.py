@@ -15,7 +15,7 @@ from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import CheckFindings, check_files, fails_check
-from opensvc_hb.cli.hbmgr.command import _show_check
+from opensvc_hb.cli.hbmgr.commands.check import _show_check
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems

@@ -1,19 +1,36 @@
-"""Can each command of hbmgr be carried out, also where its module is only loaded then?"""
+"""The list of hbmgr's commands agrees with their modules, which are loaded only when they are needed."""
 
-import inspect
-from functools import partial
+import subprocess
+import sys
 from importlib import import_module
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.command import HANDLERS
+from opensvc_hb.cli.hbmgr.command_list import all_entries
 
-ELSEWHERE = {name: run.args for name, run in HANDLERS.items() if isinstance(run, partial)}
+MODULES = sorted({entry.module for entry in all_entries().values()})
+
+PRINT_MODULES = """
+import contextlib, sys
+from opensvc_hb.cli.hbmgr.command import run
+with contextlib.suppress(SystemExit):
+    run(sys.argv[1:])
+print(*sys.modules, file=sys.stderr)
+"""
 
 
-@pytest.mark.parametrize(("module", "function"), ELSEWHERE.values(), ids=ELSEWHERE)
-def test_every_subcommand_resolves_to_handler_function(module, function):
-    """Its name is text until it is typed, so no type checker sees it."""
-    carries_out = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)
-    names = inspect.signature(carries_out).parameters
-    assert [name.rpartition("_")[2] for name in names] == ["options", "root"]  # `_root` is an unused one
+@pytest.mark.parametrize("module", MODULES)
+def test_module_declares_exactly_the_commands_that_the_list_gives_it(module):
+    """The list names a module as text, so no type checker sees it."""
+    listed = {entry.name for entry in all_entries().values() if entry.module == module}
+    assert set(import_module(f"opensvc_hb.cli.hbmgr.{module}").COMMANDS) == listed
+
+
+@pytest.mark.parametrize("names", [[], ["status"], ["switch"], ["leave"]], ids=str)
+def test_command_loads_neither_other_commands_nor_the_daemon(names):
+    """They would take longer to import than the command takes to run."""
+    argv = [sys.executable, "-c", PRINT_MODULES, "help", *names]
+    loaded = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=60).stderr.split()
+    command_modules = [module for module in MODULES if f"opensvc_hb.cli.hbmgr.{module}" in loaded]
+    assert command_modules == [all_entries()[name].module for name in names]
+    assert "opensvc_hb.daemon" not in loaded

@@ -8,7 +8,6 @@ import pytest
 from opensvc_hb.cli.hbmgr.add import command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command import HANDLERS
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
@@ -95,7 +94,7 @@ class Cluster:
         return asked
 
     def add(self, *words, form="json"):
-        options = make_parser(HANDLERS).parse_args(["add", "web", "--format", form, *map(str, words)])
+        options = make_parser().parse_args(["add", "web", "--format", form, *map(str, words)])
         self.run = Procedure(options)
         code = command.AddCommand(
             options, self.roots["n1"], self.run, {name: self.ask(name) for name in NODES}

@@ -14,6 +14,7 @@ from openha_field import MONITOR, Field
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr import command as hbmgr
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.convert import with_both_protocols
 from opensvc_hb.cli.hbmgr.importing.plan import make_plan
@@ -613,7 +614,7 @@ def test_import_with_json_format_prints_one_document(field, import_here):
 )
 def test_invalid_import_arguments_are_refused(words, said):
     """Refused before anything is read."""
-    with pytest.raises(hbmgr.WrongInvocation, match=said):
+    with pytest.raises(WrongInvocation, match=said):
         hbmgr.run(words)
 
 

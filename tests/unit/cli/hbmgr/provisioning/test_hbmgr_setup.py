@@ -15,7 +15,7 @@ from waiting import wait_for
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command import HANDLERS, run
+from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_files
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, shared_disks, shared_nets
 from opensvc_hb.cli.hbmgr.provisioning.joining import CannotJoin, joined_files, parse_rows
@@ -74,7 +74,7 @@ class Pair:
 
     def set_up(self, *words, source="n1", other=""):
         """Run the command on a node, as a program would; returns its exit code and what it said."""
-        options = make_parser(HANDLERS).parse_args(["setup", "other", "--format", "json", *words])
+        options = make_parser().parse_args(["setup", "other", "--format", "json", *words])
         setup = Setup(options, self.roots[source], self.ask(source), self.ask)
         self.procedure = setup.procedure
         code = setup.set_up(other or {"n1": "n2", "n2": "n1"}[source], interactive=False)
@@ -310,7 +310,7 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
     """An error is a JSON document, too."""
 
     def typed(*words):
-        options = make_parser(HANDLERS).parse_args(["setup", "n2", "--format", "json", *words])
+        options = make_parser().parse_args(["setup", "n2", "--format", "json", *words])
         setup = Setup(options, pair.roots["n1"], pair.ask("n1"), pair.ask)
         setup.procedure.run(lambda: setup.set_up("n2", interactive=False))
         return json.loads(capsys.readouterr().out)

@@ -1,0 +1,119 @@
+"""Which commands does hbmgr have? One line for each, in the order of `hbmgr help`.
+
+The modules are named, not imported, so that a command loads only its own code.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, NamedTuple, Sequence
+
+
+class Entry(NamedTuple):
+    """A command, as far as `hbmgr help` needs to know it."""
+
+    name: str
+    module: str  # the module below `opensvc_hb.cli.hbmgr` whose `COMMANDS` has this name
+    summary: str
+
+
+Groups = Mapping[str, Sequence[Entry]]  # the commands by their heading in the help
+
+# The commands that most people need on most days.
+DAILY: Groups = {
+    "show the state": [
+        Entry("status", "status.command", "show alarms, peers, links and services"),
+        Entry("links", "status.command", "show each line of the monitor file, with counters"),
+        Entry("check", "commands.check", "report problems, and how to fix them"),
+        Entry("web", "web.command", "show the cluster as a page in a browser; it only reads"),
+    ],
+    "show the history": [
+        Entry("events", "history.events", "show when a service moved, and why; without SVC, all decisions"),
+        Entry("report", "report.command", "write a page for a browser: where services ran, their outages"),
+    ],
+    "run a service": [
+        Entry(
+            "add", "add.command", "write the file of a new service on all nodes; asks for what no option says"
+        ),
+        Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
+        Entry("retry", "commands.services", "try again what failed to start or stop, after its repair"),
+        Entry("remove", "add.remove", "stop a service on all nodes and remove its file; its data stay"),
+    ],
+    "move a service": [
+        Entry("switch", "commands.services", "move a service to another node; with --to NODE, on any node"),
+        Entry("giveback", "commands.services", "move a service to the first of its nodes that can take it"),
+        Entry("drill", "drill", "move a service to another node and back, and tell how long it was away"),
+    ],
+    "end a service, or work on it": [
+        Entry("off", "commands.services", "end a service wherever it runs, and keep it off on all nodes"),
+        Entry("hold", "commands.services", "leave a service as it is on all nodes while you work on it"),
+    ],
+    "work on this node": [
+        Entry("standby", "commands.node", "move a node's services away; it starts none until online"),
+        Entry("online", "commands.node", "end a node's standby"),
+        Entry("leave", "commands.node", "hand the services to the other nodes, and end the daemon"),
+        Entry("reload", "commands.node", "have the daemon read its files again"),
+    ],
+}
+
+OTHER_GROUPS: Groups = {
+    "on this node alone": [
+        Entry("stop", "commands.services", "stop a service here; it may start again at once, here or there"),
+        Entry("start", "commands.services", "start a service here, as far as the rules permit"),
+        Entry("freeze-stop", "commands.services", "stop a service here, and keep it from starting here"),
+        Entry(
+            "freeze-start",
+            "commands.services",
+            "keep a service as it runs here, daemon or no daemon: maintenance",
+        ),
+        Entry("unfreeze", "commands.services", "give a frozen service back to the heartbeat"),
+    ],
+    "after a repair by hand": [
+        Entry(
+            "force-stop", "commands.services", "declare a service STOPPED here after a failure; runs nothing"
+        ),
+        Entry("force-start", "commands.services", "declare a service STARTED here; runs nothing"),
+    ],
+    "make sure that a silent node is dead": [
+        Entry("confirm-dead", "commands.node", "confirm that a silent node is dead: takeovers go on"),
+        Entry("guard", "check.guard_test", "test everything that can prove a silent node dead"),
+        Entry("fence", "fence", "show and test the devices that switch other nodes off"),
+    ],
+    "set up and inspect": [
+        Entry("setup", "setup.run", "make two nodes a cluster, or add a node to one"),
+        Entry("keygen", "keygen", "make the cluster's key, or take the next step of its rotation"),
+        Entry("config", "commands.check", "check nodes, monitor, key, hb.conf and the services' files"),
+        Entry("clear-disk", "provisioning.heartbeat_disks", "erase a disk that the heartbeat will use"),
+        Entry("agent", "agent", "tell which OpenSVC agent starts and stops the services"),
+        Entry("daemon", "commands.node", "run this node's daemon in the foreground"),
+    ],
+    "try it out, or install it with pip": [
+        Entry("demo", "demo", "watch a takeover between two temporary nodes on this machine"),
+        Entry("install", "installation", "after pip: install or renew the units, commands and manuals"),
+        Entry("uninstall", "installation", "hand the services over, and remove the files of install"),
+    ],
+    "monitoring and support": [
+        Entry("health", "monitoring", "answer as a check of Nagios, Icinga or Checkmk"),
+        Entry("metrics", "status.command", "print what Prometheus reads of this node"),
+        Entry("notify", "monitoring", "send a test through the command of notify"),
+        Entry("support", "support", "pack files, status and logs of all nodes, without secrets"),
+    ],
+    "from OpenHA, and tools": [
+        Entry(
+            "import", "commands.openha", "take over the configuration and states of an OpenHA installation"
+        ),
+        Entry("migrate", "commands.openha", "move this node from OpenHA to here, or back; services run on"),
+        Entry("compat", "commands.openha", "create or remove a directory with OpenHA's layout and commands"),
+        Entry("decode", "decode", "show the content of a captured beat or disk slot"),
+        Entry("simulate", "simulate", "test the rules on simulated clusters with random faults"),
+        Entry("replica", "drbd_handler", "tell DRBD whether this node may write without the other copy"),
+    ],
+}
+
+
+def all_entries() -> dict[str, Entry]:
+    """Return each command's entry by its name."""
+    entries = {}
+    for group in (*DAILY.values(), *OTHER_GROUPS.values()):
+        for entry in group:
+            entries[entry.name] = entry
+    return entries

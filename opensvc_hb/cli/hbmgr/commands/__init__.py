@@ -1,0 +1,1 @@
+"""Commands of hbmgr that need no folder of their own. A new command goes here."""

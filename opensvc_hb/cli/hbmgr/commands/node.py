@@ -1,0 +1,79 @@
+"""hbmgr standby, leave, reload and the other commands for a whole node."""
+
+from __future__ import annotations
+
+import argparse
+
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, send_order
+from opensvc_hb.cli.hbmgr.commands.orders import order_progress, require_safe_stop, warn_of_downtime
+from opensvc_hb.cli.hbmgr.daemon import run_daemon
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.paths import Root, node_name
+
+
+def _confirm_dead(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    if not options.node.strip():
+        raise WrongInvocation("confirm-dead: the name of the node is empty")
+    message = {"request": "confirm-dead", "node": options.node, "reason": options.reason}
+    if options.force:
+        message["force"] = True
+    return send_order(options, node_root, message)
+
+
+def _add_confirm_dead_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "node", "NODE")
+    parser.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
+    add_flag(parser, "--force", "although beats arrive that our key does not open")
+
+
+def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    message: dict[str, object] = {"request": "leave", "may_stay": not options.force}
+    doubtful = require_safe_stop(options, node_root, None)
+    if doubtful:
+        message["doubtful"] = doubtful
+    warn_of_downtime(options, node_root, None)
+    with order_progress(options, node_root, None):
+        return send_order(options, node_root, message)
+
+
+def _add_leave_options(parser: argparse.ArgumentParser) -> None:
+    add_flag(parser, "--force", "although a service does not stop, or a check fails")
+
+
+def _run_standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    if options.node is not None and not options.node.strip():
+        raise WrongInvocation(f"{options.command}: the name of the node is empty")
+    if options.command == "standby" and options.node in (None, node_name()):
+        require_safe_stop(options, node_root, None)
+    message = {key: getattr(options, key, False) for key in ("node", "reason", "force")}
+    with order_progress(options, node_root, None):
+        return send_order(options, node_root, {"request": options.command, **message})
+
+
+def _add_standby_options(parser: argparse.ArgumentParser) -> None:
+    add_flag(parser, "--force", "ignore checks; stop the services that cannot move")
+    _add_online_options(parser)
+
+
+def _add_online_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "node", "NODE", "(this node)", nargs="?")
+    add_reason(parser)
+
+
+def _run_reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    return send_order(options, node_root, {"request": "reload", "force": options.force})
+
+
+def _add_reload_options(parser: argparse.ArgumentParser) -> None:
+    add_flag(parser, "--force", "take it although protection is lost, or a service is forgotten")
+
+
+COMMANDS = {
+    "confirm-dead": Command(_confirm_dead, _add_confirm_dead_options),
+    "leave": Command(_run_leave, _add_leave_options, may_stop_services=True),
+    "standby": Command(_run_standby, _add_standby_options, may_stop_services=True),
+    "online": Command(_run_standby, _add_online_options, may_stop_services=True),
+    "reload": Command(_run_reload, _add_reload_options),
+    "daemon": Command(run_daemon),
+}

@@ -1,0 +1,49 @@
+"""What hbmgr checks and shows around an order that may stop services."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import sys
+from typing import ContextManager, Optional
+
+from opensvc_hb.cli.hbmgr.asking import print_text, query, query_daemon, require_current_daemon
+from opensvc_hb.node.paths import Root
+
+
+def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
+    """Raise StopRefused unless these services may stop; return those whose start elsewhere is in doubt."""
+    from opensvc_hb.cli.before_stop import check_stop
+
+    if options.force:
+        return []
+    is_planned_move = options.command in ("switch", "giveback", "standby")
+    if is_planned_move and (status := query_daemon(node_root, {"request": "status"}).get("status")):
+        require_current_daemon(node_root, status)
+    instances = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
+    svcnames = [svc["service"] for svc in instances.values() if svc["state"] in ("STARTED", "FROZEN_START")]
+    return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
+
+
+def order_progress(
+    options: argparse.Namespace, root: Root, services: Optional[list[str]]
+) -> ContextManager[None]:
+    """Show what a slow order is waiting for, unless the output is JSON."""
+    if options.format == "json":
+        return contextlib.nullcontext()
+    from opensvc_hb.cli.hbmgr.status.waiting import show_progress
+
+    return show_progress(lambda: query(root, {"request": "status"})["status"], services, os.environ)
+
+
+def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:
+    """Before an order, warn about the services that will stay down because no node can take them."""
+    # This only warns; the order is sent anyway, because scripts rely on that.
+    if options.format == "json":
+        return
+    from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
+
+    status = query_daemon(node_root, {"request": "status"}).get("status")
+    for line in downtime_warnings(status, options.command, services) if status else ():
+        print_text(line, sys.stderr)

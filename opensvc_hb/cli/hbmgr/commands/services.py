@@ -1,0 +1,68 @@
+"""hbmgr on, off, switch and the other orders for services: send the order, and print the answer."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, send_order, service_names
+from opensvc_hb.cli.hbmgr.commands.orders import order_progress, require_safe_stop, warn_of_downtime
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.paths import Root
+
+_STOP_VERBS = ("off", "stop", "freeze-stop")
+
+
+def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    if options.all == (options.services is not None):
+        raise WrongInvocation(f"{options.command}: name SVC[,SVC...], or --all")
+    services = None if options.all else service_names(options)
+    message = {"request": "command", "verb": options.command, "services": services}
+    message.update(force=options.force, reason=options.reason)
+    if options.to is not None:
+        if not options.to.strip():
+            raise WrongInvocation("switch: the name of the node after --to is empty")
+        message["to"] = options.to.strip()
+    if options.command in ("switch", "giveback") or (options.command in _STOP_VERBS and sys.stdin.isatty()):
+        require_safe_stop(options, node_root, services)
+    if options.command in ("stop", "freeze-stop"):
+        warn_of_downtime(options, node_root, services)
+    with order_progress(options, node_root, services):
+        exit_code = send_order(options, node_root, message)
+    if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
+        from opensvc_hb.cli.hbmgr.forced import persist_forced_state
+
+        persist_forced_state(node_root, options.command, services)
+    return exit_code
+
+
+def _verb(*, has_force: bool = True, has_destination: bool = False) -> Command:
+    def add_options(parser: argparse.ArgumentParser) -> None:
+        add_value(parser, "services", "SVC[,SVC...]", "service names or hb names", nargs="?")
+        add_flag(parser, "--all", "every service of this node")
+        parser.set_defaults(force=False, to=None)
+        if has_force:
+            add_flag(parser, "--force", "do it although it is refused as unsafe")
+        if has_destination:
+            add_value(parser, "--to", "NODE", "the node that is to run it; works on any node")
+        add_reason(parser)
+
+    return Command(_run_verb, add_options, may_stop_services=True)
+
+
+COMMANDS = {
+    "on": _verb(has_force=False),
+    "off": _verb(),
+    "hold": _verb(has_force=False),
+    "retry": _verb(has_force=False),
+    "freeze-stop": _verb(),
+    "freeze-start": _verb(),
+    "unfreeze": _verb(),
+    "start": _verb(),
+    "stop": _verb(),
+    "force-start": _verb(),
+    "force-stop": _verb(),
+    "switch": _verb(has_destination=True),
+    "giveback": _verb(),
+}
