@@ -3,7 +3,7 @@
 Each alarm names a cause and says what to do. To add one, yield `Alarm("its-id", text, command, service)`
 in the file of its subject, name a new function in `ALARM_SOURCES`, and list the ID in docs/alarms.md.
 
-Pure. Called by the control thread, on the state that the monitor thread published last.
+Pure. Called by the control thread, on the state that the event loop published last.
 """
 
 from __future__ import annotations
@@ -50,4 +50,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
 
 
 def alarms(inputs: AlarmInput) -> list[Alarm]:
-    return [alarm for find_alarms in ALARM_SOURCES for alarm in find_alarms(inputs)]
+    found: list[Alarm] = []
+    for find_alarms in ALARM_SOURCES:
+        found += find_alarms(inputs)
+    return found

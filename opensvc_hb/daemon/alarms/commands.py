@@ -6,8 +6,9 @@ omitted if there is any sign that the node is alive.
 
 from __future__ import annotations
 
-from typing import Mapping
+from typing import Mapping, Optional
 
+from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.monitored_resources import NO_CARRIER
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.queries.owners import rivals
@@ -75,19 +76,15 @@ def with_confirm_dead(problem: str, *peers: str) -> Advice:
 def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -> Advice:
     """Return a rule's sentence with the cause, if known, and the command to type."""
     service = state.config.services[name]
-    peers = rivals(state, state.instances[name])
-    if rule.id == CLAIM_REFUSED:
-        for peer in peers:
-            refusal = peer.claim.refusal or peer.claim.last_refusal if peer.claim is not None else ""
-            if refusal:
-                return _claim_refused_text(peer, refusal, rule.sentence)
-    if rule.id == NOT_FENCED:
-        for peer in peers:
-            refusal = peer.fence.refusal or peer.fence.last_refusal if peer.fence is not None else ""
-            if refusal:
-                return _fence_refused_text(peer, refusal, rule.sentence)
+    instance = state.instances[name]
+    peers = rivals(state, instance)
+    for peer in peers:
+        advice = _refused_proof_advice(peer, rule)
+        if advice is not None:
+            return advice
     rule_text = rule.sentence.partition(":")[0] if rule.id in _RULES_WITH_ADVICE else rule.sentence
-    rule_text = _with_reason(rule_text, cause_text) if cause_text else rule_text
+    if cause_text:
+        rule_text = _with_reason(rule_text, cause_text)
     for peer in peers:
         if rule.id == "S5" and not peer.follows_targets:
             return f"{rule_text}; after the repair, on {peer.node}:", command_for_peer(peer, name)
@@ -95,20 +92,35 @@ def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -
         "name": name,
         "svcname": service.svcname,
         "peer": next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), ""),
-        "retry": retry_verb(state.instances[name]),
+        "retry": retry_verb(instance),
         "agent": f"svcmgr -s {service.svcname} {'enable' if service.is_disabled else 'thaw'}",
     }
-    command_intro, command = ADVICE_BY_RULE.get(rule.id, ("", ""))
-    if rule.id == "O9" and state.instances[name].health.force_started:
-        # an operator only declared the service to be running, so `hbmgr retry` would not start it
-        command_intro = "to have it started:"
-        command = "hbmgr stop {name}"
-    elif rule.id == "O9" and NO_CARRIER in cause_text:
-        command_intro = "to have it where users reach it:"
-        command = "hbmgr switch {name}"
+    command_intro, command = _advice_template(instance, rule, cause_text)
     if not command:
         return rule_text, ""
     return f"{rule_text}; {command_intro.format(**placeholders)}".rstrip(), command.format(**placeholders)
+
+
+def _advice_template(instance: Instance, rule: Rule, cause_text: str) -> Advice:
+    if rule.id == "O9" and instance.health.force_started:
+        # an operator only declared the service to be running, so `hbmgr retry` would not start it
+        return "to have it started:", "hbmgr stop {name}"
+    if rule.id == "O9" and NO_CARRIER in cause_text:
+        return "to have it where users reach it:", "hbmgr switch {name}"
+    return ADVICE_BY_RULE.get(rule.id, ("", ""))
+
+
+def _refused_proof_advice(peer: Peer, rule: Rule) -> Optional[Advice]:
+    """Return the advice if the rule waits for a lease or a fence of this peer that was refused."""
+    if rule.id == CLAIM_REFUSED and peer.claim is not None:
+        refusal = peer.claim.refusal or peer.claim.last_refusal
+        if refusal:
+            return _claim_refused_text(peer, refusal, rule.sentence)
+    if rule.id == NOT_FENCED and peer.fence is not None:
+        refusal = peer.fence.refusal or peer.fence.last_refusal
+        if refusal:
+            return _fence_refused_text(peer, refusal, rule.sentence)
+    return None
 
 
 def _fence_refused_text(peer: Peer, refusal: str, rule_text: str) -> Advice:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.core.model.config import LinkType
-from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.storage.reservations import BY_FOREIGN_HOST, BY_WATCH, holder_died
 from opensvc_hb.daemon.alarms.alarm_input import ERROR, WARNING, Alarm, AlarmInput
@@ -48,18 +48,23 @@ def etcd_mismatch_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 def lost_disk_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that were stopped, and stay stopped, because another node took their disks."""
     for name, instance in sorted(inputs.state.instances.items()):
-        if instance.freeze is not None and instance.freeze.who == BY_WATCH:
-            peers = [peer for peer in rivals(inputs.state, instance) if not holder_died(instance, peer)]
-            silent = [peer.node for peer in peers if not any(link.up for link in peer.links.values())]
-            node = " and ".join(silent or [peer.node for peer in peers])
-            message = (
-                f"it was stopped here, and stays stopped until {node} and this node hear each other, or its "
-                f"disks are given back ({instance.freeze.reason}): repair the networks:"
-            )
-            advice = (
-                with_confirm_dead(f"{message} hbmgr links", *silent) if silent else (message, "hbmgr links")
-            )
-            yield Alarm("reservation-lost", *advice, name)
+        if instance.freeze is None or instance.freeze.who != BY_WATCH:
+            continue
+        peers = [peer for peer in rivals(inputs.state, instance) if not holder_died(instance, peer)]
+        silent_nodes = [peer.node for peer in peers if _is_silent(peer)]
+        nodes = " and ".join(silent_nodes or [peer.node for peer in peers])
+        text = (
+            f"it was stopped here, and stays stopped until {nodes} and this node hear each other, or its "
+            f"disks are given back ({instance.freeze.reason}): repair the networks:"
+        )
+        command = "hbmgr links"
+        if silent_nodes:
+            text, command = with_confirm_dead(f"{text} {command}", *silent_nodes)
+        yield Alarm("reservation-lost", text, command, name)
+
+
+def _is_silent(peer: Peer) -> bool:
+    return not any(link.up for link in peer.links.values())
 
 
 def foreign_preemption_alarms(inputs: AlarmInput) -> Iterator[Alarm]:

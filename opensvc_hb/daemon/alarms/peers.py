@@ -14,6 +14,7 @@ from opensvc_hb.core.peers.fencing import fence_proof, wait_reason
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.causes import aside
 from opensvc_hb.daemon.alarms.service_files import has_other_config, missing_services
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
@@ -47,11 +48,13 @@ def openha_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 
 def removed_node_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report each node that was removed from the cluster, and still sends heartbeats."""
-    heard = {name: link.last_at for name, link in inputs.counters.items() if link.last_at is not None}
-    live_links = [
-        k for k in inputs.problems.former_links if k.id in heard and inputs.now < heard[k.id] + k.timeout_s
-    ]
-    for node in sorted({link.node for link in live_links} - {inputs.state.config.node}):
+    heard_nodes = set()
+    for link in inputs.problems.former_links:
+        counters = inputs.counters.get(link.id)
+        heard_at = counters.last_at if counters is not None else None
+        if heard_at is not None and inputs.now < heard_at + link.timeout_s:
+            heard_nodes.add(link.node)
+    for node in sorted(heard_nodes - {inputs.state.config.node}):
         problem = f"{node} was removed, but its daemon runs, and starts services if its networks fail; there:"
         yield Alarm("removed-node-runs", problem, "hbmgr leave; rm /etc/opensvc/hb/key", subject=node)
 
@@ -69,19 +72,27 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             yield from _single_device_alarms(inputs.state, peer)
         if has_other_config(inputs.state, peer) and not missing_services(inputs.state, peer):
             yield _config_mismatch_alarm(inputs.state, peer)
-        config = inputs.state.config
-        unicast_link_ids = {link.id for link in config.links if config.reaches_one_peer(link)}
-        down_links = [
-            name
-            for name, link in peer.links.items()
-            if _link_down(peer, link, inputs.now) and not (name in unicast_link_ids and link.heard_at is None)
-        ]
-        if inputs.state.in_standby(peer.node):  # if it is powered off, its links time out one after another
-            down_links = [name for name in down_links if _is_heard_after_timeout(peer, peer.links[name])]
-        if down_links and peer.liveness is Liveness.ALIVE:
-            link_names = ", ".join(down_links)
-            problem = f"{peer.node} is not heard on {link_names}{_firewall_hint(inputs, peer, down_links)}"
-            yield Alarm("link-down", f"{problem}; look:", "hbmgr links", subject=link_names, severity=WARNING)
+        if peer.liveness is Liveness.ALIVE:
+            yield from _down_link_alarms(inputs, peer)
+
+
+def _down_link_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Alarm]:
+    """Report, in one alarm, the links on which a live peer is not heard."""
+    config = inputs.state.config
+    unicast_link_ids = {link.id for link in config.links if config.reaches_one_peer(link)}
+    down_links = []
+    for link_id, link in peer.links.items():
+        if not _link_down(peer, link, inputs.now):
+            continue
+        if link_id in unicast_link_ids and link.heard_at is None:
+            continue  # the link may be addressed to a third node
+        if inputs.state.in_standby(peer.node) and not _is_heard_after_timeout(peer, link):
+            continue  # if the peer is powered off, its links time out one after another
+        down_links.append(link_id)
+    if down_links:
+        link_names = ", ".join(down_links)
+        problem = f"{peer.node} is not heard on {link_names}{_firewall_hint(inputs, peer, down_links)}"
+        yield Alarm("link-down", f"{problem}; look:", "hbmgr links", subject=link_names, severity=WARNING)
 
 
 def _confirmation_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Alarm]:
@@ -117,10 +128,16 @@ def _is_heard_after_timeout(peer: Peer, down_link: PeerLink) -> bool:
 
 def _firewall_hint(inputs: AlarmInput, peer: Peer, down_links: Sequence[str]) -> str:
     """Return a hint about a firewall, naming the ports on which a live node was never heard."""
-    unheard_ids = {i for i in down_links if peer.links[i].heard_at is None and not peer.links[i].error}
-    links = [link for link in inputs.state.config.links if link.id in unheard_ids and not link.type.is_slot]
-    ports_text = ", ".join(str(link.port) for link in links)
-    return ports_text and f", and never was: a firewall or a switch may stop UDP {ports_text} on the way here"
+    ports = []
+    for link in inputs.state.config.links:
+        if link.id not in down_links or link.type.is_slot:
+            continue
+        peer_link = peer.links[link.id]
+        if peer_link.heard_at is None and not peer_link.error:
+            ports.append(str(link.port))
+    if not ports:
+        return ""
+    return f", and never was: a firewall or a switch may stop UDP {', '.join(ports)} on the way here"
 
 
 def _config_mismatch_alarm(state: NodeState, peer: Peer) -> Alarm:
@@ -146,47 +163,65 @@ def _liveness_alarm(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
             "/etc/opensvc/hb/key from one node to the other, then there:"
         )
         return Alarm("peer-key-differs", text, "hbmgr reload --force")
-    if peer.liveness is Liveness.UNKNOWN and peer.confirmed_dead and peer.left_until is not None:
+    if peer.liveness is Liveness.UNKNOWN:
+        return _silent_peer_alarm(inputs, peer)
+    if peer.liveness is Liveness.NOT_LISTENED:
+        return _cannot_listen_alarm(peer)
+    if peer.liveness is Liveness.ONE_WAY:
+        return _one_way_alarm(inputs, peer)
+    if peer.liveness is Liveness.WAITING:
+        return _awaited_peer_alarm(inputs, peer)
+    return None
+
+
+def _silent_peer_alarm(inputs: AlarmInput, peer: Peer) -> Alarm:
+    has_left = peer.left_until is not None
+    if peer.confirmed_dead and has_left:
         text = f"{peer.node} left cleanly, and is known to be off; after the work, type there:"
         return Alarm("peer-left", text, _START_DAEMON)
-    if peer.liveness is Liveness.UNKNOWN and peer.confirmed_dead:
+    if peer.confirmed_dead:
         text = f"{peer.node} is known to be dead: find out why it fell silent (hbmgr events), then boot it"
         return Alarm("peer-dead", text)
-    if peer.liveness is Liveness.UNKNOWN and not peer.heard:
+    if not peer.heard:
         text = f"{peer.node} was not heard since this daemon started"
         return Alarm("peer-never-heard", f"{text}; if its daemon does not run, type there:", _START_DAEMON)
-    if peer.liveness is Liveness.UNKNOWN and peer.left_until is not None:
+    if has_left:
         text = f"{peer.node} left cleanly, and takes nothing over until its daemon runs again; type there:"
         return Alarm("peer-left", text, _START_DAEMON)
-    if peer.liveness is Liveness.UNKNOWN:
-        text = f"{peer.node} is silent on every link: check its power and networks"
-        fence = peer.fence
-        if fence is not None and not fence.refusal and fence.due_at > inputs.now:
-            wait_text = f"it is powered off in {fence.due_at - inputs.now:.0f} s, not earlier"
-            text += f"; {wait_text} ({wait_reason(inputs.state, peer)})"
-        return Alarm("peer-silent", f"{text}; there:", _START_DAEMON)
-    if peer.liveness is Liveness.NOT_LISTENED:
-        errors = "; ".join(f"{link_id}: {link.error}" for link_id, link in peer.links.items() if link.error)
-        text = f"this node could not listen{f' ({errors})' if errors else ''}"
-        return Alarm("cannot-listen", f"{peer.node} is not heard, because {text}; look:", "hbmgr links")
-    first_key = dict(list(inputs.problems.keys.items())[:1])
-    if peer.liveness is Liveness.ONE_WAY and first_key and accepted_key_ids(peer.key_prints, first_key) == ():
+    text = f"{peer.node} is silent on every link: check its power and networks"
+    fence = peer.fence
+    if fence is not None and not fence.refusal and fence.due_at > inputs.now:
+        wait_text = f"it is powered off in {fence.due_at - inputs.now:.0f} s, not earlier"
+        text += f"; {wait_text} ({wait_reason(inputs.state, peer)})"
+    return Alarm("peer-silent", f"{text}; there:", _START_DAEMON)
+
+
+def _cannot_listen_alarm(peer: Peer) -> Alarm:
+    errors = "; ".join(f"{link_id}: {link.error}" for link_id, link in peer.links.items() if link.error)
+    text = f"{peer.node} is not heard, because this node could not listen{aside(errors)}; look:"
+    return Alarm("cannot-listen", text, "hbmgr links")
+
+
+def _one_way_alarm(inputs: AlarmInput, peer: Peer) -> Alarm:
+    sealing_key = dict(list(inputs.problems.keys.items())[:1])
+    if sealing_key and accepted_key_ids(peer.key_prints, sealing_key) == ():
         text = f"{peer.node} cannot read this node's heartbeats, because it lacks the newest key"
         return Alarm("peer-lacks-key", f"{text}: copy /etc/opensvc/hb/key there, then there:", "hbmgr reload")
-    if peer.liveness is Liveness.ONE_WAY:
-        text = "is heard but does not hear this node: check this node's links and its firewall"
-        return Alarm("peer-one-way", f"{peer.node} {text}; look:", "hbmgr links")
-    if peer.liveness is Liveness.WAITING:
-        text = "its slot tells what may start here"
-        death_proof = fence_proof(inputs.state, peer, inputs.now)
-        if death_proof in (ProofState.FENCE, ProofState.FENCING):
-            text = "its device is asked whether it is off"
-        elif death_proof is ProofState.NONE:
-            wait_left_s = inputs.state.started_at + inputs.state.config.policies.wait_for_peer_s - inputs.now
-            text = f"waiting for it for another {max(0.0, wait_left_s):.0f} s"
-        text = f"{peer.node} was not heard since this daemon started: {text}"
-        return Alarm("peer-never-heard", f"{text}; if its daemon does not run, type there:", _START_DAEMON)
-    return None
+    text = "is heard but does not hear this node: check this node's links and its firewall"
+    return Alarm("peer-one-way", f"{peer.node} {text}; look:", "hbmgr links")
+
+
+def _awaited_peer_alarm(inputs: AlarmInput, peer: Peer) -> Alarm:
+    death_proof = fence_proof(inputs.state, peer, inputs.now)
+    if death_proof in (ProofState.FENCE, ProofState.FENCING):
+        next_step = "its device is asked whether it is off"
+    elif death_proof is ProofState.NONE:
+        wait_left_s = inputs.state.started_at + inputs.state.config.policies.wait_for_peer_s - inputs.now
+        next_step = f"waiting for it for another {max(0.0, wait_left_s):.0f} s"
+    else:
+        next_step = "its slot tells what may start here"
+    text = f"{peer.node} was not heard since this daemon started: {next_step}"
+    return Alarm("peer-never-heard", f"{text}; if its daemon does not run, type there:", _START_DAEMON)
 
 
 def duplicate_name_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
@@ -195,9 +230,8 @@ def duplicate_name_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     name = inputs.state.config.node
     if state.dup_check is not None and state.dup_check.evidence_at is not None:
         message = f"another machine uses the name {name} ({state.dup_check.evidence}), so nothing starts here"
-        yield Alarm(
-            "duplicate-node", f"{message}: rename one of the two; first type there:", _STOP, subject=name
-        )
+        advice = "rename one of the two; first type there:"
+        yield Alarm("duplicate-node", f"{message}: {advice}", _STOP, subject=name)
     elif state.duplicates.seen_at is not None and inputs.now - state.duplicates.seen_at < DUPLICATE_ALARM_S:
         message = f"another machine sends heartbeats as {name}: rename it"
         yield Alarm("duplicate-node", f"{message}; first type there:", _STOP, subject=name)

@@ -55,7 +55,8 @@ def recovery_commands(state: NodeState) -> list[str]:
         runs_on_peer = any(
             name in peer.table and peer.table[name].state in RUNNING for peer in mirror_peers(state, instance)
         )
-        survivor, victim = (peer_node, own_node) if runs_on_peer else (own_node, peer_node)
+        survivor = peer_node if runs_on_peer else own_node
+        victim = own_node if runs_on_peer else peer_node
         is_up = runs_on_peer or instance.state in RUNNING
         note = "has the service, and its copy stays" if is_up else f"keeps its copy here, or {victim}: choose"
         for resource in state.config.services[name].replicates:

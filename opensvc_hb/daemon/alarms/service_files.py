@@ -22,29 +22,35 @@ from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 _HEARD_STATES = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _UP_STATES = frozenset({State.STARTED, State.FROZEN_START})
 _FAILED_STATES = frozenset({State.START_FAILED, State.STOP_FAILED})
+_SYNC_COMMAND = "svcmgr -s {} syncnodes --force"
 
 
 def peer_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that another node could not take over, or would start from another file."""
     state = inputs.state
     for name, instance in state.instances.items():
-        for node in state.config.services[name].nodes:
-            peer = state.peers.get(node)
-            svcname = state.config.services[name].svcname
-            file_name = f"{svcname}.{'conf' if svcname in inputs.problems.conf_services else 'env'}"
-            if "@" in svcname:
-                file_name = "namespaces/{1}/svc/{0}.conf".format(*svcname.split("@"))
-            alarm = _peer_alarm(state, instance, peer, file_name) if peer is not None else None
+        service = state.config.services[name]
+        file_name = _file_name(inputs, service.svcname)
+        peers = [state.peers[node] for node in service.nodes if node in state.peers]
+        for peer in peers:
+            alarm = _peer_alarm(state, instance, peer, file_name)
             if alarm is not None:
-                yield alarm._replace(service=name, subject=node)
+                yield alarm._replace(service=name, subject=peer.node)
         for peer in unlisted_owners(state, instance):
-            service = state.config.services[name]
             problem = (
                 f"{peer.node} also has this service, but the file here does not name that node. Only one "
                 "of the two runs it: name both nodes in both files, or remove one file; compare:"
             )
             command = f"svcmgr -s {service.svcname} get --param nodes"
             yield Alarm("node-not-listed", problem, command, name, subject=peer.node)
+
+
+def _file_name(inputs: AlarmInput, svcname: str) -> str:
+    """Return the path of a service's file below /etc/opensvc."""
+    if "@" in svcname:
+        name, _, namespace = svcname.partition("@")
+        return f"namespaces/{namespace}/svc/{name}.conf"
+    return f"{svcname}.conf" if svcname in inputs.problems.conf_services else f"{svcname}.env"
 
 
 def is_same_file(state: NodeState, instance: Instance, peer: Peer) -> Optional[bool]:
@@ -61,10 +67,15 @@ def compare_peer_files(state: NodeState, instance: Instance) -> dict[str, Option
     verdict_by_node: dict[str, Optional[str]] = {}
     for node in state.config.services[instance.service].nodes:
         peer = state.peers.get(node)
-        if peer is not None:
-            is_identical = is_same_file(state, instance, peer)
-            verdict = None if is_identical is None else "same" if is_identical else "other"
-            verdict_by_node[node] = "none" if instance.service in missing_services(state, peer) else verdict
+        if peer is None:
+            continue
+        is_identical = is_same_file(state, instance, peer)
+        if instance.service in missing_services(state, peer):
+            verdict_by_node[node] = "none"
+        elif is_identical is None:
+            verdict_by_node[node] = None
+        else:
+            verdict_by_node[node] = "same" if is_identical else "other"
     return verdict_by_node
 
 
@@ -95,21 +106,11 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
     node = peer.node
     peer_entry = peer.table.get(instance.service)
     if instance.service in missing_services(state, peer):
-        if service.file[:1] in ("", NO_FILE_PREFIX):
-            text = f"{node} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
-            return Alarm("peer-lacks-service", text)
-        text = f"{node} does not have {file}, or has it disabled, and cannot take it over"
-        return Alarm("peer-lacks-service", f"{text}: send it with:", _copy_cmd(instance, service, node, file))
+        return _missing_service_alarm(instance, service, node, file)
     if peer_entry is None or peer.liveness not in _HEARD_STATES:
         return None
     if peer_entry.state in _FAILED_STATES and instance.state in _UP_STATES:
-        failed_verb = "start" if peer_entry.state is State.START_FAILED else "stop"
-        effect_text = "may fail to take it over" if failed_verb == "start" else "does not take it over"
-        text = f"its {failed_verb} failed on {node}, which {effect_text}"
-        retry_command = f"hbmgr {retry_verb(instance)} {instance.service}"
-        if not peer.follows_targets:
-            retry_command = command_for_peer(peer, instance.service)
-        return Alarm("peer-action-failed", f"{text}; after the repair there:", retry_command)
+        return _failed_action_alarm(instance, peer, peer_entry.state)
     if peer_entry.failed_check:
         return Alarm("peer-check-failed", f"on {node} {peer_entry.failed_check}")
     if peer_entry.file_digest == CANNOT_START:
@@ -120,39 +121,73 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
     if peer_entry.state is State.UNKNOWN and instance.state in _UP_STATES:
         text = f"{node} does not know whether it runs there, so it does not take it over"
         return Alarm("peer-status-unknown", f"{text}; there:", f"svcmgr -s {service.svcname} print status")
-    if is_same_file(state, instance, peer) is not False:
-        return None
+    if is_same_file(state, instance, peer) is False:
+        return _different_file_alarm(instance, service, peer, file)
+    return None
+
+
+def _missing_service_alarm(instance: Instance, service: Service, node: str, file: str) -> Alarm:
+    if not service.file or service.file.startswith(NO_FILE_PREFIX):
+        text = f"{node} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
+        return Alarm("peer-lacks-service", text)
+    text = f"{node} does not have {file}, or has it disabled, and cannot take it over: send it with:"
+    return Alarm("peer-lacks-service", text, _copy_command(instance, service, node, file))
+
+
+def _failed_action_alarm(instance: Instance, peer: Peer, peer_state: State) -> Alarm:
+    if peer_state is State.START_FAILED:
+        text = f"its start failed on {peer.node}, which may fail to take it over"
+    else:
+        text = f"its stop failed on {peer.node}, which does not take it over"
+    if peer.follows_targets:
+        command = f"hbmgr {retry_verb(instance)} {instance.service}"
+    else:
+        command = command_for_peer(peer, instance.service)
+    return Alarm("peer-action-failed", f"{text}; after the repair there:", command)
+
+
+def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file: str) -> Alarm:
+    """Return the alarm with the command that spreads the newer file, or else that of the running node."""
+    node = peer.node
     if service.file.startswith(NO_FILE_PREFIX):
         text = f"{node} has another line for it: compare /etc/opensvc/hb/services"
         return Alarm("service-file-differs", text)
-    runs_on_peer = peer_entry.state in _UP_STATES and instance.state not in _UP_STATES
-    peer_text = f"{node}, where it runs," if runs_on_peer else node
-    sync = _SYNC_COMMAND.format(service.svcname)
-    send_command = _copy_cmd(instance, service, node, file)
+    peer_entry = peer.table[instance.service]
+    runs_here = instance.state in _UP_STATES
+    runs_on_peer = peer_entry.state in _UP_STATES and not runs_here
     has_mtimes = peer_entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
     mtimes = f"there {_format_time(peer_entry.file_mtime)}, here {_format_time(service.file_at)}"
     if service.file_at == peer_entry.file_mtime or not has_mtimes:
-        advice = "if that is right, there:" if runs_on_peer else "if the one here is right:"
-        text = f"another version of {file}; {advice}"
-        command = sync if runs_on_peer else send_command
+        version = f"another version of {file}"
+        prefers_ours = not runs_on_peer
     elif service.file_at > peer_entry.file_mtime:
-        text = f"an older version of {file} ({mtimes}); if the one here is right:"
-        command = f"{send_command} && ssh {node} {sync}" if runs_on_peer else send_command
+        version = f"an older version of {file} ({mtimes})"
+        prefers_ours = True
     else:
-        text = f"a newer version of {file} ({mtimes}); if that is right{', there' if runs_on_peer else ''}:"
+        version = f"a newer version of {file} ({mtimes})"
+        prefers_ours = False
+
+    sync = _SYNC_COMMAND.format(service.svcname)
+    if prefers_ours:
+        condition = "if the one here is right:"
+        send = _copy_command(instance, service, node, file)
+        command = f"{send} && ssh {node} {sync}" if runs_on_peer else send
+    elif runs_on_peer:
+        condition = "if that is right, there:"
+        command = sync
+    else:
+        condition = "if that is right:"
         fetch = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
-        command = sync if runs_on_peer else f"{fetch} && {sync}" if instance.state in _UP_STATES else fetch
-    return Alarm("service-file-differs", f"{peer_text} has {text}", command)
-
-
-_SYNC_COMMAND = "svcmgr -s {} syncnodes --force"
+        command = f"{fetch} && {sync}" if runs_here else fetch
+    peer_text = f"{node}, where it runs," if runs_on_peer else node
+    return Alarm("service-file-differs", f"{peer_text} has {version}; {condition}", command)
 
 
 def _format_time(mtime: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(mtime)) if mtime else "over a month ago"
 
 
-def _copy_cmd(instance: Instance, service: Service, node: str, file_name: str) -> str:
+def _copy_command(instance: Instance, service: Service, node: str, file_name: str) -> str:
     """Return the command that copies a service's file: the agent's if the service runs here, else scp."""
     if instance.state in _UP_STATES:
         return _SYNC_COMMAND.format(service.svcname)

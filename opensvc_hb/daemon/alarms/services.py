@@ -21,7 +21,7 @@ from opensvc_hb.core.services.negotiation import retry_blocker, unmonitored_prob
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, matched_rules
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
-from opensvc_hb.daemon.alarms.causes import failure_cause
+from opensvc_hb.daemon.alarms.causes import aside, failure_cause
 from opensvc_hb.daemon.alarms.commands import rule_advice
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 
@@ -32,56 +32,82 @@ _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
 
 
 def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
-    """Report the alarms of each service's rule, its freeze, and its monitored resources."""
+    """Report the alarms of each service's rule, its freeze, its checks, and its monitored resources."""
     state = inputs.state
     for name, rule in inputs.rules.items():
         instance = state.instances[name]
         if _is_retrying(instance, rule, inputs.now):
             yield _retry_alarm(state, instance, inputs.now)
+        elif rule.alarm and instance.state in (State.START_FAILED, State.STOP_FAILED):
+            yield _failed_action_alarm(state, instance, rule)
         elif rule.alarm:
-            if instance.state.name.endswith("FAILED"):
-                # resources that are down after a failure are its result, and are not listed
-                cause_text = f"hbmgr events {name} tells why"  # used if the cause is unknown
-                if instance.health.detail:
-                    cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
-                advice_text = rule_advice(state, name, rule, cause_text)
-                stop_failed = instance.state is State.STOP_FAILED
-                yield Alarm("stop-failed" if stop_failed else "start-failed", *advice_text, name, rule.id)
-            else:
-                broken = summary(unmonitored_problems(state.config.services[name], instance))
-                message, command = rule_advice(state, name, rule)
-                yield Alarm(
-                    "service-rule", f"{broken or instance.state.name}: {message}", command, name, rule.id
-                )
-        if instance.freeze is not None and instance.freeze.who == BY_SPLIT_BRAIN:
-            message = "both nodes ran it, and it was stopped here: check its data, then type here:"
-            yield Alarm("frozen-after-split-brain", message, f"hbmgr unfreeze {name}", name)
-        if instance.freeze is not None and instance.freeze.who == FROZEN_BY_MONITOR:
-            message = (
-                f"{instance.freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
-            )
-            yield Alarm("frozen-by-monitor", message, f"hbmgr unfreeze {name}", name)
-        for check in (check for check in instance.health.checks if check.status is not ProbeStatus.UP):
+            yield _rule_alarm(state, instance, rule)
+        yield from _freeze_alarms(instance)
+        yield from _placement_alarms(instance)
+        yield from _monitored_resource_alarms(state, instance, inputs.now)
+
+
+def _failed_action_alarm(state: NodeState, instance: Instance, rule: Rule) -> Alarm:
+    # Resources that are down after a failure are its result, so they are not listed.
+    name = instance.service
+    if instance.health.detail:
+        cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
+    else:
+        cause_text = f"hbmgr events {name} tells why"
+    text, command = rule_advice(state, name, rule, cause_text)
+    if instance.state is State.STOP_FAILED:
+        return Alarm("stop-failed", text, command, name, rule.id)
+    return Alarm("start-failed", text, command, name, rule.id)
+
+
+def _rule_alarm(state: NodeState, instance: Instance, rule: Rule) -> Alarm:
+    name = instance.service
+    problems = summary(unmonitored_problems(state.config.services[name], instance))
+    text, command = rule_advice(state, name, rule)
+    return Alarm("service-rule", f"{problems or instance.state.name}: {text}", command, name, rule.id)
+
+
+def _freeze_alarms(instance: Instance) -> Iterator[Alarm]:
+    """Report a freeze after a split brain, or by the resource monitor."""
+    name = instance.service
+    freeze = instance.freeze
+    if freeze is None:
+        return
+    if freeze.who == BY_SPLIT_BRAIN:
+        text = "both nodes ran it, and it was stopped here: check its data, then type here:"
+        yield Alarm("frozen-after-split-brain", text, f"hbmgr unfreeze {name}", name)
+    if freeze.who == FROZEN_BY_MONITOR:
+        text = f"{freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
+        yield Alarm("frozen-by-monitor", text, f"hbmgr unfreeze {name}", name)
+
+
+def _placement_alarms(instance: Instance) -> Iterator[Alarm]:
+    """Report each check that has not passed, and a service that should move but stays."""
+    name = instance.service
+    for check in instance.health.checks:
+        if check.status is not ProbeStatus.UP:
             yield Alarm("check-failed", check_result_text(check), service=name, subject=check.rid)
-        if instance.move is not None and instance.move.is_alarm:
-            yield Alarm("service-stays", instance.move.text, service=name, subject=instance.move.rule_id)
-        for resource, row in matched_rules(state, instance, inputs.now):
-            if row.alarm:
-                resource_record = instance.monitored.resource(resource.rid)
-                detail_text = f" ({resource_record.detail})" if resource_record.detail else ""
-                peer_candidates = candidates(state, name) if row.taker is not None else ()
-                reasons = "; ".join(candidate.why for candidate in peer_candidates if candidate.why)
-                suffix = f" ({reasons})" if reasons else ""
-                message = (
-                    f"{resource.rid} is {resource_record.status_text}{detail_text}: {row.sentence}{suffix}"
-                )
-                yield Alarm("resource-failed", message, service=name, subject=f"{resource.rid} {row.id}")
+    if instance.move is not None and instance.move.is_alarm:
+        yield Alarm("service-stays", instance.move.text, service=name, subject=instance.move.rule_id)
+
+
+def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float) -> Iterator[Alarm]:
+    name = instance.service
+    for resource, rule in matched_rules(state, instance, now):
+        if not rule.alarm:
+            continue
+        record = instance.monitored.resource(resource.rid)
+        text = f"{resource.rid} is {record.status_text}{aside(record.detail)}: {rule.sentence}"
+        if rule.taker is not None:
+            obstacles = [candidate.why for candidate in candidates(state, name) if candidate.why]
+            text += aside("; ".join(obstacles))
+        yield Alarm("resource-failed", text, service=name, subject=f"{resource.rid} {rule.id}")
 
 
 def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:
     """Tell whether a failed start awaits a retry or is being retried; both show the same alarm."""
     failure = instance.next_start.failure
-    is_starting = instance.state in (State.START_READY, State.STARTING) and failure is not None
+    is_starting = instance.state in (State.START_READY, State.STARTING)
     return rule.id == RETRY_LATER_ID or (is_starting and failure is not None and failed_lately(failure, now))
 
 
@@ -91,7 +117,7 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Alarm:
     name = instance.service
     assert failure is not None, "it is tried again"
     cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
-    problem = f"its start failed here{f' ({cause_text})' if cause_text else ''}"
+    problem = f"its start failed here{aside(cause_text)}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
     retry_obstacle = retry_blocker(state, instance, now)
     retry_in_s = max(0.0, (failure.retry_at or now) - now)
@@ -131,7 +157,7 @@ def unknown_status_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     for name, instance in inputs.state.instances.items():
         may_run = instance.verified and instance.resources is Avail.UNKNOWN and instance.state in _MAY_RUN
         if may_run and inputs.now >= instance.since + ALARM_DELAY_S:
-            reason_text = f" ({instance.health.detail})" if instance.health.detail else ""
+            reason_text = aside(instance.health.detail)
             svcname = inputs.state.config.services[name].svcname
             problem = f"whether it runs here is unknown{reason_text}, so this node does not take it over:"
             yield Alarm("status-unknown", problem, f"svcmgr -s {svcname} print status", name)
@@ -196,18 +222,24 @@ def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 
 def ignored_relation_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report circles, unknown names, and nodes that obey no relation."""
-    state = inputs.state
-    graph = inputs.state.config.relations
-    ignored = [(cycle[0], cycle[1], CYCLE_ERROR.format(" -> ".join(cycle))) for cycle in graph.circles]
+    for name, subject, reason in sorted(_ignored_relations(inputs.state)):
+        yield Alarm("relation-ignored", f"a relation is ignored: {reason}", service=name, subject=subject)
+
+
+def _ignored_relations(state: NodeState) -> Iterator[tuple[str, str, str]]:
+    """Yield the service, the other service or node, and the reason."""
+    graph = state.config.relations
+    for cycle in graph.circles:
+        yield cycle[0], cycle[1], CYCLE_ERROR.format(" -> ".join(cycle))
     for name, relations in graph.of.items():
         unknown = {related for _, related, _ in relations if is_unknown(state, related)}
         for other in unknown:
             is_awaited = graph.names(name, other, *NEEDS)
             risk = ", and a takeover would wait for it" if is_awaited else ""
-            ignored.append((name, other, f"no node has a heartbeat service {other}{risk}: correct the name"))
-        ignored += [(name, p.node, f"{p.node} runs OpenHA") for p in listed_peers(state, name) if p.is_openha]
-    for name, subject, reason in sorted(ignored):
-        yield Alarm("relation-ignored", f"a relation is ignored: {reason}", service=name, subject=subject)
+            yield name, other, f"no node has a heartbeat service {other}{risk}: correct the name"
+        for peer in listed_peers(state, name):
+            if peer.is_openha:
+                yield name, peer.node, f"{peer.node} runs OpenHA"
 
 
 def missing_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
@@ -219,8 +251,10 @@ def missing_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             "is unmanaged now. Put the file back; or, if it has ended or has another name now:"
         )
         yield Alarm("service-unmanaged", problem, "hbmgr reload --force", name)
+    if state.phase is not Phase.RUNNING:
+        return
     unreadable_names = [name for name, _svcname in state.inherited if name not in state.instances]
-    for name in unreadable_names if state.phase is Phase.RUNNING else ():
+    for name in unreadable_names:
         problem = (
             "it ran here when this daemon started, and its file cannot be read: the guardian stops "
             "it when the lease expires. Fix the file, then check the service"

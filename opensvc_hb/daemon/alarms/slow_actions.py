@@ -5,7 +5,7 @@ An action whose program is ended treats that as a failure, and continues with th
 
 Reading a process's command line may hang with that process, so a separate thread does it.
 
-Runs in: threads of its own, for the control threads and for the monitor.
+Runs in: threads of its own, for the control threads and for the event loop.
 """
 
 from __future__ import annotations
@@ -100,7 +100,9 @@ def awaited_program(root: Root, svcname: str, verb: str, processes: Processes) -
     expected_tags = {f"{SERVICE_TAG}={svcname}", f"{ROOT_TAG}={root.top}"}
     worker_pids = [process.pid for process in processes.values() if process.name == worker_name]
     children = [process for process in processes.values() if process.parent in worker_pids]
-    awaited = [processes[pid] for worker in worker_pids for pid in _pidfd_pids(worker) if pid in processes]
+    awaited = []
+    for worker_pid in worker_pids:
+        awaited += [processes[pid] for pid in _pidfd_pids(worker_pid) if pid in processes]
     tag_reader = TagReader(str(root.run))
     tag_reader.reload()
     for process in (*children, *awaited):
@@ -118,8 +120,12 @@ def _pidfd_pids(pid: int) -> list[int]:
     """Return the pids that a process waits for through pidfds."""
     # Source: proc(5), /proc/PID/fdinfo of a file descriptor of pidfd_open(2).
     fdinfo_dir = f"/proc/{pid}/fdinfo"
-    lines = (line for name in names_in(fdinfo_dir) for line in text_of(f"{fdinfo_dir}/{name}").splitlines())
-    return [int(line[4:]) for line in lines if line.startswith("Pid:")]
+    pids = []
+    for name in names_in(fdinfo_dir):
+        for line in text_of(f"{fdinfo_dir}/{name}").splitlines():
+            if line.startswith("Pid:"):
+                pids.append(int(line.removeprefix("Pid:")))
+    return pids
 
 
 def kill_awaited_program(root: Root, svcname: str, verb: str, on_no_program: Callable[[], None]) -> None:
