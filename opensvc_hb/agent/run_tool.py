@@ -10,8 +10,12 @@ import os
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.linux.process.bounded_io import communicate
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.linux.process.table import SYSTEM_PATH
+
+SYSTEMCTL_LIMIT_S = 1000.0  # more than TimeoutStopSec plus TimeoutStartSec of opensvc-hb.service
 
 
 class TimedOutError(ActionError):
@@ -32,6 +36,11 @@ def run(
     return start_tool(argv, timeout_s, environment)()
 
 
+def run_systemctl(*arguments: str) -> CommandResult:
+    """Run systemctl as `run` does, with time enough to start or stop one of our own units."""
+    return run(["systemctl", *arguments], SYSTEMCTL_LIMIT_S)
+
+
 def start_tool(
     argv: Sequence[str],
     timeout_s: float = 60.0,
@@ -41,14 +50,9 @@ def start_tool(
     """Start a command as `run` does; the caller must call the returned function, which waits for it."""
     import subprocess  # imported late for speed: a status usually runs no tool
 
+    program = Program(argv, environment=tool_environment(os.environ, environment), truncates_output=True)
     try:
-        process = subprocess.Popen(
-            list(argv),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            env=tool_environment(os.environ, environment),
-        )
+        process = program.start()
     except FileNotFoundError:
         raise ActionError(f"{argv[0]}: command not found") from None
     except OSError as error:
@@ -56,9 +60,8 @@ def start_tool(
 
     def wait_for_result() -> CommandResult:
         try:
-            stdout, stderr = communicate(process, timeout_s, before_kill=lambda: before_kill(process.pid))
+            return program.wait(process, timeout_s, before_kill=lambda: before_kill(process.pid))
         except subprocess.TimeoutExpired:
             raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
-        return CommandResult(argv=tuple(argv), status=process.returncode, stdout=stdout, stderr=stderr)
 
     return wait_for_result

@@ -14,7 +14,9 @@ import subprocess
 from dataclasses import dataclass
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.linux.process.bounded_io import communicate
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 IS_ON, IS_OFF = 0, 2  # the exit statuses of a fence agent's `status` action
@@ -103,26 +105,25 @@ def run(
     """Run a program; after `limit_s` seconds, kill it and all processes that it has started."""
     if token is not None and token.is_cancelled:
         return Result(None, run_error=CANCELLED_TEXT)
-    env_vars = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", **(environment or {})}
+    program = Program(
+        argv,
+        environment={"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", **(environment or {})},
+        folder="/",
+        has_own_session=True,
+        input_text=stdin,
+        truncates_output=True,
+    )
     try:
-        process = subprocess.Popen(
-            list(argv),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            env=env_vars,
-            cwd="/",
-            start_new_session=True,
-        )
+        process = program.start()
     except OSError as error:
         return Result(None, run_error=f"{argv[0]} cannot be run: {error.strerror}")
     if token is not None:
         token.attach(process)
     try:
-        stdout_text, stderr_text = communicate(process, limit_s, stdin)
+        result = program.wait(process, limit_s)
     except subprocess.TimeoutExpired:
         return Result(None, run_error=f"{argv[0]} did not answer within {limit_s:.0f} s")
-    return Result(process.returncode, stdout_text, stderr_text)
+    return Result(result.status, result.stdout, result.stderr)
 
 
 def script_output(command: str) -> str:

@@ -15,7 +15,7 @@ from typing import Callable, Generic, Mapping, NamedTuple, Sequence, TypeVar
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
 from opensvc_hb.linux.process import priority as realtime
-from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.bounded_io import CommandResult, TooLongError
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock
 from opensvc_hb.node.ownership import Holding
@@ -41,10 +41,12 @@ class ServiceDevice(NamedTuple):
 
 
 def _run_command(argv: Sequence[str], timeout_s: float) -> CommandResult:
-    import subprocess  # only the child needs it
+    from opensvc_hb.linux.process.programs import Program  # only the child needs it
 
-    run_result = subprocess.run(argv, capture_output=True, text=True, timeout=timeout_s, check=False)
-    return CommandResult(tuple(argv), run_result.returncode, run_result.stdout, run_result.stderr)
+    try:
+        return Program(argv, decode_errors="strict").run(timeout_s)
+    except TooLongError as error:  # as an OSError, it could be taken for a tool or device that is absent
+        raise ValueError(f"{argv[0]} {error}") from error
 
 
 def find_containers(holding: Holding) -> Sequence[Found]:

@@ -14,7 +14,6 @@ import fcntl
 import json
 import os
 import shutil
-import subprocess
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +27,9 @@ from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.process.programs import (
+    start_detached,
+)
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.tracking.holdings import describe
 
@@ -257,20 +259,14 @@ class PrivateDaemon:
         log_fd = self._open_log()
         try:
             # setsid exits at once, so the program is not our child and need not be reaped
-            result = subprocess.run(
-                ["setsid", "--fork", *argv],
-                stdin=subprocess.DEVNULL,
-                stdout=log_fd,
-                stderr=log_fd,
-                cwd="/",
-                env=environment,
-                check=False,
-            )
+            status = start_detached(
+                ["setsid", "--fork", *argv], environment=environment, stdout=log_fd
+            ).wait()
         except OSError as error:
             raise ActionError(f"{argv[0]} cannot be started: {error.strerror}") from error
         finally:
             os.close(log_fd)
-        if result.returncode != 0:
+        if status != 0:
             raise ActionError(f"{argv[0]} cannot be started: {self._exit_reason()}")
 
     def _is_responding(self) -> bool:

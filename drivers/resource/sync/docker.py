@@ -11,7 +11,10 @@ import subprocess
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    DEVNULL,
+    Program,
+)
 
 from .rsync import Rsync
 
@@ -84,12 +87,12 @@ class DockerImages(Rsync):
     def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
         """Pipe `save_argv` into `load_argv`; return the error output of `load_argv`."""
         self.context.info(f"{' '.join(save_argv)} | {' '.join(load_argv)}")
-        devnull = subprocess.DEVNULL
+        timeout_s = self.transfer_limit_s
         try:
-            with subprocess.Popen(save_argv, stdin=devnull, stdout=subprocess.PIPE, stderr=devnull) as saver:
+            with Program(save_argv, stderr=DEVNULL).start() as saver:
+                assert saver.stdout is not None, "a program's output is a pipe by default"
                 try:
-                    timeout_s = self.transfer_limit_s
-                    result = run_bounded(load_argv, timeout_s, stdin=saver.stdout)
+                    result = Program(load_argv, stdin=saver.stdout.fileno()).run(timeout_s)
                 finally:
                     saver.kill()
         except subprocess.TimeoutExpired:

@@ -24,7 +24,10 @@ from typing import Mapping, Optional, Sequence
 import opensvc_hb
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.node import installed_agent
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, last_agent_name
@@ -266,18 +269,18 @@ def _python(agent: InstalledAgent) -> list[str]:
 
 def _run(
     argv: Sequence[str], extra_env: Optional[Mapping[str, str]] = None, limit_s: float = COMMAND_LIMIT_S
-) -> subprocess.CompletedProcess[str]:
+) -> CommandResult:
     """Run a program; if it fails, raise AgentRefused with the last line of its output."""
     environment = {**os.environ, "LC_ALL": "C", **(extra_env or {})}
     try:
-        process_result = run_bounded(argv, limit_s, env=environment, cwd="/")
+        process_result = Program(argv, environment=environment, folder="/").run(limit_s)
     except subprocess.TimeoutExpired:
         raise AgentRefused(f"{argv[0]} did not end within {limit_s:g} s") from None
     except OSError as error:
         raise AgentRefused(f"{argv[0]}: {error}") from error
-    if process_result.returncode != 0:
+    if process_result.status != 0:
         lines = (process_result.stderr or process_result.stdout).strip().splitlines()
-        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {process_result.returncode}")
+        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {process_result.status}")
     return process_result
 
 

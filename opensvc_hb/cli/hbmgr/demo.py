@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import socket
-import subprocess
 import sys
 import tempfile
 from functools import partial
@@ -23,6 +22,11 @@ from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
+from opensvc_hb.linux.process.programs import (
+    NO_TIME_LIMIT,
+    PIPE,
+    Program,
+)
 from opensvc_hb.linux.process.table import SYSTEM_PATH, list_processes, signal_process
 
 WAIT_LIMIT_S = 60.0
@@ -64,7 +68,8 @@ def _start_nodes(folder: Path, procedure: Procedure) -> None:
     (folder / "disk").write_bytes(bytes(1 << 20))
     key = keyring.generate()
     procedure.report(INTRODUCTION)
-    prefix = ISOLATED if _spawn(folder / "n1", "env", *ISOLATED).wait() == 0 else ()
+    can_isolate = _program_on(folder / "n1", "env", *ISOLATED).run(NO_TIME_LIMIT).status == 0
+    prefix = ISOLATED if can_isolate else ()
     for node in (folder / "n1", folder / "n2"):
         (node / "etc/opensvc/hb").mkdir(parents=True)
         keyring.write(node / "etc/opensvc/hb/key", key)
@@ -72,7 +77,7 @@ def _start_nodes(folder: Path, procedure: Procedure) -> None:
             text = text_of(SHIPPED / "demo" / Path(name).name).format(folder=folder, ports=ports)
             (node / "etc/opensvc" / name).write_text(f"{text}\n", encoding="utf-8")
         with (folder / "daemons.log").open("ab") as log:
-            _spawn(node, *prefix, *HBMGR, "daemon", output=log.fileno())
+            _program_on(node, *prefix, *HBMGR, "daemon", output=log.fileno()).start()
 
 
 def _start_service(folder: Path, procedure: Procedure) -> None:
@@ -108,17 +113,19 @@ def _wait_for_states(node: Path, states: str) -> None:
 def _transcript(node: Path, command: str) -> str:
     """Run one of our commands on a node; return the command line and all its output."""
     program, *arguments = command.split()
-    process = _spawn(node, sys.executable, "-m", f"opensvc_hb.cli.{program}", *arguments)
-    output = "".join(process.communicate())
+    result = _program_on(node, sys.executable, "-m", f"opensvc_hb.cli.{program}", *arguments).run(
+        NO_TIME_LIMIT
+    )
+    output = result.stdout + result.stderr
     if program == "svcmon" and sys.stdout.isatty():  # as svcmon itself does on a terminal
         output = fold_table(output, line_width(sys.stdout))
     return f"{node.name}# {command}\n{output.rstrip()}\n"
 
 
-def _spawn(node: Path, *argv: str, output: int = subprocess.PIPE) -> subprocess.Popen[str]:
-    """Start a program on a node. It inherits no variable, because one could lead to a real cluster."""
-    env = {"OSVC_ROOT": str(node), "OSVC_NODENAME": node.name, "PATH": SYSTEM_PATH}
-    return subprocess.Popen(argv, stdout=output, stderr=output, env=env, cwd=SITE_FOLDER, text=True)
+def _program_on(node: Path, *argv: str, output: int = PIPE) -> Program:
+    """Describe a program of a node. It inherits no variable, because one could lead to a real cluster."""
+    environment = {"OSVC_ROOT": str(node), "OSVC_NODENAME": node.name, "PATH": SYSTEM_PATH}
+    return Program(argv, environment=environment, folder=str(SITE_FOLDER), stdout=output, stderr=output)
 
 
 def _kill(root_prefix: str) -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import subprocess
 from pathlib import Path
 
+from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
@@ -41,7 +41,7 @@ def has_systemd(root: Root) -> bool:
 
 def reload_systemd(root: Root) -> None:
     if has_systemd(root):
-        subprocess.run(["systemctl", "daemon-reload"], capture_output=True, check=False)
+        run_systemctl("daemon-reload")
 
 
 def _drop_in_path(root: Root, unit: str) -> Path:

@@ -22,7 +22,10 @@ from opensvc_hb.cli.hbmgr.asking import print_result
 from opensvc_hb.daemon.journal.format import wall_clock_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    STDOUT,
+    Program,
+)
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.log_permissions import read_file_tail
 from opensvc_hb.node.paths import Root, node_name
@@ -73,9 +76,9 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _collect_remote(peer: str) -> dict[str, str]:
     argv = ssh_argv(peer, ("hbmgr", "support", "--told"))
-    ssh_result = run_bounded(argv, NODE_LIMIT_S, most_bytes=ANSWER_BYTES_MAX)
-    if ssh_result.returncode:
-        raise OSError(reason_of(ssh_result.stderr, status=ssh_result.returncode))
+    ssh_result = Program(argv, output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
+    if ssh_result.status:
+        raise OSError(reason_of(ssh_result.stderr, status=ssh_result.status))
     return dict(json.loads(ssh_result.stdout.rstrip().rpartition("\n")[2]))
 
 
@@ -120,7 +123,7 @@ def _run_commands() -> dict[str, str]:
         program, *arguments = line.split()
         argv = [sys.executable, "-I", "-m", "opensvc_hb.cli.hbmgr"] if program == "hbmgr" else [program]
         try:
-            output = run_bounded([*argv, *arguments], COMMAND_LIMIT_S, stderr=subprocess.STDOUT).stdout
+            output = Program([*argv, *arguments], stderr=STDOUT).run(COMMAND_LIMIT_S).stdout
         except (OSError, subprocess.TimeoutExpired) as error:
             output = str(error)
         texts[f"commands/{re.sub('[ /-]+', '-', line)}.txt"] = output

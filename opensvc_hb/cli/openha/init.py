@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, NamedTuple, NoReturn, Optional, Sequence
 
+from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.openha.console import (
     ANSWER_LIMIT_S,
     ARGV0_ENV,
@@ -41,6 +42,9 @@ from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.process.programs import (
+    start_detached,
+)
 from opensvc_hb.node.log_permissions import open_output
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
@@ -81,22 +85,18 @@ class DaemonStarter:
 
     def __call__(self) -> None:
         if has_systemd_unit(self._root):
-            result = subprocess.run(["systemctl", "start", UNIT], capture_output=True, text=True, check=False)
-            if result.returncode:
+            result = run_systemctl("start", UNIT)
+            if result.status:
                 raise DaemonNotStarted(result.stderr.strip() or f"systemctl start {UNIT} failed")
             return
         environment = {name: value for name, value in os.environ.items() if name != ARGV0_ENV}
         try:
             self._log_path.parent.mkdir(parents=True, exist_ok=True)
             with os.fdopen(open_output(self._log_path, os.O_WRONLY | os.O_APPEND), "ab") as log:
-                self._process = subprocess.Popen(
+                self._process = start_detached(
                     [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "daemon"],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    cwd="/",
-                    env={**environment, "OSVC_ROOT": str(self._root.top)},
-                    start_new_session=True,
+                    environment={**environment, "OSVC_ROOT": str(self._root.top)},
+                    stdout=log.fileno(),
                 )
         except OSError as error:
             raise DaemonNotStarted(f"the daemon cannot be started: {error}") from error

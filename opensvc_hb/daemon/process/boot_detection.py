@@ -15,7 +15,9 @@ from typing import Callable, Optional, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.atomic_file import replace_file
 
@@ -61,6 +63,6 @@ def shutdown_in_progress(run: Optional[Callable[[Sequence[str], float], str]] = 
 
 def _command_output(argv: Sequence[str], timeout_s: float) -> str:
     try:
-        return run_bounded(argv, timeout_s).stdout
+        return Program(argv).run(timeout_s).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ""

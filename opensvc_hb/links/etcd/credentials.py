@@ -25,7 +25,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Optional
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    DEVNULL,
+    Program,
+)
 from opensvc_hb.parsing.ini import Configuration, Entry
 from opensvc_hb.parsing.values import one_word
 
@@ -100,15 +103,16 @@ def _unusable_error(path: str, expected: str, error: Exception) -> AccessError:
 def _run_password_script(script: str) -> str:
     import subprocess
 
+    program = Program([script], has_own_session=True, stderr=DEVNULL, decode_errors="surrogateescape")
     try:
-        proc = run_bounded([script], SCRIPT_TIMEOUT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
+        result = program.run(SCRIPT_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         raise AccessError(errno.ETIMEDOUT, f"{script} did not end within {SCRIPT_TIMEOUT_S:g} s") from None
     except OSError as error:
         raise AccessError(error.errno, f"{script} cannot be run: {error.strerror or error}") from None
-    if proc.returncode:
-        raise AccessError(errno.EIO, f"{script} ended with status {proc.returncode}")
-    return _to_password(proc.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
+    if result.status:
+        raise AccessError(errno.EIO, f"{script} ended with status {result.status}")
+    return _to_password(result.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
 
 
 def _to_password(raw_password: bytes, error_if_empty: str) -> str:

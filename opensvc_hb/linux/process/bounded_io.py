@@ -11,9 +11,10 @@ import io
 import os
 import select
 import signal
-from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Sequence
+from typing import TYPE_CHECKING, Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.table import Process, list_processes, signal_process, with_descendants
 
 if TYPE_CHECKING:
     import socket
@@ -25,6 +26,7 @@ OUTPUT_BYTES_MAX = 4 << 20  # how much of a program's stdout, and of its stderr,
 # How long output is still read after the program has exited: a process that it left behind may hold the pipe.
 DRAIN_S = 1.0
 _READ_CHUNK_BYTES = 65536
+_POLL_MAX_S = 86400.0  # poll(2) refuses a wait of more than 24 days
 
 
 class CommandResult(NamedTuple):
@@ -92,6 +94,9 @@ class _Output:
         if len(self._tail) > 2 * self._half_max_bytes:
             self._trim_tail()
 
+    def is_too_long(self) -> bool:
+        return self.dropped > 0 or len(self._tail) > self._half_max_bytes
+
     def _trim_tail(self) -> None:
         excess_bytes = len(self._tail) - self._half_max_bytes
         if excess_bytes > 0:
@@ -111,83 +116,103 @@ def communicate(
     words: str = "",
     most_bytes: int = OUTPUT_BYTES_MAX,  # the size limit per output; its head and its tail are kept
     is_cut: bool = True,  # True truncates longer output; False raises TooLongError
-    undecoded: str = "replace",  # the `stderr_bytes` argument of `bytes.decode`
+    undecoded: str = "replace",  # the `errors` argument of `bytes.decode`
     before_kill: Callable[[], None] = lambda: None,  # called while its descendants can still be found
 ) -> tuple[str, str]:
     """Send `words` to a program's input, and return its stdout and stderr when it has ended.
 
-    If it does not end in time, or this is interrupted, it is killed: with its process group, if it leads one.
+    If it does not end in time, or this is interrupted, it is killed with its descendants.
 
     Raises:
         subprocess.TimeoutExpired, TooLongError.
     """
     try:
-        outputs = _pump_pipes(process, limit_s, words.encode(), most_bytes, is_cut)
+        pipes = _Pipes(process, words.encode(), most_bytes, is_cut)
+        pipes.transfer_until_exit(limit_s)
+        process.wait()
     except BaseException:
         before_kill()
         _kill_process(process)
         raise
-    return outputs[0].decode("utf-8", undecoded), outputs[1].decode("utf-8", undecoded)
-
-
-def _pump_pipes(
-    process: subprocess.Popen[bytes], limit_s: float, stdin_data: bytes, max_bytes: int, truncate: bool
-) -> tuple[bytes, bytes]:
-    import subprocess
-
-    deadline = boottime() + limit_s
-    buffers = {stream.fileno(): _Output(max_bytes) for stream in (process.stdout, process.stderr) if stream}
-    unsent_input = memoryview(stdin_data)
-    poller = select.poll()
-    open_fds = set(buffers)
-    for pipe_fd in buffers:
-        poller.register(pipe_fd, select.POLLIN)
-    if process.stdin is not None:
-        os.set_blocking(process.stdin.fileno(), False)
-        poller.register(process.stdin, select.POLLOUT)
-    try:
-        pidfd = os.pidfd_open(process.pid)
-    except ProcessLookupError:  # another thread has reaped the process
-        pidfd = -1
-        deadline = boottime() + DRAIN_S
-    else:
-        poller.register(pidfd, select.POLLIN)
-        open_fds.add(pidfd)
-    try:
-        while open_fds:
-            time_left_s = deadline - boottime()
-            if time_left_s <= 0:
-                if process.poll() is None:
-                    raise subprocess.TimeoutExpired(process.args, limit_s)
-                break  # a leftover process holds the pipe
-            for pipe_fd, _ in poller.poll(1000 * time_left_s + 1):
-                if pipe_fd == pidfd:
-                    deadline = min(deadline, boottime() + DRAIN_S)
-                elif pipe_fd in buffers:
-                    chunk = os.read(pipe_fd, _READ_CHUNK_BYTES)
-                    buffers[pipe_fd].add(chunk)
-                    if buffers[pipe_fd].dropped and not truncate:
-                        raise TooLongError(max_bytes)
-                    if chunk:
-                        continue
-                else:
-                    unsent_input = _write_some(pipe_fd, unsent_input)
-                    if unsent_input:
-                        continue
-                    assert process.stdin is not None, "nothing else is watched"
-                    process.stdin.close()
-                poller.unregister(pipe_fd)
-                open_fds.discard(pipe_fd)
-    finally:
-        if pidfd >= 0:
-            os.close(pidfd)
-    process.wait()
-    stdout_bytes, stderr_bytes = (
-        b"" if stream is None else buffers[stream.fileno()].content()
-        for stream in (process.stdout, process.stderr)
-    )
     _close_pipes(process)
-    return stdout_bytes, stderr_bytes
+    stdout = pipes.stdout.content().decode("utf-8", undecoded)
+    stderr = pipes.stderr.content().decode("utf-8", undecoded)
+    return stdout, stderr
+
+
+class _Pipes:
+    """The pipes to and from a running program."""
+
+    def __init__(
+        self, process: subprocess.Popen[bytes], stdin_data: bytes, max_bytes: int, truncate: bool
+    ) -> None:
+        self.stdout = _Output(max_bytes)
+        self.stderr = _Output(max_bytes)
+        self._process = process
+        self._max_bytes = max_bytes
+        self._truncate = truncate
+        self._unsent_input = memoryview(stdin_data)
+        self._open_outputs: dict[int, _Output] = {}
+        self._poller = select.poll()
+        for stream, output in ((process.stdout, self.stdout), (process.stderr, self.stderr)):
+            if stream is not None:
+                self._open_outputs[stream.fileno()] = output
+                self._poller.register(stream, select.POLLIN)
+        if process.stdin is not None:
+            os.set_blocking(process.stdin.fileno(), False)
+            self._poller.register(process.stdin, select.POLLOUT)
+
+    def transfer_until_exit(self, limit_s: float) -> None:
+        """Write and read until the program has exited; then read the rest, for at most DRAIN_S."""
+        import subprocess
+
+        deadline = boottime() + limit_s
+        try:
+            pidfd = os.pidfd_open(self._process.pid)
+        except ProcessLookupError:  # another thread has reaped the process
+            self._drain(boottime() + DRAIN_S)
+            return
+        try:
+            self._poller.register(pidfd, select.POLLIN)
+            has_exited = False
+            while not has_exited and boottime() < deadline:
+                has_exited = pidfd in self._transfer(deadline)
+            self._poller.unregister(pidfd)
+        finally:
+            os.close(pidfd)
+        if not has_exited and self._process.poll() is None:
+            raise subprocess.TimeoutExpired(self._process.args, limit_s)
+        self._drain(min(deadline, boottime() + DRAIN_S))
+
+    def _drain(self, deadline: float) -> None:
+        while self._open_outputs and boottime() < deadline:
+            self._transfer(deadline)
+
+    def _transfer(self, deadline: float) -> list[int]:
+        """Wait until a descriptor is ready, and serve the pipes that are; return all ready descriptors."""
+        wait_s = min(max(0.0, deadline - boottime()), _POLL_MAX_S)
+        ready_fds = []
+        for fd, _event in self._poller.poll(1000 * wait_s + 1):
+            ready_fds.append(fd)
+            if fd in self._open_outputs:
+                self._read(fd)
+        stdin = self._process.stdin
+        if stdin is not None and not stdin.closed and stdin.fileno() in ready_fds:
+            self._unsent_input = _write_some(stdin.fileno(), self._unsent_input)
+            if not self._unsent_input:
+                self._poller.unregister(stdin)
+                stdin.close()
+        return ready_fds
+
+    def _read(self, pipe_fd: int) -> None:
+        output = self._open_outputs[pipe_fd]
+        chunk = os.read(pipe_fd, _READ_CHUNK_BYTES)
+        output.add(chunk)
+        if output.is_too_long() and not self._truncate:
+            raise TooLongError(self._max_bytes)
+        if not chunk:
+            self._poller.unregister(pipe_fd)
+            del self._open_outputs[pipe_fd]
 
 
 def _write_some(pipe_fd: int, stdin_data: memoryview) -> memoryview:
@@ -201,15 +226,28 @@ def _write_some(pipe_fd: int, stdin_data: memoryview) -> memoryview:
 
 
 def _kill_process(process: subprocess.Popen[bytes]) -> None:
-    """Kill the program, with its process group if it leads one, and wait only briefly for its end."""
+    """Kill the program, its descendants, and its process group if it leads one; wait only briefly."""
     import subprocess
 
     if process.poll() is None:  # kill only if not yet reaped: the pid may have been reused
-        is_group_leader = os.getpgid(process.pid) == process.pid
-        (os.killpg if is_group_leader else os.kill)(process.pid, signal.SIGKILL)
+        descendants = _descendants_of(process.pid)  # after the kill they have another parent
+        if os.getpgid(process.pid) == process.pid:
+            os.killpg(process.pid, signal.SIGKILL)
+        else:
+            os.kill(process.pid, signal.SIGKILL)
+        for descendant in descendants:
+            signal_process(descendant, signal.SIGKILL)
     with contextlib.suppress(subprocess.TimeoutExpired):
         process.wait(DRAIN_S)
     _close_pipes(process)
+
+
+def _descendants_of(pid: int) -> list[Process]:
+    try:
+        processes = list_processes()
+    except OSError:  # for example, no descriptor is free; the program itself must still be killed
+        return []
+    return [processes[other] for other in with_descendants([pid], processes) if other != pid]
 
 
 def _close_pipes(process: subprocess.Popen[bytes]) -> None:
@@ -217,22 +255,3 @@ def _close_pipes(process: subprocess.Popen[bytes]) -> None:
         if stream is not None:
             with contextlib.suppress(BrokenPipeError):
                 stream.close()
-
-
-def run_bounded(
-    argv: Sequence[str],
-    limit_s: float,
-    words: str = "",
-    most_bytes: int = OUTPUT_BYTES_MAX,
-    undecoded: str = "replace",
-    **opts: Any,
-) -> subprocess.CompletedProcess[str]:
-    """Run a program; raises OSError, also for output beyond `most_bytes`, or subprocess.TimeoutExpired."""
-    import subprocess
-
-    pipe = subprocess.PIPE
-    process = subprocess.Popen(
-        list(argv), **{"stdin": pipe if words else subprocess.DEVNULL, "stdout": pipe, "stderr": pipe, **opts}
-    )
-    outputs = communicate(process, limit_s, words, most_bytes, is_cut=False, undecoded=undecoded)
-    return subprocess.CompletedProcess(list(argv), process.returncode, *outputs)

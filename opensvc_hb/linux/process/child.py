@@ -17,6 +17,10 @@ from typing import Callable, Mapping, Optional, Sequence
 import opensvc_hb
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.line_channel import Channel
+from opensvc_hb.linux.process.programs import (
+    DEVNULL,
+    start_detached,
+)
 from opensvc_hb.linux.wakeup import PollableWakeup
 
 log = logging.getLogger("daemon")
@@ -32,17 +36,17 @@ def start_program(
     arguments: Sequence[str],
     fds: Sequence[int],
     environment: Mapping[str, str],
-    stream: int = subprocess.DEVNULL,
+    stream: int = DEVNULL,
 ) -> subprocess.Popen[bytes]:
     """Start a program in a new session; it inherits the descriptors `fds`."""
-    return subprocess.Popen(
+    return start_detached(
         arguments,
-        pass_fds=fds,
+        environment=environment,
+        folder=HOME,
         stdin=stream,
         stdout=stream,
-        start_new_session=True,
-        env=environment,
-        cwd=HOME,
+        stderr=None,
+        inherited_fds=fds,
     )
 
 

@@ -11,6 +11,10 @@ import sys
 from pathlib import Path
 from typing import Sequence
 
+from opensvc_hb.linux.process.programs import (
+    disown,
+    start_detached,
+)
 from opensvc_hb.node.ownership import ROOT_TAG, action_tags
 
 _NO_SERVICE = "(errand)"  # a placeholder that cannot be the name of a real service
@@ -18,14 +22,13 @@ _NO_SERVICE = "(errand)"  # a placeholder that cannot be the name of a real serv
 
 def spawn_detached(python_code: str, arguments: Sequence[str]) -> int:
     """Run Python code in a detached process with only the standard library; return its pid."""
-    file_actions = [(os.POSIX_SPAWN_OPEN, fd, os.devnull, os.O_RDWR, 0) for fd in (0, 1, 2)]
-    return os.posix_spawn(
-        sys.executable,
+    process = start_detached(
         [sys.executable, "-I", "-S", "-c", python_code, *arguments],
-        action_tags(Path(os.environ.get(ROOT_TAG) or "/"), _NO_SERVICE, "stop"),
-        file_actions=file_actions,
-        setsid=True,
+        environment=action_tags(Path(os.environ.get(ROOT_TAG) or "/"), _NO_SERVICE, "stop"),
+        folder=None,
+        inherited_fds=None,
     )
+    return disown(process)
 
 
 def package_folder() -> str:

@@ -10,10 +10,13 @@ import os
 import subprocess
 import time
 from pathlib import Path
-from subprocess import DEVNULL, PIPE
-from typing import Any, Callable, Optional
+from typing import Callable, Optional
 
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.node.ownership import scope_part
 
 _SCOPE_TIMEOUT_S = 2.0
@@ -28,7 +31,7 @@ def under_systemd() -> bool:
 def enter_scope(
     svcname: str,
     pid: int,
-    run: Callable[..., Any] = subprocess.run,
+    run: Callable[[Program, float], CommandResult] = Program.run,
     own_group: Callable[[], str] = Path("/proc/self/cgroup").read_text,
 ) -> str:
     """Move a process into a scope named after its service, for the guardian; return the error or ""."""
@@ -41,7 +44,7 @@ def move_to_scope(
     name: str,
     description: str,
     pid: int,
-    run: Callable[..., Any] = subprocess.run,
+    run: Callable[[Program, float], CommandResult] = Program.run,
     group_of: Optional[Callable[[], str]] = None,
     is_ours: bool = False,
 ) -> str:
@@ -64,10 +67,10 @@ def move_to_scope(
         "0",
     ]
     try:
-        reply = run(argv, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE, timeout=_SCOPE_TIMEOUT_S, check=False)
-        if reply.returncode != 0:
-            error_lines = reply.stderr.decode(errors="replace").strip().splitlines()
-            return error_lines[0] if error_lines else f"status {reply.returncode}"
+        reply = run(Program(argv), _SCOPE_TIMEOUT_S)
+        if reply.status != 0:
+            error_lines = reply.stderr.strip().splitlines()
+            return error_lines[0] if error_lines else f"status {reply.status}"
         give_up_at = boottime() + _SCOPE_TIMEOUT_S
         while not read_cgroup().rstrip().endswith(name):
             if boottime() >= give_up_at:

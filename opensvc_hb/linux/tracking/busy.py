@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from pathlib import Path
 from typing import Iterable, Iterator, Sequence
 
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.programs import (
+    start_detached,
+)
 from opensvc_hb.linux.process.table import with_ancestors
 from opensvc_hb.linux.process.terminate import ended_within
 from opensvc_hb.linux.storage import mounts
@@ -63,10 +65,9 @@ def frozen(mount: Mount, wait_s: float) -> str:
     # The kernel has no query for a frozen file system. rmdir blocks until the thaw, then rejects the long
     # name.
     argv = ["rmdir", f"{mount.mount_point}/{'-' * 300}"]
-    null = subprocess.DEVNULL
-    rmdir_proc = subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, cwd="/", start_new_session=True)
-    if ended_within(rmdir_proc.pid, wait_s):
-        rmdir_proc.wait()
+    rmdir = start_detached(argv)
+    if ended_within(rmdir.pid, wait_s):
+        rmdir.wait()
         return ""
     return f"{mount.mount_point} is frozen: wait for the backup, or fsfreeze -u {mount.mount_point}"
 

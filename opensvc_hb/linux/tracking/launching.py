@@ -11,6 +11,11 @@ import signal
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.process.programs import (
+    DEVNULL,
+    Program,
+    disown,
+)
 from opensvc_hb.linux.tracking.process_tags import tag_child
 
 _RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these signals; a child must not
@@ -35,14 +40,9 @@ def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str,
         )
         pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_RESET_SIGNALS)
     else:
-        import subprocess  # imported late, because a status starts no program
-
-        output_fd = subprocess.DEVNULL if output is None else output
-        process = subprocess.Popen(
-            list(argv), stdin=subprocess.DEVNULL, stdout=output_fd, stderr=output_fd, cwd="/", env=environment
-        )
-        process.returncode = 0  # keeps Popen from reaping the child; `exit_code()` reaps it later
-        pid = process.pid
+        output_fd = DEVNULL if output is None else output
+        program = Program(argv, environment=environment, folder="/", stdout=output_fd, stderr=output_fd)
+        pid = disown(program.start())  # `exit_code` reaps it
     tag_child(pid)
     return pid
 

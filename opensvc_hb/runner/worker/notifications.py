@@ -13,9 +13,13 @@ import json
 import os
 import pwd
 import subprocess
-from typing import Any, Callable, Optional
+from typing import Callable, Optional
 
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    STDOUT,
+    Account,
+    Program,
+)
 from opensvc_hb.runner.protocol.messages import Request
 
 EXCLUSIVE_S = 3.0  # the longest time that a running command delays the next one
@@ -88,23 +92,31 @@ def run_notify_command(request: Request) -> str:
     """Run the site's notification command; return why it failed, or "" on success."""
     assert request.event is not None, "it is what the command is told"
     event_env = {name: str(request.event.get(key, "")).replace("\0", "") for name, key in _ENV_TO_KEY.items()}
-    popen_options: dict[str, Any] = {"env": {**os.environ, **event_env}, "stderr": subprocess.STDOUT}
+    environment = {**os.environ, **event_env}
+    account = None
     try:
         if request.user:
             passwd_entry = pwd.getpwnam(request.user)
             group_ids = os.getgrouplist(request.user, passwd_entry.pw_gid)
-            popen_options.update(user=passwd_entry.pw_uid, group=passwd_entry.pw_gid, extra_groups=group_ids)
-            popen_options["env"].update(HOME=passwd_entry.pw_dir, USER=request.user, LOGNAME=request.user)
+            account = Account(passwd_entry.pw_uid, passwd_entry.pw_gid, group_ids)
+            environment.update(HOME=passwd_entry.pw_dir, USER=request.user, LOGNAME=request.user)
         with os.fdopen(os.memfd_create("event"), "w+b") as stdin:  # a pipe could raise SIGPIPE if unread
             stdin.write(json.dumps(request.event).encode() + b"\n")
             stdin.seek(0)
-            process = run_bounded([request.command], 2 * request.limit_s, stdin=stdin, **popen_options)
+            program = Program(
+                [request.command],
+                environment=environment,
+                account=account,
+                stdin=stdin.fileno(),
+                stderr=STDOUT,
+            )
+            result = program.run(2 * request.limit_s)
     except KeyError:
         return f"cannot be run: there is no user {request.user}"
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"cannot be run: {getattr(error, 'strerror', '') or error}"
-    if process.returncode == 0:
+    if result.status == 0:
         return ""
-    exit_status = process.returncode
-    exit_text = f"exit status {exit_status}" if exit_status > 0 else f"killed by signal {-exit_status}"
-    return ": ".join([exit_text, *[line.strip() for line in process.stdout.split("\n") if line.strip()][-1:]])
+    exit_text = f"exit status {result.status}" if result.status > 0 else f"killed by signal {-result.status}"
+    last_line = result.stdout.strip().rpartition("\n")[2].strip()
+    return f"{exit_text}: {last_line}" if last_line else exit_text

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import socket
-import subprocess
 import threading
 import time
 
@@ -16,7 +15,6 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.links.etcd.client import EtcdClient
 from opensvc_hb.links.etcd.credentials import NO_ACCESS
 from opensvc_hb.linux.containers.docker_api import Conversation
-from opensvc_hb.linux.process.bounded_io import TooLongError, run_bounded
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n%s\r\n\r\n"
 SIZED, CHUNKED = b"Content-Length: 4000000", b"Transfer-Encoding: chunked"
@@ -90,13 +88,3 @@ def test_docker_reply_has_total_size_and_time_limit(part, said, clock):
         listener.listen()
         with answering(listener, SIZED, part), pytest.raises(ActionError, match=said):
             Conversation(path, 60.0, clock)
-
-
-def test_program_with_oversized_output_is_killed():
-    """What it is told may be long, and it need not read it."""
-    assert run_bounded(["cat"], 300, "x" * 300_000).stdout == "x" * 300_000
-    assert run_bounded(["true"], 300, "x" * 300_000).returncode == 0
-    with pytest.raises(TooLongError, match="answers with more than 1 MiB"):
-        run_bounded(["yes"], 300, most_bytes=1 << 20)
-    with pytest.raises(subprocess.TimeoutExpired):
-        run_bounded(["sleep", "600"], 0.1)

@@ -216,6 +216,35 @@ def test_no_command_is_run_through_a_shell():
     assert wrong == []
 
 
+STARTS_A_PROGRAM = re.compile(
+    r"subprocess\.(Popen|run|call|check_call|check_output)|os\.(exec[lv]|spawn|posix_spawn)\w*|pty\.spawn"
+    r"|opensvc_hb\.linux\.process\.released\b.*"
+)
+
+WHO_STARTS_PROGRAMS = {
+    "opensvc_hb/linux/process/programs.py": "the one way",
+    "opensvc_hb/linux/process/released.py": "released to sites' drivers, with all options of Popen",
+    "opensvc_hb/linux/tracking/launching.py": "posix_spawn halves the time, if a thousand applications start",
+    "opensvc_hb/guardian/stops.py": "the guardian must not wait for an exec, which hangs if the disk does",
+    "opensvc_hb/cli/edit_config.py": "an editor on the operator's terminal",
+    "opensvc_hb/cli/docker_passthrough.py": "docker's client on the operator's terminal",
+}
+
+
+def test_programs_are_started_in_one_way():
+    """Use `Program` or `start_detached`: a new way would forget a limit, or what the program has started."""
+    found = set()
+    for path in _sources("opensvc_hb", "drivers/resource"):  # drivers/legacy cannot import our package
+        types = {node.value for node in _nodes(path) if isinstance(node, ast.Subscript)}  # Popen[bytes]
+        names = list(_imports(path))
+        for node in _nodes(path):
+            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node not in types:
+                names.append(f"{node.value.id}.{node.attr}")
+        if any(STARTS_A_PROGRAM.fullmatch(name) for name in names):
+            found.add(_name(path))
+    assert found == set(WHO_STARTS_PROGRAMS)
+
+
 # -- texts ----------------------------------------------------------------------------
 
 

@@ -14,6 +14,7 @@ from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.line_channel import LineSplitter
 from opensvc_hb.linux.process.scope import enter_scope
 from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process
@@ -222,15 +223,15 @@ def test_later_report_lines_from_worker_are_merged_into_earlier_ones():
     assert job.report == WorkerReport(exit_status=0, avail="up", complete=True)
 
 
-def busctl(status=0, stderr=b"", error=None):
+def busctl(status=0, stderr="", error=None):
     """A busctl that answers so; `calls` holds what it was asked."""
     calls = []
 
-    def run(argv, **options):
-        calls.append(argv)
+    def run(program, _limit_s):
+        calls.append(program.argv)
         if error is not None:
             raise error
-        return subprocess.CompletedProcess(argv, status, b"", stderr)
+        return CommandResult(program.argv, status, "", stderr)
 
     return run, calls
 
@@ -250,7 +251,7 @@ def test_runner_requests_systemd_scope_and_waits_until_it_is_in_it():
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        ({"status": 1, "stderr": b"Call failed: Access denied\nmore\n"}, "Call failed: Access denied"),
+        ({"status": 1, "stderr": "Call failed: Access denied\nmore\n"}, "Call failed: Access denied"),
         ({"status": 1}, "status 1"),
         ({"error": FileNotFoundError(2, "No such file", "busctl")}, "No such file"),
         ({"error": subprocess.TimeoutExpired("busctl", 2)}, "timed out"),

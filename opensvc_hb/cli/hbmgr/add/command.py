@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import subprocess
 import sys
 import time
 from dataclasses import asdict, dataclass, field
@@ -33,6 +32,10 @@ from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.programs import (
+    NO_TIME_LIMIT,
+    Program,
+)
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
@@ -357,7 +360,7 @@ class AddCommand:
 def _sync_to_peers(service: str) -> None:
     """Run `syncnodes` for the service now, without waiting for the timer."""
     argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
-    if subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode:
+    if Program(argv, truncates_output=True).run(NO_TIME_LIMIT).status:
         cmd = f"svcmgr -s {service} syncnodes --force"
         print_text(f"{service}: its files were not copied to the other nodes; to see why: {cmd}", sys.stderr)
 

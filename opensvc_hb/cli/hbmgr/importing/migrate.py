@@ -11,11 +11,11 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import subprocess
 import time
 from dataclasses import dataclass
 from typing import Callable
 
+from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr.check.command import check_files
 from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unfreeze_imported, write_plan
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
@@ -184,14 +184,14 @@ def start_daemon(migration: Migration) -> None:
         daemon_starter()
     await_daemon(daemon_starter, lambda message, _limit_s: migration.query(message))
     if has_systemd_unit(migration.root):
-        subprocess.run(["systemctl", "enable", UNIT], capture_output=True, check=False)
+        run_systemctl("enable", UNIT)
     migration.report("opensvc-hb runs")
 
 
 def stop_daemon(root: Root) -> None:
     """Stop and disable our daemon; the services keep running."""
     if has_systemd_unit(root):
-        subprocess.run(["systemctl", "disable", "--now", UNIT], capture_output=True, check=False)
+        run_systemctl("disable", "--now", UNIT)
     else:
         end_daemon(root)
 

@@ -10,10 +10,10 @@ states, is restarted, and all steps are done from the beginning.
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 from typing import Mapping, Sequence
 
+from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing import migrate
 from opensvc_hb.cli.hbmgr.importing.command import give_order
@@ -88,7 +88,7 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
         raise MigrateFailed(f"{error}\n{heading} {job.command} --back") from error
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
-        subprocess.run(["systemctl", "enable", UNIT], capture_output=True, check=False)
+        run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
     stopped_names = [name for name, state in local_states.items() if state == "STOPPED" and name in in_openha]
     steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running_names]

@@ -9,13 +9,15 @@ there, also with `disable --now`. A drop-in keeps it from that.
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 from typing import Sequence
 
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.daemon.openha.beside import DAEMON_NAMES, MONITOR
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.process.programs import (
+    start_detached,
+)
 from opensvc_hb.node.paths import Root
 
 UNIT = "opensvc-openha.service"
@@ -71,17 +73,13 @@ def start_openha(root: Root, init_script: Path) -> None:
         override_path.write_text(_ONE_TIME_DROP_IN.format(script=init_script))
         drop_in.reload_systemd(root)
         command = ["systemctl", "restart", UNIT]
-    # OpenHA's daemons inherit these streams. A pipe would block us for ever; a closed terminal would kill
-    # them.
-    devnull = subprocess.DEVNULL
-    start_result = subprocess.run(
-        command, stdin=devnull, stdout=devnull, stderr=devnull, start_new_session=True, check=False
-    )
+    # OpenHA's daemons inherit the streams: a pipe would block us, and a closed terminal would kill them.
+    exit_status = start_detached(command, folder=None).wait()
     if uses_systemd:
         override_path.unlink()
         drop_in.reload_systemd(root)
-    if start_result.returncode:
-        message = f"OpenHA does not start: '{' '.join(command)}' ended with {start_result.returncode}"
+    if exit_status:
+        message = f"OpenHA does not start: '{' '.join(command)}' ended with {exit_status}"
         raise ConfigurationError(str(init_script), 0, "", message)
 
 

@@ -18,6 +18,9 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.process.programs import (
+    start_detached,
+)
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.node.paths import Root
 
@@ -118,9 +121,7 @@ def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:
     # The output goes to a file: a daemon left by a start script could keep a pipe open for ever.
     with tempfile.TemporaryFile("w+", errors="replace") as output:
         command = ("setpriv", "--pdeathsig", "KILL", "--", *argv)
-        child = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd="/", start_new_session=True
-        )
+        child = start_detached(command, stdout=output.fileno())
         try:
             while child.returncode is None:
                 try:

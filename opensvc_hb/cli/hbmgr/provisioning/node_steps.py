@@ -38,7 +38,10 @@ from opensvc_hb.client import DaemonDown, is_locked
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.links.host_check import device_facts
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    STDOUT,
+    Program,
+)
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.printable import escape_document, printable, sanitize
@@ -129,22 +132,26 @@ def ssh_client(host: str) -> Client:
     def send_request(req: Mapping[str, Any]) -> dict[str, Any]:
         argv = remote.ssh_argv(host, ("hbmgr", "setup", "--told"))
         limit_s = float(req.get("limit_s", REPLY_TIMEOUT_S))
-        try:  # ssh gets its own session, so that a second Ctrl-C cannot kill a rollback
-            ssh_result = run_bounded(argv, limit_s, json.dumps(req), ANSWER_BYTES_MAX, start_new_session=True)
+        # ssh gets its own session, so that a second Ctrl-C cannot kill a rollback.
+        ssh = Program(
+            argv, has_own_session=True, input_text=json.dumps(req), output_bytes_max=ANSWER_BYTES_MAX
+        )
+        try:
+            ssh_result = ssh.run(limit_s)
         except subprocess.TimeoutExpired as error:
             problem = f"has not answered within {limit_s:g} s, so its step is interrupted"
             raise SetupRefused(f"{host}: {problem}; is it busy? Run the command again") from error
         except OSError as error:
             raise SetupRefused(f"{host}: {error}") from error
         json_lines = [line for line in ssh_result.stdout.splitlines() if line.startswith("{")]
-        if ssh_result.returncode == 0 and json_lines:
+        if ssh_result.status == 0 and json_lines:
             # The steps about services have changed in 0.3.0, which is the first to answer with its version.
             if req["do"].startswith("service ") and '"version": ' not in json_lines[-1]:
                 _require_same_version(host)
                 raise SetupRefused(f"{host} has an older release of opensvc-hb: upgrade it first")
             return parse_reply(host, str(req["do"]), json_lines[-1])
-        reason = remote.reason_of(ssh_result.stderr, ssh_result.stdout, ssh_result.returncode)
-        if ssh_result.returncode != remote.SSH_FAILED:
+        reason = remote.reason_of(ssh_result.stderr, ssh_result.stdout, ssh_result.status)
+        if ssh_result.status != remote.SSH_FAILED:
             _require_same_version(host)
             raise SetupRefused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
         remedy = next(text for symptom, text in _SSH_REMEDIES if symptom in ssh_result.stderr).format(host)
@@ -156,7 +163,7 @@ def ssh_client(host: str) -> Client:
 def _require_same_version(host: str) -> None:
     """Raise SetupRefused if a node reports another version than this one's."""
     with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-        version_output = run_bounded(remote.ssh_argv(host, ("hbmgr", "--version")), REPLY_TIMEOUT_S).stdout
+        version_output = Program(remote.ssh_argv(host, ("hbmgr", "--version"))).run(REPLY_TIMEOUT_S).stdout
         version_match = re.search(r"^hbmgr ([\w.+]+)$", version_output, re.MULTILINE)
         if version_match and version_match[1] != __version__:
             problem = f"{host} has opensvc-hb {version_match[1]}, and this node has {__version__}"
@@ -368,13 +375,13 @@ def _admit_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, 
 
 
 def _run_check(root: Root, node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
-    check_result = run_bounded(
+    check = Program(
         [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "check"],
-        REPLY_TIMEOUT_S,
-        env={**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node},
-        stderr=subprocess.STDOUT,
+        environment={**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node},
+        stderr=STDOUT,
     )
-    return {"text": check_result.stdout, "is_right": check_result.returncode == 0}
+    check_result = check.run(REPLY_TIMEOUT_S)
+    return {"text": check_result.stdout, "is_right": check_result.status == 0}
 
 
 def _start(root: Root, _node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
@@ -382,10 +389,10 @@ def _start(root: Root, _node: str, _request: Mapping[str, Any]) -> dict[str, Any
     if not drop_in.has_systemd(root):
         return {"started": False}
     argv = ["systemctl", "enable", "--now", DAEMON_UNIT]
-    result = run_bounded(argv, REPLY_TIMEOUT_S)
-    if result.returncode != 0:
+    result = Program(argv).run(REPLY_TIMEOUT_S)
+    if result.status != 0:
         raise SetupRefused(
-            f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.returncode)}"
+            f"{' '.join(argv)}: {remote.reason_of(result.stderr, result.stdout, result.status)}"
         )
     return {"started": True}
 

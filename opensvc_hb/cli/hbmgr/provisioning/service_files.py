@@ -24,7 +24,9 @@ from opensvc_hb.cli.configure import link_svcmgr_command
 from opensvc_hb.cli.hbmgr.provisioning.installed import make_links
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in
-from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.process.programs import (
+    Program,
+)
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import read
@@ -88,6 +90,6 @@ def _service_entries(name: str) -> list[str]:
 
 
 def _run_tar(*arguments: str) -> None:
-    tar_result = run_bounded(("tar", *arguments), ANSWER_LIMIT_S)
-    if tar_result.returncode != 0:
-        raise HbError(reason_of(tar_result.stderr, tar_result.stdout, tar_result.returncode))
+    tar_result = Program(("tar", *arguments)).run(ANSWER_LIMIT_S)
+    if tar_result.status != 0:
+        raise HbError(reason_of(tar_result.stderr, tar_result.stdout, tar_result.status))
