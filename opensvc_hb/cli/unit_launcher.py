@@ -24,7 +24,8 @@ from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Unit, unit_name
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
-from opensvc_hb.linux.tracking.belongings import Application, Belongings
+from opensvc_hb.linux.tracking.application import Application
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 

@@ -1,8 +1,8 @@
 """The guardian's loop: receives one daemon's orders, and acts when their deadlines pass.
 
-When something is due, and what counts as gone, is decided by `guardian_schedule`. This loop waits for
-nothing but its descriptors: no file system, no child, no daemon. All that the daemon has said is read before
-anything is done, so that a guardian that was paused acts on the newest order.
+When something is due, and what counts as gone, is decided by `guardian_schedule`. This loop never waits
+for a file system or the daemon. It waits for a child's answer only just before a reset, with a deadline. All
+that the daemon has said is read before anything is done, so that a paused guardian acts on the newest order.
 
 On a node with one processor the guardian preempts all other processes, but a killed process needs CPU time to
 exit. So from the first deadline on, the guardian sleeps after each turn for as long as the turn took. Its own
@@ -33,7 +33,7 @@ from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
-from opensvc_hb.guardian.service_remains import LeftoverScanner
+from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
@@ -134,8 +134,8 @@ class GuardianLoop:
         if order is not None and order.services and began_at >= order.at(STOP_SHARE):
             poll_s = min(schedule.POLL_MAX_S, order.timeout_s / schedule.POLLS_PER_TIMEOUT)
             self._sleep(min(self._clock() - began_at, poll_s))
-        wake_times = [wake_time for wake_time in (wake_at, self._log.next_at()) if wake_time is not None]
-        wait_s = max(0.0, min(wake_times) - self._clock()) if wake_times else None
+        wake_at = _earliest([wake_at, self._log.next_at()])
+        wait_s = None if wake_at is None else max(0.0, wake_at - self._clock())
         for selector_key, _mask in self._selector.select(wait_s):
             selector_key.data()
 
@@ -150,7 +150,7 @@ class GuardianLoop:
                 return False
             if len(proven_stopped(self._memory, self._observe_services(order, now))) < len(order.services):
                 return False
-            self._report_gone([pair for pair in order.services if pair[0] in self._unstopped])
+            self._report_gone(_services_among(order, self._unstopped))
         self._resetter.guard(None, now)
         self._notice.cancel("nothing is held here any more")
         return True
@@ -162,63 +162,98 @@ class GuardianLoop:
     # -- deadlines ----------------------------------------------------------------------------------
 
     def _act_on_deadlines(self, now: float) -> Optional[float]:
+        """Do all that is due; return when the loop must wake next."""
         order = self._memory.order
         due_times: list[Optional[float]] = []
+        timeout_s: Optional[float] = None
         takeover_at: Optional[float] = None
         self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
         if order is not None and order.services:
-            if now < order.at(schedule.SCAN_SHARE) and not order.ending:
-                due_times.append(order.at(schedule.SCAN_SHARE))
-                self._scanner.forget_others(frozenset())  # programs may be restarted until the next scan
-            else:
-                svcnames = frozenset(svcname for _, svcname in order.services)
-                is_open = bool(self._unstopped) or now < order.at(KILL_SHARE) or not self._memory.levels
-                self._scanner.select(svcnames, self._config.held if self._config is not None else {}, is_open)
-                if now < order.at(KILL_SHARE):  # from the kill deadline on, the kill does its own search
-                    self._scanner.record_new_services(svcnames)
-            if now >= order.at(STOP_SHARE):
-                ended_names = (name for name, svc in self._adopted.items() if self._was_proven_stopped(svc))
-                self._clean_stops.update(ended_names)
-                self._adopted = {}
-            observations = self._observe_services(order, now) if now >= order.at(STOP_SHARE) else {}
-            stopped_names = proven_stopped(self._memory, observations)
-            self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now)
-            self._begin_actions(order, actions, now)
-            self._notice.update(order, self._active_leftovers, len(stopped_names) == len(order.services), now)
-            for action in actions:
-                if isinstance(action, schedule.ResetNode):
-                    stopped_names = self._scan_before_reset(action, order, now)
-                    self._reset_node(action, order, stopped_names, now)
-            self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))
-            still_running = [pair for pair in order.services if pair[0] not in stopped_names]
-            self._report_gone([pair for pair in order.services if pair[0] in self._unstopped & stopped_names])
-            self._unstopped = frozenset(service for service, _ in still_running)
-            levels = [self._memory.levels.get(service, Level.NOTHING) for service, _ in still_running]
-            if levels and not self._kill_queue and all(level is Level.RESET for level in levels):
-                self._retry_stops(still_running, now)
-                next_at = now + _LEFTOVER_POLL_S
-            elif next_at is not None and self._stop_actions.busy:  # the end of a stop action wakes the loop
-                rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
-                next_at = max(next_at, min(rested_at, order.next_deadline(now)))
-            due_times.append(next_at)
-            takeover_at = order.at(1.0) if still_running else None
+            due_times.append(self._prepare_scans(order, now))
+            due_times.append(self._enforce_order(order, now))
+            timeout_s = order.timeout_s
+            if self._unstopped:
+                takeover_at = order.at(1.0)
         if self._kill_queue:
             self._kill_services(now)
-            due_times.append(now + _KILL_RETRY_S if self._kill_queue else None)
+        if self._kill_queue:  # some processes have survived
+            due_times.append(now + _KILL_RETRY_S)
         if self._config is not None:
             self._stop_actions.advance(self._config)
-        guard_timeout_s = order.timeout_s if order is not None and order.services else None
-        watchdog_note = self._resetter.guard(guard_timeout_s, now)
-        if watchdog_note is not None and watchdog_note.alarm:
-            self._report((), watchdog_note.text, alarm=True)
-        elif watchdog_note is not None:
-            self._log.write(watchdog_note.text)
-        self._resetter.feed(now, takeover_at)
+        self._serve_watchdog(timeout_s, takeover_at, now)
         self._server.resume_accepting(now)
         due_times += [self._stop_actions.next_at(), self._resetter.next_feed_at, self._server.next_at]
         if not self._server.has_connections and now < self._await_daemon_until:
             due_times.append(self._await_daemon_until)
-        return min((due_at for due_at in due_times if due_at is not None), default=None)
+        return _earliest(due_times)
+
+    def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
+        """Look up what belongs to the services; if it is too early for that, return when it is due."""
+        if now < order.at(schedule.SCAN_SHARE) and not order.ending:
+            self._scanner.forget_others(frozenset())  # programs may be restarted until the next scan
+            return order.at(schedule.SCAN_SHARE)
+        svcnames = frozenset(svcname for _, svcname in order.services)
+        holdings = self._config.held if self._config is not None else {}
+        is_before_kill = now < order.at(KILL_SHARE)
+        query_engines = bool(self._unstopped) or is_before_kill or not self._memory.levels
+        self._scanner.select(svcnames, holdings, query_engines)
+        if is_before_kill:  # from the kill deadline on, the kill does its own search
+            self._scanner.record_new_services(svcnames)
+        return None
+
+    def _enforce_order(self, order: GuardOrder, now: float) -> Optional[float]:
+        """Scan, then stop, kill or reset as the schedule decides; return when the next scan is due."""
+        observations: dict[str, schedule.Observation] = {}
+        if now >= order.at(STOP_SHARE):
+            self._accept_earlier_stops()
+            observations = self._observe_services(order, now)
+        stopped_names = proven_stopped(self._memory, observations)
+
+        self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now)
+        self._begin_actions(order, actions, now)
+        are_all_stopped = len(stopped_names) == len(order.services)
+        self._notice.update(order, self._active_leftovers, are_all_stopped, now)
+        for action in actions:
+            if isinstance(action, schedule.ResetNode):
+                stopped_names = self._scan_before_reset(action, order, now)
+                self._reset_node(action, order, stopped_names, now)
+        self._hang_reset_timer.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))
+
+        self._report_gone(_services_among(order, self._unstopped & stopped_names))
+        self._unstopped = frozenset(service for service, _ in order.services) - stopped_names
+
+        if self._has_reset_failed():
+            self._retry_stops(_services_among(order, self._unstopped), now)
+            return now + _LEFTOVER_POLL_S
+        if next_at is not None and self._stop_actions.busy:  # the end of a stop action wakes the loop
+            rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
+            return max(next_at, min(rested_at, order.next_deadline(now)))
+        return next_at
+
+    def _accept_earlier_stops(self) -> None:
+        """Count the clean stops that an earlier guardian has recorded for the services of the first order."""
+        for service, svcname in self._adopted.items():
+            if self._was_proven_stopped(svcname):
+                self._clean_stops.add(service)
+        self._adopted = {}
+
+    def _level_of(self, service: str) -> Level:
+        return self._memory.levels.get(service, Level.NOTHING)
+
+    def _has_reset_failed(self) -> bool:
+        """Tell whether services remain, although the last step of the escalation is past for each of them."""
+        if not self._unstopped or self._kill_queue:
+            return False
+        return all(self._level_of(service) is Level.RESET for service in self._unstopped)
+
+    def _serve_watchdog(self, timeout_s: Optional[float], takeover_at: Optional[float], now: float) -> None:
+        """Arm and feed the watchdog; `timeout_s` is None if no service is guarded."""
+        note = self._resetter.guard(timeout_s, now)
+        if note is not None and note.alarm:
+            self._report((), note.text, alarm=True)
+        elif note is not None:
+            self._log.write(note.text)
+        self._resetter.feed(now, takeover_at)
 
     def _report_gone(self, services: Sequence[tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
@@ -307,36 +342,47 @@ class GuardianLoop:
     # -- scanning for leftovers -----------------------------------------------------------------------
 
     def _observe_services(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
-        scan_svcs = {
-            service: svcname
-            for service, svcname in order.services
-            if service not in self._kill_queue
-            and (
-                self._memory.levels.get(service, Level.NOTHING) >= Level.KILLED
-                or service in self._clean_stops
-                or (self._stop_actions.is_stopping(service) and now >= order.at(KILL_SHARE))
-            )
-        }
-        scans = self._scanner.scan(frozenset(scan_svcs.values()), order.at(KILL_SHARE)) if scan_svcs else {}
-        observations: dict[str, schedule.Observation] = {}
+        """Scan the services that may have ended, and note what is left of them."""
+        to_scan = {}
+        for service, svcname in order.services:
+            if self._is_scan_due(service, order, now):
+                to_scan[service] = svcname
+        scans = self._scanner.scan(frozenset(to_scan.values()), order.at(KILL_SHARE)) if to_scan else {}
         # A service that is being killed is not scanned, so its last leftovers remain the reason for a reset.
-        self._active_leftovers = {n: v for n, v in self._active_leftovers.items() if n in self._kill_queue}
+        self._active_leftovers = {
+            service: left for service, left in self._active_leftovers.items() if service in self._kill_queue
+        }
         self._awaiting_answers.clear()
-        for service, svcname in scan_svcs.items():
-            scan = scans[svcname]
-            was_stopped = service in self._clean_stops
-            busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
-            is_active = bool(scan.active or scan.unanswered)
-            is_visible = not scan.unknown
-            if scan.unanswered and not (scan.active or busy) and (was_stopped or is_visible):
-                self._awaiting_answers.add(service)
-            observations[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
-            unverified_items: tuple[str, ...] = ()
-            if now >= order.at(schedule.ABORT_SHARE):
-                unverified_items = scan.unanswered if was_stopped else (*scan.unanswered, *scan.unknown)
-            if scan.active or unverified_items:
-                self._active_leftovers[service] = (*scan.active, *unverified_items)
+        observations = {}
+        for service, svcname in to_scan.items():
+            observations[service] = self._note_scan(service, scans[svcname], order, now)
         return observations
+
+    def _is_scan_due(self, service: str, order: GuardOrder, now: float) -> bool:
+        if service in self._kill_queue:
+            return False
+        if self._level_of(service) >= Level.KILLED or service in self._clean_stops:
+            return True
+        return self._stop_actions.is_stopping(service) and now >= order.at(KILL_SHARE)
+
+    def _note_scan(
+        self, service: str, scan: Leftovers, order: GuardOrder, now: float
+    ) -> schedule.Observation:
+        """Note what is left of one service, and return that in the terms of the schedule."""
+        was_stopped = service in self._clean_stops
+        is_busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
+        is_active = bool(scan.active or scan.unanswered)
+        is_visible = not scan.unknown
+        if scan.unanswered and not (scan.active or is_busy) and (was_stopped or is_visible):
+            self._awaiting_answers.add(service)
+        leftovers = list(scan.active)
+        if now >= order.at(schedule.ABORT_SHARE):
+            leftovers += scan.unanswered
+            if not was_stopped:
+                leftovers += scan.unknown
+        if leftovers:
+            self._active_leftovers[service] = tuple(leftovers)
+        return schedule.Observation(scan.alive, is_active, is_busy, was_stopped, is_visible)
 
     # -- requests of the daemon -----------------------------------------------------------------------
 
@@ -394,32 +440,43 @@ class GuardianLoop:
         return GuardOrder(request.until, order.timeout_s, order.services, order.ending)
 
     def _apply_order(self, order: GuardOrder) -> None:
-        prev = self._memory.order
+        previous = self._memory.order
         was_stopping = bool(self._memory.levels)
         self._memory = schedule.apply_order(self._memory, order)
-        is_renewal = prev is not None and prev.services is order.services and order.until > prev.until
+        has_new_deadline = previous is None or order.until > previous.until
+        is_renewal = has_new_deadline and previous is not None and previous.services is order.services
         if is_renewal and not (was_stopping or self._clean_stops or self._adopted or self._is_stopping):
             return  # the common case: a plain renewal, sent with each heartbeat
-        unchanged_names = {name for name, _ in order.services} if prev is not None else set()
-        if prev is None or order.until > prev.until:
+
+        still_due: set[str] = set()  # the services for which the previous deadline holds
+        if has_new_deadline:
             if was_stopping:
                 self._log.write("the daemon has renewed its order: nothing more is ended")
             self._notice.cancel("the daemon has renewed its order")
             self._scanner.devices.forget_others(frozenset())
-            unchanged_names = set()
+        else:
+            still_due = {name for name, _ in order.services}
         if not order.services:
             self._notice.cancel("the daemon has ended it")
-        self._clean_stops &= unchanged_names
-        self._adopted = dict(order.services) if prev is None else self._adopted if unchanged_names else {}
-        for name in [name for name in self._kill_queue if name not in unchanged_names]:
-            del self._kill_queue[name]
-        self._stop_actions.drop_queued_stops(unchanged_names)
-        if prev is not None and not self._owes_idle_message:  # a new daemon has not stopped anything yet
-            self._stop_actions.cancel(_services_stopped_by_daemon(prev, order))
-        if prev is None or prev.services != order.services:
+        if previous is None:
+            self._adopted = dict(order.services)
+        elif not still_due:
+            self._adopted = {}
+        self._forget_stops_except(still_due)
+        if previous is not None and not self._owes_idle_message:  # a new daemon has not stopped anything yet
+            self._stop_actions.cancel(_services_stopped_by_daemon(previous, order))
+
+        if previous is None or previous.services != order.services:
             self._scanner.forget_others(frozenset(svcname for _, svcname in order.services))
             names = tuple(name for name, _ in order.services)
             self._log.write(f"guards {describe(names) or 'nothing'}, T = {order.timeout_s:g} s", urgent=False)
+
+    def _forget_stops_except(self, services: set[str]) -> None:
+        """Forget the clean stops, the kills and the queued stops of all other services."""
+        self._clean_stops &= services
+        for service in self._kill_queue.keys() - services:
+            del self._kill_queue[service]
+        self._stop_actions.drop_queued_stops(services)
 
     # -- reports to the daemon ------------------------------------------------------------------------
 
@@ -434,6 +491,15 @@ class GuardianLoop:
         if connection is self._daemon_connection:
             self._daemon_connection = None
             self._log.write(f"the daemon, process {connection.pid}, is gone")
+
+
+def _earliest(times: Sequence[Optional[float]]) -> Optional[float]:
+    return min((due_at for due_at in times if due_at is not None), default=None)
+
+
+def _services_among(order: GuardOrder, names: frozenset[str]) -> list[tuple[str, str]]:
+    """Return the name and the svcname of each of the order's services that is in `names`."""
+    return [(service, svcname) for service, svcname in order.services if service in names]
 
 
 def _format_error(error: BaseException) -> str:

@@ -19,9 +19,14 @@ HISTORY_FILE_NAME = "hb.ran"
 NO_HB_MARK = "/"  # the key prefix for a service outside the cluster; no cluster service name has a "/"
 
 
-# Of two conflicting services the one with the higher rank may start; equal ranks block each other.
-ConflictRank = tuple[int, bool]
-NEVER_RAN: ConflictRank = (0, False)
+class ConflictRank(NamedTuple):
+    """Of two conflicting services the one with the higher rank may start; equal ranks block each other."""
+
+    generation: int
+    is_file_unchanged: bool
+
+
+NEVER_RAN = ConflictRank(generation=0, is_file_unchanged=False)
 
 
 class RunRecord(NamedTuple):
@@ -37,7 +42,8 @@ class RunRecord(NamedTuple):
         """Return the rank of a service in a conflict with another service; the higher rank wins."""
         if self.svcname not in ("", svcname):
             return NEVER_RAN  # the service that ran under this cluster name came from another file
-        return self.generation, bool(self.digest) and self.digest == digest
+        is_file_unchanged = bool(self.digest) and self.digest == digest
+        return ConflictRank(self.generation, is_file_unchanged)
 
 
 def read(root: Root) -> dict[str, RunRecord]:
@@ -67,19 +73,34 @@ def record_runs(root: Root, hb_names: AbstractSet[str]) -> None:
 def update(
     root: Root, free: Mapping[str, RunRecord], held: AbstractSet[str], has_run: Callable[[str], bool]
 ) -> None:
-    """Update the record from the current services, and drop those that no longer exist."""
-    # The second argument has the services that may be started, by cluster name. The third has the names of
-    # those whose files are invalid, or use a resource of another service.
+    """Update the record from the current services, and drop those that no longer exist.
+
+    Args:
+        free: The services that may be started, by hb name.
+        held: The services that are blocked: their files are invalid, or use a resource of another service.
+    """
     saved = read(root)
-    newest_gen = max((run.generation for run in saved.values()), default=1)
-    blocked_gens = [saved[name].generation for name in held if name in saved]
-    new = {name: run for name, run in saved.items() if name in free or name in held or name[:1] == NO_HB_MARK}
+    runs = {}
+    for name, run in saved.items():
+        if name in free or name in held or name.startswith(NO_HB_MARK):
+            runs[name] = run
+
+    newest_generation = max((run.generation for run in saved.values()), default=1)
+    blocked_generations = {saved[name].generation for name in held if name in saved}
+    free_generation = newest_generation
+    if newest_generation in blocked_generations:  # the free services must outrank each blocked one
+        free_generation += 1
+
     for name, run in free.items():
+        if not has_run(name):
+            continue
+        is_outranked = name in saved and saved[name].generation < newest_generation
         # An invalid file may conflict with any service, so a service that ranked below it is not promoted.
-        if has_run(name) and not (blocked_gens and name in saved and saved[name].generation < newest_gen):
-            suffix = run.suffix or saved.get(name, run).suffix
-            new[name] = run._replace(suffix=suffix, generation=newest_gen + (newest_gen in blocked_gens))
-    _save_runs(root, saved, new)
+        if is_outranked and blocked_generations:
+            continue
+        suffix = run.suffix or saved.get(name, run).suffix
+        runs[name] = run._replace(suffix=suffix, generation=free_generation)
+    _save_runs(root, saved, runs)
 
 
 def _save_runs(root: Root, old_runs: Mapping[str, RunRecord], new_runs: Mapping[str, RunRecord]) -> None:

@@ -6,7 +6,8 @@ from typing import Callable, Iterator
 
 from opensvc_hb.agent.resource import ActionError, Holding, Names, Resource, Status
 from opensvc_hb.linux.managers.package_manager import busy_packager
-from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list, unit_list
+from opensvc_hb.linux.tracking.application import Application, container_list, unit_list
+from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._keywords import word_list
 

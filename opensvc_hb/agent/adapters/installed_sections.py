@@ -18,7 +18,7 @@ from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
-from opensvc_hb.linux.tracking.belongings import Application
+from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.node.installed_agent import InstalledAgent, object_path
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 from opensvc_hb.node.paths import Root

@@ -26,7 +26,8 @@ from opensvc_hb.errors import ActionError, ConfigurationError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.tracking import started_flag
-from opensvc_hb.linux.tracking.belongings import Application, Belongings
+from opensvc_hb.linux.tracking.application import Application
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.process_tags import started_by
 from opensvc_hb.node import services_table
 from opensvc_hb.node.installed_agent import Driver, choose_agent

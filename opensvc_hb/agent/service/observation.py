@@ -21,7 +21,7 @@ from opensvc_hb.linux.containers.docker_engine import QUERY_S
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.tracking import observed
-from opensvc_hb.linux.tracking.belongings import Application, container_spec
+from opensvc_hb.linux.tracking.application import Application, container_spec
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.strangers import Place, Stranger, StrangerFinder
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of

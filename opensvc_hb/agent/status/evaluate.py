@@ -1,14 +1,14 @@
 """In which state is a service on this node, now?
 
 Asks every resource, in parallel, each with a time limit that holds: one that hangs or breaks down is a
-warning, and `known` is False. The rules that say which one is not asked at all stand here. No side effect.
-Called by `print status`, `svcmon` and the daemon's adapter.
+warning, and `known` is False. The rules that say which one is not asked at all stand here. It changes no
+resource. Called by `print status`, `svcmon` and the daemon's adapter.
 """
 
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Callable, Iterable, Iterator, Mapping, Optional, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.resource import UNREACHED, Occasion, Severity, Status
@@ -29,7 +29,9 @@ _NO_STANDBY_GROUPS = ("app", "container", "hb", "sync")  # these, and disk.loop,
 
 
 # A function that runs many probes at once, normally in child processes; tests replace it.
-ProbeRunner = Callable[[Sequence[Callable[[], Any]], float], list[TaskResult]]
+ProbeRunner = Callable[[Sequence[Callable[[], object]], float], list[TaskResult]]
+# A function that probes some resources, and returns their statuses by rid.
+_Probe = Callable[[Sequence[ServiceResource]], Mapping[str, ResourceStatus]]
 
 
 def evaluate(
@@ -43,47 +45,21 @@ def evaluate(
 ) -> ServiceStatus:
     """Evaluate a service; each resource has `limit_s` seconds."""
     log = loader.log(service.name)
-    by_rid: dict[str, ResourceStatus] = {}
-
+    probe = partial(_probe_resources, log=log, limit_s=limit_s, run_probes=run_probes)
     for member in service.members:
         member.resource.is_sought = evaluate_apps
 
-    def probe_resources(members: Sequence[ServiceResource]) -> None:
-        by_rid.update(_probe_resources(members, log, limit_s, run_probes))
+    infrastructure = _evaluate_infrastructure(service, probe, probe_hb)
+    by_rid = {resource.rid: resource for resource in infrastructure}
+    by_rid.update(_evaluate_apps(loader, service, probe, _required_status(infrastructure), evaluate_apps))
 
-    infra_resources = [member for member in service.members if member.group not in ("app", "sync")]
-    if not probe_hb:
-        hb_resources = [member for member in infra_resources if member.group == "hb" and not member.disable]
-        by_rid.update((member.rid, _status(member, Status.UNDEF, ())) for member in hb_resources)
-    probe_resources([member for member in infra_resources if member.rid not in by_rid])
-    storage_status = infra_status(by_rid[member.rid] for member in infra_resources)
-    apps = service.of_group("app")
-    may_run = evaluate_apps or is_started(loader.root, service.name)  # an operator may have started an app
-    probe_apps = should_probe_apps(
-        service, _required_status(by_rid[member.rid] for member in infra_resources), may_run
-    )
-    probe_resources(
-        [member for member in apps if probe_apps or member.standby]
-    )  # standby apps run on every node
-    apps = tuple(member for member in apps if member.rid not in by_rid)
-    if not probe_apps and not evaluate_apps:
-        to_probe = [member for member in apps if member.resource.tells_elsewhere]
-        # Probe the other apps now and then too: they may still be up from when the service ran here.
-        old_apps = apps if has_storage(service.members) and is_probe_due(loader.root, service.name) else ()
-        stoppable = [m for m in old_apps if m not in to_probe and m.resource.options.get("stop") is not None]
-        for member in (*to_probe, *stoppable):
-            member.resource.is_elsewhere = True
-        probe_resources([*to_probe, *stoppable])
-        up_rids = [member.rid for member in (*to_probe, *stoppable) if by_rid[member.rid].status is Status.UP]
-        if stoppable:
-            early_processes.record_probe(loader.root, service.name, any(m.rid in up_rids for m in stoppable))
-        apps = tuple(member for member in apps if member.rid not in up_rids)
-    if not probe_apps:
-        by_rid.update((app.rid, _status(app, Status.NA, tuple(_alarms(by_rid.get(app.rid))))) for app in apps)
-    runs_here = _status_from_apps(loader, service, by_rid) if storage_status is Status.NA else storage_status
+    status_here = infra_status(infrastructure)
+    if status_here is Status.NA:
+        status_here = _status_from_apps(loader, service, by_rid)
     for member in service.of_group("sync"):
-        member.resource.rest = runs_here
+        member.resource.rest = status_here
         by_rid[member.rid] = _probe_in_process(member, log)
+
     resources = tuple(by_rid[member.rid] for member in service.members)
     return ServiceStatus(
         svcname=service.name,
@@ -97,18 +73,71 @@ def evaluate(
     )
 
 
+def _evaluate_infrastructure(service: Service, probe: _Probe, probe_hb: bool) -> list[ResourceStatus]:
+    """Return the status of each resource that is neither an app nor a sync."""
+    members = [member for member in service.members if member.group not in ("app", "sync")]
+    by_rid = {}
+    for member in members:
+        if not probe_hb and member.group == "hb" and not member.disable:
+            by_rid[member.rid] = _status(member, Status.UNDEF, ())
+    by_rid.update(probe([member for member in members if member.rid not in by_rid]))
+    return [by_rid[member.rid] for member in members]
+
+
+def _evaluate_apps(
+    loader: Loader, service: Service, probe: _Probe, required_status: Status, is_sought: bool
+) -> Mapping[str, ResourceStatus]:
+    """Return each app's status. If the service does not run here, an app is n/a unless it is found up."""
+    apps = service.of_group("app")
+    may_run = is_sought or is_started(loader.root, service.name)  # an operator may have started an app
+    if should_probe_apps(service, required_status, may_run):
+        return probe(apps)
+    by_rid = dict(probe([app for app in apps if app.standby]))  # standby apps run on every node
+    other_apps = [app for app in apps if app.rid not in by_rid]
+    probed = {} if is_sought else _probe_stray_apps(loader, service, probe, other_apps)
+    for app in other_apps:
+        found = probed.get(app.rid)
+        if found is None:
+            by_rid[app.rid] = _status(app, Status.NA, ())
+        elif found.status is Status.UP:
+            by_rid[app.rid] = found
+        else:
+            by_rid[app.rid] = _status(app, Status.NA, _alarms(found))
+    return by_rid
+
+
+def _probe_stray_apps(
+    loader: Loader, service: Service, probe: _Probe, apps: Sequence[ServiceResource]
+) -> Mapping[str, ResourceStatus]:
+    """Probe the apps that may be up although their service does not run here."""
+    always_probed = [app for app in apps if app.resource.tells_elsewhere]
+    # Probe the other apps now and then too: they may still be up from when the service ran here.
+    stoppable = []
+    if has_storage(service.members) and is_probe_due(loader.root, service.name):
+        for app in apps:
+            if app not in always_probed and app.resource.options.get("stop") is not None:
+                stoppable.append(app)
+    to_probe = always_probed + stoppable
+    for app in to_probe:
+        app.resource.is_elsewhere = True
+    by_rid = probe(to_probe)
+    if stoppable:
+        is_any_up = any(by_rid[app.rid].status is Status.UP for app in stoppable)
+        early_processes.record_probe(loader.root, service.name, is_any_up)
+    return by_rid
+
+
 def _required_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status of the resources that start scripts need."""
-    needed = [resource for resource in resources if not resource.optional and resource.group != "hb"]
-    needed = [
-        resource._replace(status=Status.UP) if _is_unreachable(resource) else resource for resource in needed
-    ]
-    known_resources = [
-        resource for resource in needed if resource.status is not Status.WARN or not resource.known
-    ]
-    return infra_status(
-        known_resources if any(resource.status is Status.UP for resource in known_resources) else needed
-    )
+    needed = []
+    for resource in resources:
+        if resource.optional or resource.group == "hb":
+            continue
+        needed.append(resource._replace(status=Status.UP) if _is_unreachable(resource) else resource)
+    if any(resource.status is Status.UP for resource in needed):
+        # Beside a resource that is up, a warning counts only if it stands for an unknown status.
+        needed = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
+    return infra_status(needed)
 
 
 def _is_unreachable(resource: ResourceStatus) -> bool:
@@ -135,9 +164,8 @@ def should_probe_apps(service: Service, base_state: Status, evaluate_apps: bool)
     if len(service.nodes) + len(service.drpnodes) < 2:
         return True
     infra_resources = [member for member in service.members if member.group not in ("app", "sync", "hb")]
-    if base_state is not Status.NA and any(
-        not member.disable and not member.optional for member in infra_resources
-    ):
+    needs_infrastructure = any(not member.disable and not member.optional for member in infra_resources)
+    if base_state is not Status.NA and needs_infrastructure:
         return base_state is Status.UP
     if evaluate_apps:
         return True
@@ -165,9 +193,8 @@ def _probe_resources(
                 status_by_rid[resource.rid] = _unknown_status(resource, task_result.problem)
             else:
                 status, messages, label = task_result.value[index]
-                status_by_rid[resource.rid] = _status(resource, Status(status), tuple(messages))._replace(
-                    label=label
-                )
+                probed = _status(resource, Status(status), tuple(messages))
+                status_by_rid[resource.rid] = probed._replace(label=label)
     return status_by_rid
 
 
@@ -181,9 +208,12 @@ def _probe_batches(resources: Sequence[ServiceResource]) -> list[list[ServiceRes
 
 
 def _probe_batch(resources: Sequence[ServiceResource]) -> list[tuple[int, list[str], str]]:
-    return [
-        (int(_probe_status(member)), member.resource.messages, member.resource.label) for member in resources
-    ]
+    """Return the status, messages and label of each resource, in a form that a child can send as JSON."""
+    answers = []
+    for member in resources:
+        status = _probe_status(member)
+        answers.append((int(status), member.resource.messages, member.resource.label))
+    return answers
 
 
 def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatus:
@@ -204,32 +234,36 @@ def _probe_status(member: ServiceResource) -> Status:
     resource = member.resource
     resource.messages.clear()  # drop the messages of an earlier action
     status = resource.status()
-    for danger in _danger_texts(member) if member.with_alarms and not member.standby else ():
+    if not member.with_alarms or member.standby:
+        return status
+    for danger in _danger_texts(member):
         from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         resource.say(f"{ALARM_PREFIX}{danger}")
     return status
 
 
-def _alarms(probed_status: Optional[ResourceStatus]) -> Iterator[str]:
-    """Yield the alarms of an application that is shown as n/a, as its service does not run here."""
-    for message in probed_status.messages if probed_status is not None else ():
-        from opensvc_hb.core.queries.health import ALARM_PREFIX
+def _alarms(probed: ResourceStatus) -> tuple[str, ...]:
+    """Return the alarms of an application that is shown as n/a, as its service does not run here."""
+    if not probed.messages:
+        return ()
+    from opensvc_hb.core.queries.health import ALARM_PREFIX  # imported late for speed
 
-        yield from [message] if message.startswith(ALARM_PREFIX) else []
+    return tuple(message for message in probed.messages if message.startswith(ALARM_PREFIX))
 
 
 def _danger_texts(member: ServiceResource) -> tuple[str, ...]:
     warning = early_processes.hidden_data_warning(member)
     findings = member.resource.findings(Occasion.STATUS)
     dangers = [finding.text for finding in findings if finding.severity is Severity.DANGER]
-    return (*dangers, *([warning] if warning else []))
+    if warning:
+        dangers.append(warning)
+    return tuple(dangers)
 
 
 def _unknown_status(resource: ServiceResource, problem_text: str) -> ResourceStatus:
-    return _status(resource, Status.WARN, (f"unable to determine status: {problem_text}",))._replace(
-        known=False
-    )
+    message = f"unable to determine status: {problem_text}"
+    return _status(resource, Status.WARN, (message,))._replace(known=False)
 
 
 def _safe_label(member: ServiceResource) -> str:

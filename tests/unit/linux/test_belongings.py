@@ -19,7 +19,8 @@ from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import belongings
-from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
+from opensvc_hb.linux.tracking.application import Application, container_list
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import EscapedProcess
 
 NODE = {

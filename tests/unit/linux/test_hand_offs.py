@@ -8,7 +8,8 @@ from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.holdings import service_holdings
-from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
+from opensvc_hb.linux.tracking.application import Application, container_list
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
@@ -19,7 +20,7 @@ def of_script(tmp_path, text, **declared):
 
 
 def alarms(belongings, *of_service):
-    return "\n".join(belongings._undeclared(lambda: of_service))
+    return "\n".join(belongings.undeclared.warnings(lambda: of_service))
 
 
 @pytest.mark.parametrize(

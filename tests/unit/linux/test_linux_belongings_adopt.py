@@ -3,7 +3,8 @@
 import pytest
 
 from opensvc_hb.linux.managers import unit_groups
-from opensvc_hb.linux.tracking.belongings import Application, Belongings
+from opensvc_hb.linux.tracking.application import Application
+from opensvc_hb.linux.tracking.belongings import Belongings
 
 UNITS = ("app.service", "queue.service")
 

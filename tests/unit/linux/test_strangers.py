@@ -16,7 +16,8 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import observed, strangers
-from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
+from opensvc_hb.linux.tracking.application import Application, container_list
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.strangers import Place, Stranger, place_of, volumes_in
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, timer_slack_of

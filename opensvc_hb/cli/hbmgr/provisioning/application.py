@@ -29,6 +29,7 @@ from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking import belongings
+from opensvc_hb.linux.tracking.application import Application as DeclaredApplication
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
@@ -78,7 +79,7 @@ class NewService:
     def data_places(self) -> dict[str, Any]:
         """Return the data that would not move, their size, and the directories that its units name."""
         run_dir = str(self.loader.root.run)
-        unit_apps = (belongings.Application((unit,), has_section=False) for unit in self.units)
+        unit_apps = (DeclaredApplication((unit,), has_section=False) for unit in self.units)
         unit_belongings = [belongings.Belongings(app, run_dir, run) for app in unit_apps if self.agent]
         agent_holdings = all_holdings(self._holdings(), unit_belongings)
         data_dirs = inventory.data_directories(self.units)

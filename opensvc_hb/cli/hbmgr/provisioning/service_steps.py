@@ -37,8 +37,9 @@ from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.managers.libvirt_files import disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking.belongings import TIE_ADVICE, UNDECLARED
+from opensvc_hb.linux.tracking.belongings import TIE_ADVICE
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.undeclared_work import UNDECLARED
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
