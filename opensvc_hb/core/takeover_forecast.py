@@ -164,11 +164,12 @@ class _Takeover:
         """Start a service that others wait for on a peer. That peer's own answer says whether it can."""
         graph = self._state.config.relations
         is_awaited = any(graph.names(other, name, *RelationKind) for other in graph.neighbours.get(name, ()))
-        for peer in self._peers.values() if is_awaited else ():
-            is_spare = peer.liveness is Liveness.ALIVE and peer.state_of(name) is State.STOPPED
-            if is_spare and not peer.table[name].problem and not unmet(self._state, name, peer.node):
-                self._start_on_peer(name, peer)
-                return True
+        if is_awaited:
+            for peer in self._peers.values():
+                is_spare = peer.liveness is Liveness.ALIVE and peer.state_of(name) is State.STOPPED
+                if is_spare and not peer.table[name].problem and not unmet(self._state, name, peer.node):
+                    self._start_on_peer(name, peer)
+                    return True
         return False
 
     def _start_on_peer(self, name: str, peer: Peer) -> None:

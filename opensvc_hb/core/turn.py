@@ -442,11 +442,12 @@ def _restart_note(turn: Turn, instance: Instance) -> str:
 def _facts(turn: Turn, old_state: State, instance: Instance) -> Facts:
     """Return the journal facts of a state change; for a takeover they name the silent node."""
     new_state = instance.state
-    for node in turn.config.services[instance.service].nodes if new_state is State.STARTING else ():
-        peer = turn.peers.get(node)
-        ran_on_peer = peer is not None and peer.state_of(instance.service) in RUNS_OR_CHANGES
-        if peer is not None and ran_on_peer and peer.liveness is not Liveness.ALIVE:
-            return Facts(node, "", old_state.name, new_state.name, silence_duration_s(peer, turn.now))
+    if new_state is State.STARTING:
+        for node in turn.config.services[instance.service].nodes:
+            peer = turn.peers.get(node)
+            ran_on_peer = peer is not None and peer.state_of(instance.service) in RUNS_OR_CHANGES
+            if peer is not None and ran_on_peer and peer.liveness is not Liveness.ALIVE:
+                return Facts(node, "", old_state.name, new_state.name, silence_duration_s(peer, turn.now))
     return Facts(before=old_state.name, after=new_state.name)
 
 

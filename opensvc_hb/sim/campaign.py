@@ -67,7 +67,10 @@ def campaign(
 ) -> Iterator[Run]:
     """Do a run of `step_count` steps for every profile and seed; yield the results as they finish."""
     # `nodes`: the size of each cluster; 0 to choose it by the seed.
-    tasks = [(prof, seed, step_count, nodes or node_count_for(seed)) for seed in seeds for prof in profiles]
+    tasks = []
+    for seed in seeds:
+        for prof in profiles:
+            tasks.append((prof, seed, step_count, nodes or node_count_for(seed)))
     if process_count <= 1:
         yield from map(_run_task, tasks)
         return

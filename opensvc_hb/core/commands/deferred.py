@@ -105,11 +105,14 @@ def _drop_superseded(turn: Turn, queued_orders: list[Order], later: CommandGiven
 
 def _awaits_child(turn: Turn, order: CommandGiven, deferred: list[Order]) -> bool:
     """Tell whether the same command for a child is deferred, or the child's `off` has no result yet."""
-    for _, child, _ in () if order.force else turn.config.relations.named(order.service, RelationKind.CHILD):
-        child_verbs = [cmd.verb for cmd in deferred if isinstance(cmd, CommandGiven) and cmd.service == child]
-        waiters = turn.instances[child].pending if child in turn.instances else ()
-        if order.verb in child_verbs or any(order.verb is waiter.verb is Verb.OFF for waiter in waiters):
-            return True
+    if not order.force:
+        for _, child, _ in turn.config.relations.named(order.service, RelationKind.CHILD):
+            child_verbs = [
+                cmd.verb for cmd in deferred if isinstance(cmd, CommandGiven) and cmd.service == child
+            ]
+            waiters = turn.instances[child].pending if child in turn.instances else ()
+            if order.verb in child_verbs or any(order.verb is waiter.verb is Verb.OFF for waiter in waiters):
+                return True
     return False
 
 

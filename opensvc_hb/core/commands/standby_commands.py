@@ -160,19 +160,33 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
 def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, str]]:
     """Return the result of an order; None until the node has obeyed and all heard peers know that."""
     node = issued.node
-    standby = order_for(turn.state.standby, issued.node)
-    peer = turn.peers.get(issued.node)
-    live_peers = [p for p in turn.peers.values() if p.liveness is Liveness.ALIVE]
-    peer_heard = peer is None or peer.liveness is Liveness.ALIVE
-    if (peer_heard and standby.is_entering) or not all(p.is_openha or _has_read(turn, p) for p in live_peers):
+    standby = order_for(turn.state.standby, node)
+    live_peers = [peer for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE]
+    is_heard = node not in turn.peers or turn.peers[node].liveness is Liveness.ALIVE
+    if is_heard and standby.is_entering:
+        return None
+    if not all(peer.is_openha or _has_read(turn, peer) for peer in live_peers):
         return None
     if standby.is_standby != issued.is_standby:
         return ExitCode.REFUSED, standby.text
-    reply = f"{node} is in standby until hbmgr online {node}" if standby.is_standby else f"{node} is online"
-    reply += "" if peer_heard else "; it is not heard now, and obeys as soon as it is"
-    service_table = turn.summary().table if peer is None else () if peer.is_gone else peer.table.values()
-    if standby.is_standby and (up_names := ", ".join(e.service for e in service_table if e.state in RUNNING)):
-        return ExitCode.FAILED if peer_heard else ExitCode.UNKNOWN, f"{reply}; still active there: {up_names}"
-    if standby.is_standby and (outdated_nodes := " and ".join(p.node for p in live_peers if not p.standby)):
+    caveat = "" if is_heard else "; it is not heard now, and obeys as soon as it is"
+    if not standby.is_standby:
+        return ExitCode.DONE, f"{node} is online{caveat}"
+    reply = f"{node} is in standby until hbmgr online {node}{caveat}"
+    active_names = _active_on(turn, node)
+    if active_names:
+        exit_code = ExitCode.FAILED if is_heard else ExitCode.UNKNOWN
+        return exit_code, f"{reply}; still active there: {', '.join(active_names)}"
+    outdated_nodes = " and ".join(peer.node for peer in live_peers if not peer.standby)
+    if outdated_nodes:
         reply += f"; the program on {outdated_nodes} knows no standby, and raises alarms while {node} is off"
     return ExitCode.DONE, reply
+
+
+def _active_on(turn: Turn, node: str) -> list[str]:
+    """Return the services that this node runs, or that a peer last reported as running."""
+    peer = turn.peers.get(node)
+    if peer is not None and peer.is_gone:
+        return []
+    table = turn.summary().table if peer is None else peer.table.values()
+    return [entry.service for entry in table if entry.state in RUNNING]

@@ -21,7 +21,7 @@ from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
 from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
 from opensvc_hb.core.rules.related import RULE_SENTENCES
-from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.core.rules.situation import Rule, Verdict
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.target_sync import apply_target, frozen_by_target
 from opensvc_hb.core.storage.reservations import lost_disks
@@ -159,11 +159,10 @@ def _off_or_hold_reply(
     legacy_nodes = [peer.node for peer in turn.peers.values() if not peer.follows_targets]
     wanted = frozenset({State.FROZEN_STOP, State.FORCE_STOP}) if goal is TargetState.OFF else FROZEN | FAILED
     maybe_up = [peer.node for peer in silent_peers if goal is TargetState.OFF and _may_run_on(peer, instance)]
-    reply_notes = [
-        f"{peer.node} does not answer for it now, and "
-        + ("may run it until it does" if peer.node in maybe_up else "follows as soon as it does")
-        for peer in silent_peers
-    ]
+    reply_notes = []
+    for peer in silent_peers:
+        consequence = "may run it until it does" if peer.node in maybe_up else "follows as soon as it does"
+        reply_notes.append(f"{peer.node} does not answer for it now, and {consequence}")
     errors = []
     for node, state in states.items():
         if node in legacy_nodes and state not in UP:
@@ -219,6 +218,14 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
     if rule.id == CONSENT_RULE_ID and not instance.next_start.takeover_requested:
         turn.put(next_start.request_takeover(instance))
         return None
+    return _reply_if_blocked(turn, instance, states, rule)
+
+
+def _reply_if_blocked(
+    turn: Turn, instance: Instance, states: Mapping[str, State], rule: Rule
+) -> Optional[_Reply]:
+    """Return the refusal of `on` if a freeze or a rule keeps the service down; None if it may still start."""
+    name = instance.service
     if instance.state is State.FROZEN_STOP and not frozen_by_target(instance) and not lost_disks(instance):
         if State.STOPPED in states.values():
             return None  # another node starts the service
@@ -229,7 +236,9 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
     if rule.verdict is not Verdict.HOLD or is_transient:
         return None
     start_blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
-    reason = f"{rule.sentence} (rule {rule.id}){f': {start_blocker}' if start_blocker else ''}"
+    reason = f"{rule.sentence} (rule {rule.id})"
+    if start_blocker:
+        reason += f": {start_blocker}"
     return ExitCode.REFUSED, f"target on, but not started yet: {reason}"
 
 

@@ -75,15 +75,16 @@ def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
     journal_kind = "alarm" if event.alarm else "guardian"
     for name in event.services or ("",):
         turn.journal(name, journal_kind, event.text, "told by the guardian")
-    for name in event.services if event.alarm else ():
-        instance = turn.instances.get(name)
-        if instance is None:
-            continue
-        instance = turn.put_quiet(next_start.note_guardian_kill(instance, turn.now))
-        if not instance.verified or instance.state not in ACTIVE:
-            continue
-        if loss(turn.state, instance, turn.now) is LeaseLoss.NONE:  # else the decision table stops it
-            cancel_and_stop(turn, instance, event.text, "")
+    if event.alarm:
+        for name in event.services:
+            instance = turn.instances.get(name)
+            if instance is None:
+                continue
+            instance = turn.put_quiet(next_start.note_guardian_kill(instance, turn.now))
+            if not instance.verified or instance.state not in ACTIVE:
+                continue
+            if loss(turn.state, instance, turn.now) is LeaseLoss.NONE:  # else the decision table stops it
+                cancel_and_stop(turn, instance, event.text, "")
 
 
 def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:

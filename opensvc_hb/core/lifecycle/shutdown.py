@@ -15,7 +15,7 @@ from opensvc_hb.core.lease.self_fencing import with_stop_reason
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.model.instance import Instance, Purpose
-from opensvc_hb.core.model.node_state import OVERDUE, Liveness, Phase, Shutdown
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, Peer, Phase, Shutdown
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import CANCELLABLE, RUNNING, RUNS_OR_CHANGES, UP, State
 from opensvc_hb.core.peers import restart_promises
@@ -84,53 +84,66 @@ def advance_shutdown(turn: Turn) -> None:
         _stop_instances(turn)
     if turn.state.phase not in (Phase.RESTARTING, Phase.LEFT):
         return
-    final_sequence = turn.state.last_seq
-    assert final_sequence is not None, "a farewell is said before its acknowledgement is awaited"
-    # During the duplicate name check no beat is sent, so no acknowledgement is awaited.
-    sends_beats = turn.state.dup_check is None
-    listeners = [p for p in turn.peers.values() if sends_beats and p.liveness not in _PEER_GONE_STATES]
-    openha_peers = [peer for peer in listeners if peer.is_openha]
+    listeners = []
+    if turn.state.dup_check is None:  # during the duplicate name check no beat is sent
+        listeners = [peer for peer in turn.peers.values() if peer.liveness not in _PEER_GONE_STATES]
+    awaited = listeners
     if turn.state.phase is Phase.RESTARTING:
         # OpenHA has no restart grace period, so do not wait for such peers: a quick restart is safest.
-        listeners = [peer for peer in listeners if not peer.is_openha]
-    all_acked = all(peer.ack.sequence >= final_sequence for peer in listeners)
+        awaited = [peer for peer in listeners if not peer.is_openha]
+    deadline = turn.state.shutdown.phase_until
+    if not listeners:
+        _exit_daemon(turn, "no peer hears this node")
+    elif not awaited:
+        _exit_daemon(turn, "the C program on another node answers nothing")
+    elif _is_last_beat_known(turn, awaited):
+        _exit_daemon(turn, "acknowledged by every live peer")
+    elif deadline is not None and turn.now >= deadline:
+        _exit_daemon(turn, "not acknowledged in time")
+
+
+def _is_last_beat_known(turn: Turn, peers: list[Peer]) -> bool:
+    """Tell whether these peers have all that this daemon must tell before it exits."""
+    final_sequence = turn.state.last_seq
+    assert final_sequence is not None, "the last beat is sent before its acknowledgement is awaited"
+    if any(peer.ack.sequence < final_sequence for peer in peers):
+        return False
     if turn.state.phase is Phase.LEFT:
         # While the store is slow, beats repeat older states: the peers must also hold the final table.
-        all_acked = all_acked and all(peer.ack.table_digest == turn.previous_digest for peer in listeners)
-    if turn.state.phase is Phase.RESTARTING and listeners:
-        # A peer may lose its store and forget our restart notice, so wait until our disk slot has it too.
-        all_acked = all_acked and restart_promises.is_promise_written(turn.state, final_sequence, turn.now)
-    phase_deadline = turn.state.shutdown.phase_until
-    if not all_acked and (phase_deadline is None or turn.now < phase_deadline):
-        return
-    if not listeners:
-        text = "the C program on another node answers nothing" if openha_peers else "no peer hears this node"
-    else:
-        text = "acknowledged by every live peer" if all_acked else "not acknowledged in time"
-    is_leaving = turn.state.phase is Phase.LEFT
-    stop_kind = "LEFT" if is_leaving else "the restart"
-    still_running = _running_texts(turn) if is_leaving else []
-    if still_running:
-        has_lease = renewal.uses_lease(turn.state)
-        takeover_condition = "the lease of this one has expired" if has_lease else "it knows this one off"
-        names = ", ".join(still_running)
-        text += f"; but what has not ended here, no other node starts before {takeover_condition}: {names}"
-    outages = _outage_texts(turn) if is_leaving else []
-    text += f"; nobody takes {', '.join(outages)}" if outages else ""
-    turn.journal("", "node", "the daemon exits", f"{stop_kind}: {text}")
-    exit_code = ExitCode.FAILED if still_running else ExitCode.DONE
+        return all(peer.ack.table_digest == turn.previous_digest for peer in peers)
+    # A peer may lose its store and forget our restart notice, so wait until our disk slot has it too.
+    return restart_promises.is_promise_written(turn.state, final_sequence, turn.now)
+
+
+def _exit_daemon(turn: Turn, acknowledgement: str) -> None:
+    """Order the daemon's exit, and tell the operator what it leaves behind."""
+    exit_code = ExitCode.DONE
+    text = f"the restart: {acknowledgement}"
+    if turn.state.phase is Phase.LEFT:
+        text = f"LEFT: {acknowledgement}"
+        still_running = ", ".join(_running_texts(turn))
+        if still_running:
+            exit_code = ExitCode.FAILED
+            has_lease = renewal.uses_lease(turn.state)
+            condition = "the lease of this one has expired" if has_lease else "it knows this one off"
+            text += f"; but what has not ended here, no other node starts before {condition}: {still_running}"
+        outages = _outage_texts(turn)
+        if outages:
+            text += f"; nobody takes {', '.join(outages)}"
+    turn.journal("", "node", "the daemon exits", text)
     if turn.state.phase is Phase.RESTARTING:
         renewal.extend_for_restart(turn)
     command_id = turn.state.shutdown.command_id
-    reply = None if command_id is None else fx.Reply(command_id, exit_code, f"{stop_kind}: {text}")
-    turn.effects.append(fx.Exit(f"{stop_kind}: {text}", reply))
+    reply = None if command_id is None else fx.Reply(command_id, exit_code, text)
+    turn.effects.append(fx.Exit(text, reply))
     enter_phase(turn, Phase.EXITED, None)
 
 
 def _outage_texts(turn: Turn) -> list[str]:
     """Return the services that are stopped here and that no peer takes over, each with the reason."""
     down_names = [instance.service for instance in turn.instances.values() if instance.state is State.STOPPED]
-    return [f"{name} ({reason})" for name in down_names if (reason := outage_reason(turn.current(), name))]
+    reasons = {name: outage_reason(turn.current(), name) for name in down_names}
+    return [f"{name} ({reason})" for name, reason in reasons.items() if reason]
 
 
 def _running_texts(turn: Turn) -> list[str]:

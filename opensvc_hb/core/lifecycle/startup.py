@@ -271,9 +271,10 @@ def keep_orphans(
         config_complete = False
         orphans = {name: _left_to_peers(turn, record) for name, record in orphans.items()}
     turn.update(orphans={} if config_complete else orphans, config_is_complete=config_complete)
-    for name, record in orphans.items() if config_complete and not is_final else ():
-        if record.state in RUNNING:
-            _manage_without_file(turn, name, record)
+    if config_complete and not is_final:
+        for name, record in orphans.items():
+            if record.state in RUNNING:
+                _manage_without_file(turn, name, record)
 
 
 def _left_to_peers(turn: Turn, record: StoredInstance) -> StoredInstance:

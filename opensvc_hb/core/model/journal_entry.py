@@ -41,11 +41,14 @@ class Facts:
 NO_FACTS = Facts()
 
 
+def _optional_number(value: Optional[float]) -> Optional[float]:
+    return None if value is None else float(value)
+
+
 def parse_facts(json_fields: Mapping[str, Any]) -> Facts:
     """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
-    seconds, sent_at_s = (
-        None if (n := json_fields.get(key)) is None else float(n) for key in ("seconds", "sent_at_s")
-    )
+    seconds = _optional_number(json_fields.get("seconds"))
+    sent_at_s = _optional_number(json_fields.get("sent_at_s"))
     text_fields = {name: str(json_fields.get(name, "")) for name in _STRING_FIELDS}
     return Facts(**text_fields, seconds=seconds, sent_at_s=sent_at_s, life=int(json_fields.get("life", 0)))
 

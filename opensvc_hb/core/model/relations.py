@@ -67,9 +67,10 @@ def make_graph(stated: Mapping[str, Sequence[Relation]], hb_names: Mapping[str, 
     _break_cycles(by_name, NEEDS, cycles)
     stop_order = _break_cycles(by_name, (RelationKind.CHILD,), cycles)
     neighbours: dict[str, set[str]] = {}
-    for name, other in ((key, relation.other) for key in by_name for relation in by_name[key]):
-        neighbours.setdefault(name, set()).add(other)
-        neighbours.setdefault(other, set()).add(name)
+    for name, own_relations in by_name.items():
+        for relation in own_relations:
+            neighbours.setdefault(name, set()).add(relation.other)
+            neighbours.setdefault(relation.other, set()).add(name)
     stop_numbers = {name: index for index, name in enumerate(stop_order)}
     return RelationGraph(by_name, neighbours, cycles, stop_numbers, _tied_services(by_name))
 

@@ -125,7 +125,10 @@ def down_status(detail: str) -> ProbeStatus:
 def alarms_of(status_json: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     """Return the rid and the text of each alarm that a resource reports, whatever its status."""
     logs = {rid: str(resource.get("log", "")) for rid, resource in status_json.get("resources", {}).items()}
-    messages = [(rid, text) for rid, log_text in logs.items() for text in _log_messages(log_text)]
+    messages = []
+    for rid, log_text in logs.items():
+        for text in _log_messages(log_text):
+            messages.append((rid, text))
     return tuple((rid, text[len(ALARM_PREFIX) :]) for rid, text in messages if text.startswith(ALARM_PREFIX))
 
 

@@ -109,7 +109,9 @@ def _update_summary(old: Summary, state: NodeState) -> Summary:
     dirty = [name for name, instance in state.instances.items() if old_parts[name].instance is not instance]
     parts = dict(old_parts)
     parts.update((name, _part(state, state.instances[name], old.peer_may_ignore_targets)) for name in dirty)
-    stale = {group for name in dirty for group in old_parts[name].groups.keys() ^ parts[name].groups.keys()}
+    stale = set()
+    for name in dirty:
+        stale.update(old_parts[name].groups.keys() ^ parts[name].groups.keys())
     is_same_table = all(old_parts[name].entry == parts[name].entry for name in dirty)
     table, digest = (old.table, old.digest) if is_same_table else _table_and_digest(state, parts)
     groups = _group_members(parts, stale)

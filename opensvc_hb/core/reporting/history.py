@@ -152,7 +152,10 @@ def build_histories(timed_records: Sequence[TimedRecord]) -> dict[str, History]:
 def last_outages(by_name: Mapping[str, History], count: Optional[int] = 10) -> list[tuple[str, Outage]]:
     """Return the last moves and outages of all services, each with the service's name, the newest first."""
     live_histories = [history for history in by_name.values() if not history.is_removed]
-    all_outages = [(history.service, outage) for history in live_histories for outage in history.outages]
+    all_outages = []
+    for history in live_histories:
+        for outage in history.outages:
+            all_outages.append((history.service, outage))
     return sorted(all_outages, key=lambda named_outage: named_outage[1].begin.at_s, reverse=True)[:count]
 
 
@@ -251,7 +254,8 @@ class _ServiceTrack:
         run = self.unsure_runs.get(node)
         if run is None or self.running:
             return
-        for start in (later_run.start for later_run in self.closed):
+        for later_run in self.closed:
+            start = later_run.start
             is_takeover = start.taken_from == node and start.at_s > run.begin.at_s
             if is_takeover and (is_new_daemon or start.rule == _LEASE_TAKEOVER_RULE):
                 self.confirm_run_ended(node, start.at_s)
@@ -372,25 +376,42 @@ class HistoryBuilder:
         elif record.kind == "adopt":
             self._on_adoption(service, node, at_s, facts)
         elif facts.who:
-            service.last_order = record.reason if record.kind == "wish" else record.text
-            service.is_off = facts.part == "off" if record.kind == "wish" else service.is_off
-            ordered_at_s, reason = service.reasons.pop(facts.node, (0.0, ""))
-            service.remote_reason = f": {reason}" if reason and at_s - ordered_at_s < _SAME_EVENT_S else ""
-            service.reasons[node] = at_s, record.reason if facts.part == "switch" and not facts.node else ""
+            self._on_order(service, at_s, record)
         elif facts.after.isupper():
-            is_planned_stop = record.kind != "alarm"
-            operator_order = is_planned_stop and record.rule == "D1" and service.last_order
-            why = service.last_order if operator_order else record.reason.replace("this node", node)
-            why += service.remote_reason if why == service.last_order else ""
-            if facts.after == "STARTING":
-                if facts.seconds is not None:
-                    self._on_takeover(service, facts.node, at_s - facts.seconds)
-                service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
-            elif record.rule == "B1" and service.closed:  # the stop was refused: the service stays up
-                service.unsure_runs[node] = service.closed.pop()
-            self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned_stop), at_s)
+            self._on_own_state(service, at_s, record)
         elif facts.part and facts.after:
             self._on_resource(service, at_s, record, facts)
+
+    def _on_order(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
+        """Remember an operator's order, as the cause of the changes that follow."""
+        facts = record.facts
+        service.last_order = record.text
+        if record.kind == "wish":
+            service.last_order = record.reason
+            service.is_off = facts.part == "off"
+        # If a switch was typed on another node, only that node's journal has the operator's reason.
+        ordered_at_s, reason = service.reasons.pop(facts.node, (0.0, ""))
+        service.remote_reason = f": {reason}" if reason and at_s - ordered_at_s < _SAME_EVENT_S else ""
+        is_switch_typed_here = facts.part == "switch" and not facts.node
+        service.reasons[record.node] = (at_s, record.reason if is_switch_typed_here else "")
+
+    def _on_own_state(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
+        """Process an entry in which a node reports a new state of its own instance."""
+        facts = record.facts
+        node = record.node
+        is_planned = record.kind != "alarm"
+        why = record.reason.replace("this node", node)
+        if is_planned and record.rule == "D1" and service.last_order:
+            why = service.last_order
+        if why == service.last_order:
+            why += service.remote_reason
+        if facts.after == "STARTING":
+            if facts.seconds is not None:
+                self._on_takeover(service, facts.node, at_s - facts.seconds)
+            service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
+        elif record.rule == "B1" and service.closed:  # the stop was refused: the service stays up
+            service.unsure_runs[node] = service.closed.pop()
+        self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
 
     def _on_peer_state(self, service: _ServiceTrack, observer: str, at_s: float, facts: Facts) -> None:
         """Record a state change on a node that only another node's journal reports."""
@@ -461,14 +482,18 @@ class HistoryBuilder:
         service = self.services[name]
         all_runs = [*service.closed, *service.unsure_runs.values(), *service.running.values()]
         runs = sorted(all_runs, key=lambda run: run.begin.at_s)
-        outages = [*service.rid_outages, *(o for by_rid in service.ongoing.values() for o in by_rid.values())]
+        outages = list(service.rid_outages)
+        for outages_by_rid in service.ongoing.values():
+            outages.extend(outages_by_rid.values())
         split_brains: list[tuple[float, str]] = []
         last_index = 0  # the index of the run that ended last so far
         for index in range(1, len(runs)):
             prev_run = runs[last_index]
             run = runs[index]
             if prev_run.end is not None and prev_run.end.earliest_s <= run.begin.latest_s + _TOLERANCE_S:
-                runs[last_index], runs[index] = prev_run, run = _separate_runs(prev_run, prev_run.end, run)
+                prev_run, run = _separate_runs(prev_run, prev_run.end, run)
+                runs[last_index] = prev_run
+                runs[index] = run
                 outages.append(_outage_between(service, prev_run, run))
             elif prev_run.node != run.node:
                 loser = min(prev_run, run, key=lambda each: each.end.earliest_s if each.end else float("inf"))

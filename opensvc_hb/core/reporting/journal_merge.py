@@ -35,6 +35,14 @@ class TimedRecord(NamedTuple):
     record: JournalRecord
 
 
+class _Bound(NamedTuple):
+    """A limit of a clock's offset, which one heartbeat proves."""
+
+    at_s: float  # the time by the node's own clock
+    offset_s: float
+    is_upper: bool
+
+
 class _Boot:
     """A node's journal entries between two boots, and the offset of its clock."""
 
@@ -44,8 +52,7 @@ class _Boot:
         self.incarnations: list[int] = []  # the incarnation numbers of the daemons that ran in this boot
         # (time by the node's own clock, offset to add at that time)
         self.offsets: list[tuple[float, float]] = []
-        # (time by the node's own clock, bound of the offset, whether it is an upper bound)
-        self.bounds: list[tuple[float, float, bool]] = []
+        self.bounds: list[_Bound] = []
 
     def spans(self, at_s: float) -> bool:
         """Tell whether a reading of the node's own clock may belong to this boot."""
@@ -58,15 +65,18 @@ class _Boot:
     def fit_offsets(self, offset_s: float, is_offset_known: bool) -> None:
         """Set each hour's clock offset within its bounds; start from `offset_s` if `is_offset_known`."""
         self.offsets = [(self.records[0].at_s, offset_s)]
-        for hour in sorted({int(at_s // _HOUR_S) for at_s, _shift_s, _is_upper in self.bounds}):
-            hour_bounds = [bound for bound in self.bounds if bound[0] // _HOUR_S == hour]
-            lower_bounds = [shift_s for _at_s, shift_s, is_upper in hour_bounds if not is_upper]
-            upper = [shift_s for _at_s, shift_s, is_upper in hour_bounds if is_upper]
+        for hour in sorted({bound.at_s // _HOUR_S for bound in self.bounds}):
+            bounds = [bound for bound in self.bounds if bound.at_s // _HOUR_S == hour]
+            lowest = max((bound.offset_s for bound in bounds if not bound.is_upper), default=None)
+            highest = min((bound.offset_s for bound in bounds if bound.is_upper), default=None)
             if not is_offset_known:
-                tightest = [*([min(upper)] if upper else []), *([max(lower_bounds)] if lower_bounds else [])]
-                offset_s = sum(tightest) / len(tightest)
-            offset_s = min([max([offset_s, *lower_bounds]), *upper])
-            self.offsets.append((hour_bounds[0][0], offset_s))
+                limits = [limit for limit in (lowest, highest) if limit is not None]
+                offset_s = sum(limits) / len(limits)
+            if lowest is not None:
+                offset_s = max(offset_s, lowest)
+            if highest is not None:
+                offset_s = min(offset_s, highest)
+            self.offsets.append((bounds[0].at_s, offset_s))
             is_offset_known = True
         self.offsets = self.offsets[1:] or self.offsets
 
@@ -91,52 +101,74 @@ def parse_wall_s(iso_time: str) -> float:
         seconds = int(iso_time[11:13]) * 3600 + int(iso_time[14:16]) * 60 + float(iso_time[17:].rstrip("Z"))
     except ValueError:
         return 0.0
-    year, month = (year, month - 3) if month > 2 else (year - 1, month + 9)  # years begin in March here
+    month -= 3  # years begin in March here
+    if month < 0:
+        year -= 1
+        month += 12
     unix_days = year * 365 + year // 4 - year // 100 + year // 400 + (month * 153 + 2) // 5 + day - _EPOCH_DAY
     return unix_days * 86400 + seconds
 
 
 def merge_journals(journals: Sequence[Sequence[JournalRecord]]) -> tuple[list[TimedRecord], list[str]]:
     """Return all entries in chronological order, and a warning for each wall clock that is wrong."""
-    boots = [boot for journal in journals for boot in _split_boots(journal)]
+    boots: list[_Boot] = []
+    for journal in journals:
+        boots.extend(_split_boots(journal))
     if not boots:
         return [], []
     reference_node = boots[0].node
+    for boot in boots:
+        if boot.node == reference_node:
+            boot.offsets = [(0.0, boot.wall_offset_s())]
+    _collect_bounds(boots, reference_node)
+    skew_by_node = _fit_clocks([boot for boot in boots if boot.node != reference_node])
+    merged: list[TimedRecord] = []
+    for boot in boots:
+        merged.extend(TimedRecord(boot.align_time(record.at_s), record) for record in boot.records)
+    merged.sort(key=lambda timed_record: timed_record.at_s)  # stable: entries of one moment keep their order
+    warnings = []
+    for node, skew_s in skew_by_node.items():
+        if abs(skew_s) >= _SKEW_WARNING_S:
+            direction = "ahead" if skew_s > 0 else "behind"
+            skew_text = f"that of {node} is {abs(skew_s):.1f} s {direction}"
+            warnings.append(f"all times are by the clock of {reference_node}: {skew_text}")
+    return merged, warnings
+
+
+def _collect_bounds(boots: Sequence[_Boot], reference_node: str) -> None:
+    """Give the other nodes' boots their bounds: a heartbeat is received after it was sent."""
     boots_by_daemon: dict[tuple[str, int], list[_Boot]] = {}
     for boot in boots:
         for incarnation in boot.incarnations:
             boots_by_daemon.setdefault((boot.node, incarnation), []).append(boot)
-        if boot.node == reference_node:
-            boot.offsets = [(0.0, boot.wall_offset_s())]
-    for boot in boots:  # a heartbeat is received after it was sent, which bounds the clocks' offset
-        for record in boot.records:
-            facts = record.facts
-            if facts.sent_at_s is None:
+    for receiver in boots:
+        for record in receiver.records:
+            sent_at_s = record.facts.sent_at_s
+            if sent_at_s is None:
                 continue
-            daemons = (facts.node, facts.life), (facts.node, ANY_DAEMON)
-            sender_boots = [sender for daemon in daemons for sender in boots_by_daemon.get(daemon, ())]
-            tx_boot = next((sender for sender in sender_boots if sender.spans(facts.sent_at_s)), None)
-            if tx_boot is None or (boot.node == reference_node) is (tx_boot.node == reference_node):
+            known = boots_by_daemon.get((record.facts.node, record.facts.life), [])
+            unknown = boots_by_daemon.get((record.facts.node, ANY_DAEMON), [])
+            sender = next((boot for boot in known + unknown if boot.spans(sent_at_s)), None)
+            if sender is None or sender.node == receiver.node:
                 continue
-            if boot.node == reference_node:
-                tx_boot.bounds.append((facts.sent_at_s, boot.align_time(record.at_s) - facts.sent_at_s, True))
-            else:
-                boot.bounds.append((record.at_s, tx_boot.align_time(facts.sent_at_s) - record.at_s, False))
+            if receiver.node == reference_node:
+                offset_s = receiver.align_time(record.at_s) - sent_at_s
+                sender.bounds.append(_Bound(sent_at_s, offset_s, is_upper=True))
+            elif sender.node == reference_node:
+                offset_s = sender.align_time(sent_at_s) - record.at_s
+                receiver.bounds.append(_Bound(record.at_s, offset_s, is_upper=False))
+
+
+def _fit_clocks(boots: Sequence[_Boot]) -> dict[str, float]:
+    """Set the offsets of each boot; return how many seconds each node's wall clock is ahead."""
     skew_by_node: dict[str, float] = {}
-    # Handle boots with both bounds first: they give the wall clock's skew for the node's other boots.
-    for boot in sorted(boots, key=lambda boot: -len({is_upper for _at_s, _shift_s, is_upper in boot.bounds})):
-        if boot.node != reference_node:
-            offset_s = boot.wall_offset_s()
-            boot.fit_offsets(offset_s - skew_by_node.get(boot.node, 0.0), boot.node in skew_by_node)
-            skew_by_node[boot.node] = offset_s - boot.offsets[-1][1]
-    merged = [TimedRecord(boot.align_time(record.at_s), record) for boot in boots for record in boot.records]
-    merged.sort(key=lambda timed_record: timed_record.at_s)  # stable: entries of one moment keep their order
-    return merged, [
-        f"all times are by the clock of {reference_node}: that of {node} is {abs(shift_s):.1f} s "
-        f"{'ahead' if shift_s > 0 else 'behind'}"
-        for node, shift_s in skew_by_node.items()
-        if abs(shift_s) >= _SKEW_WARNING_S
-    ]
+    # Boots with both bounds come first: they give the wall clock's skew for the node's other boots.
+    for boot in sorted(boots, key=lambda boot: -len({bound.is_upper for bound in boot.bounds})):
+        offset_s = boot.wall_offset_s()
+        boot.fit_offsets(offset_s - skew_by_node.get(boot.node, 0.0), boot.node in skew_by_node)
+        _at_s, fitted_offset_s = boot.offsets[-1]
+        skew_by_node[boot.node] = offset_s - fitted_offset_s
+    return skew_by_node
 
 
 def _split_boots(journal: Sequence[JournalRecord]) -> list[_Boot]:

@@ -80,8 +80,9 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
         _finish_force_stop(turn, instance, action, event)
     elif action.verb is ActionVerb.VERIFY and action.purpose is not Purpose.PROBE:
         _on_stop_finished(turn, instance, action, event)
-    elif (end := instance.pending_stop.final_state) is not None and event.avail is Avail.DOWN:
-        _on_stop_finished(turn, instance, replace(action, purpose=Purpose.LEASE, success_state=end), event)
+    elif instance.pending_stop.final_state is not None and event.avail is Avail.DOWN:
+        stop = replace(action, purpose=Purpose.LEASE, success_state=instance.pending_stop.final_state)
+        _on_stop_finished(turn, instance, stop, event)
 
 
 def on_start_pending(turn: Turn, event: StartWaits) -> None:
@@ -130,32 +131,37 @@ def _verify_resources(turn: Turn, instance: Instance) -> None:
 
 def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
     instance = turn.instances.get(event.service)
-    if instance is not None and instance.verified and instance.action is None:
-        previous = instance.resources
-        if instance.health.status_unknown or instance.state is State.UNKNOWN:
-            # This report may have been made in the middle of an earlier daemon's or an operator's action. So
-            # run a verify, which waits for any such action, and believe only its result.
-            turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
-            return
-        if event.avail is Avail.DOWN and instance.state in FAILED and previous is not Avail.DOWN:
-            # No resource is up, but leftovers may be active and would need the lease, so probe for them.
-            _verify_resources(turn, instance)
-            return
-        instance = note_resources(turn, instance, event.avail)
-        if event.missing is not None and event.missing != instance.health.missing_prerequisite:
-            is_prerequisite_met = instance.health.missing_prerequisite and not event.missing
-            instance = retry.retry_sooner(instance, turn.now) if is_prerequisite_met else instance
-            instance = turn.put(instance_health.note_missing_prerequisite(instance, event.missing))
-            turn.send()
-        if event.failed is not None and _reports_change(instance, event):
-            instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
-        if previous is not instance.resources and instance.state is State.STARTED:
-            turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
-        if instance.health.force_started and event.avail is Avail.UP:
-            instance = turn.put(instance_health.note_forced_start(instance, False))
-        on_resource_report(turn, instance, event)
-    elif instance is not None and instance.action is not None and instance.action.verb in _READ_ONLY_ACTIONS:
-        on_resource_report(turn, instance, event)
+    if instance is None:
+        return
+    if instance.action is not None:
+        if instance.action.verb in _READ_ONLY_ACTIONS:
+            on_resource_report(turn, instance, event)
+        return
+    if not instance.verified:
+        return
+    previous = instance.resources
+    if instance.health.status_unknown or instance.state is State.UNKNOWN:
+        # This report may have been made in the middle of an earlier daemon's or an operator's action. So
+        # run a verify, which waits for any such action, and believe only its result.
+        turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
+        return
+    if event.avail is Avail.DOWN and instance.state in FAILED and previous is not Avail.DOWN:
+        # No resource is up, but leftovers may be active and would need the lease, so probe for them.
+        _verify_resources(turn, instance)
+        return
+    instance = note_resources(turn, instance, event.avail)
+    if event.missing is not None and event.missing != instance.health.missing_prerequisite:
+        is_prerequisite_met = instance.health.missing_prerequisite and not event.missing
+        instance = retry.retry_sooner(instance, turn.now) if is_prerequisite_met else instance
+        instance = turn.put(instance_health.note_missing_prerequisite(instance, event.missing))
+        turn.send()
+    if event.failed is not None and _reports_change(instance, event):
+        instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
+    if previous is not instance.resources and instance.state is State.STARTED:
+        turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
+    if instance.health.force_started and event.avail is Avail.UP:
+        instance = turn.put(instance_health.note_forced_start(instance, False))
+    on_resource_report(turn, instance, event)
 
 
 def needs_processing(state: NodeState, event: ResourcesReported) -> bool:

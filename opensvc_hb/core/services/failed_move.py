@@ -24,7 +24,8 @@ from opensvc_hb.core.turn import Turn, change_state
 from opensvc_hb.core.writers import next_start, pending_stop
 from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
 
-STOP_RETRY_S, TRY_GAP_S = 15.0, 2.0  # how long a failed stop is tried again, and the pause before each try
+STOP_RETRY_S = 15.0  # how long a failed stop is tried again
+TRY_GAP_S = 2.0  # the pause before each try
 
 RULES = {
     "B1": "something would keep it busy, so nothing was stopped",
@@ -69,15 +70,23 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
     is_contested = any(_peer_may_run(turn, instance, peer) for peer in rivals(state, instance))
     if not is_target_on or cannot_start or must_leave or is_contested:
         return False
+    _start_here_again(turn, instance, detail)
+    return True
+
+
+def _start_here_again(turn: Turn, instance: Instance, detail: str) -> None:
+    """Give up the move, and start what its stop has taken down. A node that was leaving stays."""
+    name = instance.service
+    service = turn.config.services[name]
     if turn.is_stopping:
-        leave = Waiter(state.shutdown.command_id or 0, Verb.SWITCH)  # reply as to a failed switch
+        leave = Waiter(turn.state.shutdown.command_id or 0, Verb.SWITCH)  # reply as to a failed switch
         instance = replace(instance, pending=(*instance.pending, leave))
         shutdown.enter_phase(turn, Phase.RUNNING, None)
     waiting = _revert_to_started(turn, instance, "B3", detail)
     instance = next_start.request_retry(turn.instances[name])
-    instance, by = replace(instance, pending=(*instance.pending, *waiting)), begin_by(turn, instance)
-    turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, by)
-    return True
+    deadline = begin_by(turn, instance)
+    instance = replace(instance, pending=(*instance.pending, *waiting))
+    turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, deadline)
 
 
 def call_off(turn: Turn, instance: Instance, reason: str) -> None:

@@ -68,7 +68,11 @@ def _likely_takeovers(turn: Turn, silent_nodes: AbstractSet[str]) -> Sequence[st
         return ()
     if silent_nodes:
         return turn.summary().idle
-    stopping_names = {n for p in turn.peers.values() for n, e in p.table.items() if e.state is State.STOPPING}
+    stopping_names = set()
+    for p in turn.peers.values():
+        for n, e in p.table.items():
+            if e.state is State.STOPPING:
+                stopping_names.add(n)
     return sorted(stopping_names.intersection(turn.instances)) if stopping_names else ()
 
 

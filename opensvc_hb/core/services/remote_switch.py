@@ -110,7 +110,8 @@ def process_switch_requests(turn: Turn, name: str) -> None:
 def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     name = instance.service
     peer_entry = peer.table[instance.service]
-    epoch, to_node, who, *_ = (*peer_entry.switch_request.split(" ", 2), "", "")
+    epoch, _, rest = peer_entry.switch_request.partition(" ")
+    to_node, _, who = rest.partition(" ")
     is_same_epoch = instance.state is State.STARTED and epoch == str(instance.epoch)
     is_answered = dict(instance.switchover.answered).get(peer.node) == peer_entry.state_sequence
     if not is_same_epoch or is_answered or not to_node:

@@ -265,7 +265,8 @@ def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule:
     attempt_text = f"{len(restart_times) + 1}/{resource.restart_count_max}"
     status_text = record.status.value
     if record.status is ProbeStatus.STOPPED:
-        attempt_text, record = "1/1", replace(record, status=None)  # a clean stop uses up no restart
+        attempt_text = "1/1"
+        record = replace(record, status=None)  # a clean stop uses up no restart
     else:
         record = replace(record, status=None, restarts=(*restart_times, turn.now))  # the last probe is stale
     message = f"{resource.rid} is {status_text}{_detail_suffix(record)}: restart {attempt_text}"

@@ -31,7 +31,8 @@ def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional
     if state.config.node in switch_targets:
         return None
     nodes = ranked_nodes(state, (service.name,))
-    ahead = [peer for node in nodes[: nodes.index(state.config.node)] for peer in peers if peer.node == node]
+    peer_by_node = {peer.node: peer for peer in peers}
+    ahead = [peer_by_node[node] for node in nodes[: nodes.index(state.config.node)] if node in peer_by_node]
     timed_out_nodes = {node for node, deadline in instance.next_start.waits_for if deadline <= now}
     target_peers = [peer for peer in peers if peer.node in switch_targets]
     for peer in (*target_peers, *ahead):

@@ -151,32 +151,36 @@ def track_switchover(turn: Turn, name: str) -> None:
         switchover = replace(instance.switchover, to=_next_node(turn, name))
         instance = turn.put(replace(instance, switchover=switchover))
         target_peer = turn.peers.get(instance.switchover.to)
-    is_move_late = has_timed_out(instance, turn.now)
     member_failure = group_failure(turn.current(), instance)
     if instance.state is not State.UNKNOWN and not has_released(instance):
         _end_move(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif member_failure:
         _end_move(turn, instance, ExitCode.FAILED, member_failure)
     elif running_nodes:
-        if all(
-            nodes_in(turn.current(), member.service) for member in _other_members(turn.current(), instance)
-        ):
+        members = _other_members(turn.current(), instance)
+        if all(nodes_in(turn.current(), member.service) for member in members):
             _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
     elif target_peer is None:
         _end_move(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
-    elif target_peer.table[name].state is State.START_FAILED:
+    else:
+        _end_if_target_fails(turn, instance, target_peer)
+
+
+def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> None:
+    """End a hand-over if the target's start has failed, has become impossible, or does not begin in time."""
+    name = instance.service
+    state = target_peer.table[name].state
+    if state is State.START_FAILED:
         reply_text = f"its start failed on {target_peer.node}: see hbmgr events there"
         if is_clean_on_peer(target_peer, name):
             reply_text += "; it comes back here"
         else:
             reply_text += "; something of it may still be up there, so that it does not come back by itself"
         _end_move(turn, instance, ExitCode.FAILED, reply_text)
-    elif target_peer.table[name].state in PERMISSIVE and not could_take(
-        turn.current(), name, target_peer.node, even_unfit=True
-    ):
+    elif state in PERMISSIVE and not could_take(turn.current(), name, target_peer.node, even_unfit=True):
         refusal_text = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
         _end_move(turn, instance, ExitCode.FAILED, f"{refusal_text}; it comes back here")
-    elif is_move_late and target_peer.table[name].state is not State.STARTING:
+    elif has_timed_out(instance, turn.now) and state is not State.STARTING:
         _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} did not start it in time")
 
 

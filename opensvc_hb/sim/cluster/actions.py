@@ -302,10 +302,19 @@ class Runner:
         if ran:
             self._apply_outcome(service, verb, outcome)
             by_guardian = verb is ActionVerb.STOP and outcome is ActionResult.DONE and action.run_id is None
-            (self.stopped.add if by_guardian else self.stopped.discard)(service)
+            if by_guardian:
+                self.stopped.add(service)
+            else:
+                self.stopped.discard(service)
             action.is_running = False
             if verb is ActionVerb.START and outcome is ActionResult.DONE and self._schedule_readiness(action):
                 return
+        self._report(action, outcome, detail, ran)
+
+    def _report(self, action: Action, outcome: ActionResult, detail: str, ran: bool) -> None:
+        """Remove an action that has ended, and report it with the status of its service."""
+        service = action.request.service
+        verb = action.request.verb
         action.has_ended = True
         self.actions.remove(action)
         status = 0 if outcome is ActionResult.DONE else 1
@@ -318,7 +327,10 @@ class Runner:
         ran_to_end = (ran or action.waits) and detail not in (KILLED_TEXT, CANCELLED_TEXT)
         if ran_to_end and verb in CHANGING_VERBS and action.run_id is not None:
             has_failed = outcome is not ActionResult.DONE or avail in _FAILURE_AVAILS_BY_VERB.get(verb, ())
-            (self.failed.add if has_failed else self.failed.discard)(service)
+            if has_failed:
+                self.failed.add(service)
+            else:
+                self.failed.discard(service)
         event = ActionFinished(service, action.request.action_id, verb, outcome, avail, status, detail)
         self.finished(action, event)
 

@@ -148,7 +148,8 @@ class SimExecutor:
         return min(takes_s, STORE_WAIT_S)
 
     def _write(self, node: str, host: Host, pending_write: tuple[int, Stored]) -> None:
-        host.writing, host.next_write = pending_write, None  # a newer record replaces one that waits
+        host.writing = pending_write
+        host.next_write = None  # a newer record replaces one that waits
         write_s = host.store.takes_s
         if write_s > 0:
             self._sim.timeline.after(write_s, self._on_stored, node, host.run_id, write_s > STORE_WAIT_S)

@@ -37,7 +37,8 @@ from opensvc_hb.sim.invariants.targets import RUNNING_STATES, check_targets, kno
 
 LOG_TAIL_LINES = 60
 AWAKE_S = 1.0  # a daemon that has been awake this long has had time to act
-LIVELOCK_WINDOW_S, LOOP_STEPS = 0.001, 2000  # more steps than this within this many seconds mean a livelock
+LIVELOCK_WINDOW_S = 0.001
+LOOP_STEPS = 2000  # more steps than this within the window mean a livelock
 
 ONE_INSTANCE = "two instances"  # the name of the main invariant: no service runs on two nodes
 
@@ -210,6 +211,44 @@ class Checker:
         self._check_time_advances()
         commanded = self._check_effect_order(node, core_state, effects)
         self.replies.check(node, effects)
+        self._check_actions(node, core_state, last_state, effects, commanded)
+        if last_state is not None and commanded:
+            self._check_stop_cancels(node, last_state, effects)
+            self._check_freeze_stop(node, core_state, effects)
+            self.replies.check_switch_has_target(node, core_state, effects)
+            self.replies.check_start_intent_rate(core_state, effects)
+        if last_state is not None and core_state.instances is not last_state.instances:
+            for name, instance in core_state.instances.items():
+                old_instance = last_state.instances.get(name)
+                if (
+                    old_instance is not None
+                    and old_instance.state is not instance.state
+                    and name not in commanded
+                ):
+                    self._check_freeze_kept(name, old_instance, instance)
+        self._check_standby(node, core_state)
+        if last_state is not None and core_state.config.relations.neighbours:
+            check_relations(last_state, core_state, effects, self.must)
+        self._last_states[node] = (host.run_id, core_state)
+        self._failback_checker.check(node, core_state)
+        if core_state.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
+            check_targets(node, core_state, self.must)
+        for error_text in self.world.replicas.errors:
+            self.must(False, error_text, "copies")
+        if self.calm_since is not None:
+            self._takeover_checker.check(node, core_state, self.calm_since, self.late_s)
+            self._disk_checker.check(node, core_state, self.calm_since)
+            self._move_checker.check(node, core_state, effects, self.calm_since)
+
+    def _check_actions(
+        self,
+        node: str,
+        core_state: NodeState,
+        last_state: Optional[NodeState],
+        effects: tuple[fx.Effect, ...],
+        commanded: list[str],
+    ) -> None:
+        """Check each start, stop, restart, fencing and reset that a step has ordered."""
         for effect in effects:
             if isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START:
                 assert last_state is not None, "a daemon's first step starts nothing"
@@ -226,36 +265,24 @@ class Checker:
                 self.must(knows_peer, error_message, "shot back")
             elif isinstance(effect, fx.ResetNode) and effect.service:
                 self._check_move(node, core_state, effect.service)
-        if last_state is not None and commanded:
-            self._check_stop_cancels(node, last_state, effects)
-            self._check_freeze_stop(node, core_state, effects)
-            self.replies.check_switch_has_target(node, core_state, effects)
-            self.replies.check_start_intent_rate(core_state, effects)
-        if last_state is not None and core_state.instances is not last_state.instances:
-            for name, instance in core_state.instances.items():
-                old_inst = last_state.instances.get(name)
-                if old_inst is not None and old_inst.state is not instance.state and name not in commanded:
-                    self._check_freeze_kept(name, old_inst, instance)
+
+    def _check_standby(self, node: str, core_state: NodeState) -> None:
+        """Check that a node keeps its standby order, and that its services leave."""
         order = order_for(core_state.standby, node)
-        stored_order = order_for(host.stored.standby, node)
+        stored_order = order_for(self.world.hosts[node].stored.standby, node)
         self.must(order >= stored_order, f"{node} has lost {stored_order}", "standby forgotten")
         peers_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core_state.peers.values())
-        for name, inst in core_state.instances.items() if order.is_entering and peers_known else ():
-            stays = core_state.phase is Phase.RUNNING and inst.state is State.STARTED and inst.action is None
-            goes = inst.move is not None and (inst.move.to != "" or not inst.move.rule_id.startswith("Y"))
-            self.must(goes or not stays, f"{name} stays on {node}", "standby stalls")
-        if last_state is not None and core_state.config.relations.neighbours:
-            check_relations(last_state, core_state, effects, self.must)
-        self._last_states[node] = (host.run_id, core_state)
-        self._failback_checker.check(node, core_state)
-        if core_state.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
-            check_targets(node, core_state, self.must)
-        for error_text in self.world.replicas.errors:
-            self.must(False, error_text, "copies")
-        if self.calm_since is not None:
-            self._takeover_checker.check(node, core_state, self.calm_since, self.late_s)
-            self._disk_checker.check(node, core_state, self.calm_since)
-            self._move_checker.check(node, core_state, effects, self.calm_since)
+        if order.is_entering and peers_known:
+            for name, instance in core_state.instances.items():
+                stays = (
+                    core_state.phase is Phase.RUNNING
+                    and instance.state is State.STARTED
+                    and instance.action is None
+                )
+                goes = instance.move is not None and (
+                    instance.move.to != "" or not instance.move.rule_id.startswith("Y")
+                )
+                self.must(goes or not stays, f"{name} stays on {node}", "standby stalls")
 
     def _check_time_advances(self) -> None:
         """Check that the core does not set its timer to the present moment again and again."""
@@ -412,7 +439,11 @@ class Checker:
         monitoring = core.config.services[name].monitoring
         move_window_s = monitoring.move_window_s / RATE_RATIO_MAX
         nodes = [node, *(peer.node for peer in takers)]
-        stamps = [at for mover in nodes for service, at in self._move_times.get(mover, ()) if service == name]
+        stamps = []
+        for mover in nodes:
+            for service, at in self._move_times.get(mover, ()):
+                if service == name:
+                    stamps.append(at)
         count = sum(self.world.now - at < move_window_s for at in stamps)
         self.must(count < monitoring.moves_max, f"{error_head} for the {count + 1}. time", "moved too often")
         host = self.world.hosts[node]

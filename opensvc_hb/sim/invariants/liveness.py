@@ -67,10 +67,12 @@ class LivenessPhase:
         """End the faults, and check that all services recover, if necessary with operators' help."""
         # If the fault script changed timeouts (`timeouts_changed`), they are set back on all nodes.
         self._do("calm")
-        for node in self._spec.node_names if self._spec.has_twins else ():
-            self._do(f"copy-off {node}")
-        for node in self._spec.node_names if timeouts_changed else ():
-            self._do(f"timeout {node} {self._spec.longest_timeout_s:.4f}")
+        if self._spec.has_twins:
+            for node in self._spec.node_names:
+                self._do(f"copy-off {node}")
+        if timeouts_changed:
+            for node in self._spec.node_names:
+                self._do(f"timeout {node} {self._spec.longest_timeout_s:.4f}")
         for node in self._spec.node_names:
             services = self._world.hosts[node].config.services
             svc_nodes = {name: service.nodes for name, service in services.items()}
@@ -187,22 +189,29 @@ class LivenessPhase:
                 instance = host.core.instances.get(name)
                 if instance is None:
                     return f"{node} does not know {name}"
-                action = instance.action
-                # A probe does not count as an action here: probes repeat while resources stay active.
-                is_acting = action is not None and action.purpose is not Purpose.PROBE
-                if is_acting or instance.state in TRANSITIONAL:
-                    return f"{name} is {instance.state.name} on {node}, for ever"
-                if instance.move is not None and instance.move.to:
-                    return f"the moves of {name} do not end: {instance.move.text}"
-                is_check_failing = self._spec.check_s and (node, name) in self._world.faults.unfit
-                if is_check_failing and instance.move is None and instance.holding_rule_id == "O1":
-                    return f"{name} stays on {node}, where its check fails, without a reason"
+                problem = self._instance_problem(node, instance)
+                if problem is not None:
+                    return problem
         problems = (self._service_problem(name, after_operators) for name in self._spec.service_names)
         cores = {node: host.core for node, host in self._nodes().items() if host.core is not None}
         problem = next(filter(None, problems), None)
         if problem is None and (self._spec.check_s or self._spec.relations):
             return group_problem(self._spec, self._world, cores)
         return problem
+
+    def _instance_problem(self, node: str, instance: Instance) -> Optional[str]:
+        """Return a problem if an instance has not come to rest, or rests where it must not."""
+        name = instance.service
+        # A probe does not count as an action here: probes repeat while resources stay active.
+        is_acting = instance.action is not None and instance.action.purpose is not Purpose.PROBE
+        if is_acting or instance.state in TRANSITIONAL:
+            return f"{name} is {instance.state.name} on {node}, for ever"
+        if instance.move is not None and instance.move.to:
+            return f"the moves of {name} do not end: {instance.move.text}"
+        is_check_failing = self._spec.check_s and (node, name) in self._world.faults.unfit
+        if is_check_failing and instance.move is None and instance.holding_rule_id == "O1":
+            return f"{name} stays on {node}, where its check fails, without a reason"
+        return None
 
     def _service_problem(self, name: str, after_operators: bool) -> Optional[str]:
         """Return a problem unless the service is up on one node, or is down for an accepted reason."""

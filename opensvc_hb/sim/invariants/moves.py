@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import product
 from typing import Callable, Sequence
 
 from opensvc_hb.core.model import effects as fx
@@ -32,19 +31,12 @@ class MoveChecker:
         now = self._world.now
         services = core.config.services
         self._note_failed_checks(node, core)
-        for key in product([node], [name for name in services if services[name].failback_s], core.peers):
-            if could_take(core, *key[1:]):
-                self._able_since.setdefault(key, now)
-            else:
-                self._able_since.pop(key, None)
-                self._unready.add(key)
-            if any(
-                failed_check(core, member, key[2]) for member in core.config.relations.tied.get(key[1], ())
-            ):
-                self._unready.add(key)  # the node was unfit for the service's group
-            if core.instances[key[1]].state in PERMISSIVE:
-                self._unready.discard(key)
-        for log in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> STOPPING")):
+        for name, service in services.items():
+            if service.failback_s:
+                self._note_readiness(node, core, name)
+        for log in effects:
+            if not (isinstance(log, fx.Journal) and log.text.endswith("-> STOPPING")):
+                continue
             name = log.service
             to_node = core.instances[log.service].switchover.to
             error_message = f"{node} moves {name} to {to_node} by {log.rule}"
@@ -82,6 +74,20 @@ class MoveChecker:
         age_s = core.step_at - check_round.requested_at
         asked_at = self._world.now - RATE_RATIO_MAX * min(age_s, 2 * core.config.check_limit_s(name))
         return self._passed_at.get((node, name), -1.0) >= asked_at
+
+    def _note_readiness(self, node: str, core: NodeState, name: str) -> None:
+        """Record since when each peer could take a service, and whether it was unready during this run."""
+        for peer in core.peers:
+            key = (node, name, peer)
+            if could_take(core, name, peer):
+                self._able_since.setdefault(key, self._world.now)
+            else:
+                self._able_since.pop(key, None)
+                self._unready.add(key)
+            if any(failed_check(core, member, peer) for member in core.config.relations.tied.get(name, ())):
+                self._unready.add(key)  # the node was unfit for the service's group
+            if core.instances[name].state in PERMISSIVE:
+                self._unready.discard(key)
 
     def _note_failed_checks(self, node: str, core: NodeState) -> None:
         """Record since when a failure is true; a node knows only the result of a check's last run."""

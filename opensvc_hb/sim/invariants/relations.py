@@ -22,7 +22,8 @@ def unmet_here(core: NodeState, name: str) -> list[Relation]:
         if kind is RelationKind.APART:
             failed_cleanly = local is State.START_FAILED and core.instances[svcname].resources is Avail.DOWN
             is_met = local is None or local in PERMISSIVE or failed_cleanly
-        unmet_list += [] if is_met else [relation]
+        if not is_met:
+            unmet_list.append(relation)
     return unmet_list
 
 
@@ -38,27 +39,38 @@ def check_relations(
     old: NodeState, core: NodeState, effects: Sequence[fx.Effect], must: Callable[[bool, str, str], None]
 ) -> None:
     """Check the starts, the stops and the moves of one step."""
-    relation_graph = core.config.relations
     node = core.config.node
     logged_rules = {(entry.service, entry.rule) for entry in effects if isinstance(entry, fx.Journal)}
-    stopping_svcs = {name for name, instance in core.instances.items() if instance.state is State.STOPPING}
+    stopping = {name for name, instance in core.instances.items() if instance.state is State.STOPPING}
     are_stops_queued = core.summary is not None and core.summary.queued_stops and core.lease.is_expired
     must(not are_stops_queued, f"{node} delays a stop without a lease", "late stop")
-    for name, switchover in ((name, core.instances[name].switchover) for name in stopping_svcs):
+    for name in stopping:
+        switchover = core.instances[name].switchover
         if {(name, "R7"), (name, "R8"), (name, "R11")} & logged_rules and switchover.to:
             is_target_idle = core.peers[switchover.to].state_of(name) is State.STOPPED
             must(is_target_idle, f"{node} stops {name}, which {switchover.to} cannot take", "stopped in vain")
-    for act in (effect for effect in effects if isinstance(effect, fx.RunAction)):
+    for act in effects:
+        if not isinstance(act, fx.RunAction):
+            continue
         name = act.service
         instance = core.instances[act.service]
-        old_inst = old.instances.get(act.service)
-        if act.verb is ActionVerb.START and instance.state is State.STARTING and old_inst is not None:
+        old_instance = old.instances.get(act.service)
+        if act.verb is ActionVerb.START and instance.state is State.STARTING and old_instance is not None:
             unmet = set(unmet_here(core, name)) & set(unmet_here(old, name))
             unmet -= _met_in_between(old, unmet, effects[effects.index(act) :])
-            is_forced = (name, "R9") in logged_rules or old_inst.next_start.ignores_relations
+            is_forced = (name, "R9") in logged_rules or old_instance.next_start.ignores_relations
             must(is_forced or not unmet, f"{node} starts {name} against {unmet}", "against a relation")
         elif act.verb is ActionVerb.STOP and instance.since == core.step_at and not core.lease.is_expired:
-            early = {child for _, child, _ in relation_graph.named(name, RelationKind.CHILD)} & stopping_svcs
-            is_planned = instance.action is not None and instance.action.purpose in PLANNED_STOPS
-            dual_run = any(peer.state_of(name) in {*UP, State.STARTING} for peer in core.peers.values())
-            must(not early or not is_planned or dual_run, f"{node} stops {name} before {early}", "stop order")
+            _check_stop_order(core, name, stopping, must)
+
+
+def _check_stop_order(
+    core: NodeState, name: str, stopping: set[str], must: Callable[[bool, str, str], None]
+) -> None:
+    """Check that a planned stop begins only after the stops of the children have ended."""
+    node = core.config.node
+    instance = core.instances[name]
+    early = {child for _, child, _ in core.config.relations.named(name, RelationKind.CHILD)} & stopping
+    is_planned = instance.action is not None and instance.action.purpose in PLANNED_STOPS
+    dual_run = any(peer.state_of(name) in {*UP, State.STARTING} for peer in core.peers.values())
+    must(not early or not is_planned or dual_run, f"{node} stops {name} before {early}", "stop order")

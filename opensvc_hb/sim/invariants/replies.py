@@ -30,7 +30,9 @@ class ReplyChecker:
 
     def check(self, node: str, effects: tuple[fx.Effect, ...]) -> None:
         daemon_key = (node, self._world.hosts[node].run_id)
-        for reply in (effect for effect in effects if isinstance(effect, fx.Reply)):
+        for reply in effects:
+            if not isinstance(reply, fx.Reply):
+                continue
             answered_ids = self._answered_command_ids.get(daemon_key, frozenset())
             is_first_reply = reply.command_id not in answered_ids
             self._require(is_first_reply, f"{node} answers once more: {reply.text}", "answered twice")
@@ -56,7 +58,9 @@ class ReplyChecker:
 
     def check_start_intent_rate(self, core_state: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that a service with more than two nodes is not offered too often within one timeout."""
-        for entry in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> START_READY")):
+        for entry in effects:
+            if not (isinstance(entry, fx.Journal) and entry.text.endswith("-> START_READY")):
+                continue
             if len(core_state.config.services[entry.service].nodes) > 2:
                 window_start = self._world.now - core_state.config.longest_timeout_s
                 intent_times = [at for at in self._intent_times.get(entry.service, ()) if at > window_start]

@@ -36,12 +36,22 @@ class ReservationChecker:
         """Check a node that has just made a step."""
         # `fault_free_since`: the true time of the last fault or command.
         world = self._world
-        reservations = world.reservations
         host = world.hosts[node]
         unprobed_keys = [(node, name) for name, instance in core.instances.items() if not instance.verified]
         self._probing_until.update(dict.fromkeys(unprobed_keys, world.now))
         if core.phase not in (Phase.VERIFYING, Phase.RUNNING) or host.is_busy:
             return
+        self._check_stops(node, core)
+        if core.phase is Phase.VERIFYING:
+            return
+        self._check_returns(node, core)
+        self._check_handovers(core, fault_free_since)
+
+    def _check_stops(self, node: str, core: NodeState) -> None:
+        """Check that a service stops soon after its disks were taken."""
+        world = self._world
+        reservations = world.reservations
+        host = world.hosts[node]
         for (losing_node, service), (lost_at, epoch) in reservations.disks_lost_at.items():
             instance = core.instances.get(service) if losing_node == node else None
             if instance is None or instance.epoch != epoch or instance.state not in HAS_DISKS:
@@ -51,8 +61,12 @@ class ReservationChecker:
             is_stopping = instance.action is not None and instance.pending_stop.cancelled_for is not None
             message = f"{node} goes on with {service}, whose disks another node has"
             self._must(overdue_s < 0 or is_stopping, message, "runs without its disks")
-        if core.phase is Phase.VERIFYING:
-            return
+
+    def _check_returns(self, node: str, core: NodeState) -> None:
+        """Check that a freeze for lost disks ends with its reason."""
+        world = self._world
+        reservations = world.reservations
+        host = world.hosts[node]
         for name, instance in core.instances.items():
             if not lost_disks(instance) or instance.action is not None:
                 self._frozen_since.pop((node, name), None)
@@ -68,6 +82,11 @@ class ReservationChecker:
             unreserved_s = world.now - max(unreserved_since, host.woke_at, frozen_since)
             is_long_free = unreserved_s > 2 * world.settings.watch_s + DETECTION_GRACE_S
             self._must(not is_long_free, f"{error_prefix} nobody keeps from its disks", "stays away in vain")
+
+    def _check_handovers(self, core: NodeState, fault_free_since: float) -> None:
+        """Check that disks do not change hands without end."""
+        world = self._world
+        reservations = world.reservations
         handovers_max = len(core.config.nodes)  # allow one per other node, plus one for a boot
         for service, handover_times in reservations.handover_times.items():
             handover_count = sum(at > fault_free_since for at in handover_times)

@@ -44,22 +44,25 @@ class TakeoverChecker:
         if any(_may_run_anything(peer) for peer in core.peers.values()):
             return
         late_by = {name: self._late_by_s(node, core, calm_since, late_s, host) for name, host in off.items()}
-        for name, instance in core.instances.items():
-            service = core.config.services[name]
-            other_nodes = [other for other in service.nodes if other != node]
-            delays = [late_by.get(other) for other in other_nodes]
-            if not other_nodes or None in delays or obstacle(service, instance):
-                continue
-            if service.relations or instance.switchover.until is not None:
-                continue  # such services are checked elsewhere, as are those in a switch
-            is_waiting = instance.state is State.STOPPED and instance.verified and instance.action is None
-            is_waiting = is_waiting and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
-            is_pinned = any(is_pinned_to_peer(core, core.peers[other], name) for other in other_nodes)
-            if is_waiting and not is_pinned and name not in self._world.reservations.steal_delays_s:
-                message = (
-                    f"{node} has not taken {name} {min(s for s in delays if s is not None):.1f} s too late"
-                )
-                self._require(False, message, "no takeover")
+        overdue_s = {name: seconds for name, seconds in late_by.items() if seconds is not None}
+        for name in core.instances:
+            others = [other for other in core.config.services[name].nodes if other != node]
+            if others and overdue_s.keys() >= set(others) and self._could_start(core, name, others):
+                seconds = min(overdue_s[other] for other in others)
+                self._require(False, f"{node} has not taken {name} {seconds:.1f} s too late", "no takeover")
+
+    def _could_start(self, core: NodeState, name: str, other_nodes: list[str]) -> bool:
+        """Tell whether an instance has been idle for a while, and nothing excuses that."""
+        instance = core.instances[name]
+        service = core.config.services[name]
+        if obstacle(service, instance) or name in self._world.reservations.steal_delays_s:
+            return False
+        if service.relations or instance.switchover.until is not None:
+            return False  # such services are checked elsewhere, as are those in a switch
+        if any(is_pinned_to_peer(core, core.peers[other], name) for other in other_nodes):
+            return False
+        is_idle = instance.state is State.STOPPED and instance.verified and instance.action is None
+        return is_idle and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
 
     def _late_by_s(
         self, node: str, core: NodeState, stable_since: float, beat_delay_s: float, victim: Host

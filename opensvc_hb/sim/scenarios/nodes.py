@@ -90,7 +90,10 @@ class NodeScenarios:
         link_kinds = [kind for kind in self._link_kinds()[1:] if kind != "dio"]
         other_nodes = [name for name in self.spec.node_names if name != node]
         other_nodes = other_nodes if self.cuts_all else [self.other(node)]
-        paths = [f"{kind} {node}<>{other_node}" for other_node in other_nodes for kind in link_kinds]
+        paths = []
+        for other_node in other_nodes:
+            for kind in link_kinds:
+                paths.append(f"{kind} {node}<>{other_node}")
         prefix = f"+{cut_at_s:.4f} " if cut_at_s else ""
         return [*(f"{prefix}cut {path}" for path in paths), *(f"+{heal_s:.4f} heal {path}" for path in paths)]
 

@@ -17,7 +17,9 @@ from opensvc_hb.sim.scenarios.placement import PlacementScenarios, with_groups, 
 from opensvc_hb.sim.scenarios.reloads import MAX_TIMEOUT_FACTOR, MIN_TIMEOUT_FACTOR, split_delay
 from opensvc_hb.sim.scenarios.script import ScriptLine
 
-RATE_MIN, RATE_MAX = 0.977, 1.024  # range of clock speeds: within the 5 % that the lease tolerates
+# The range of clock speeds: within the 5 % that the lease tolerates.
+RATE_MIN = 0.977
+RATE_MAX = 1.024
 
 KILL_SHARE = 0.03  # a kill takes effect within this fraction of the timeout
 
@@ -66,6 +68,8 @@ class Profile(enum.Enum):
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
 Scenario = Callable[[str], list[str]]
+
+_Pool = list[tuple[Scenario, float]]  # scenarios, each with its weight
 
 
 # For each profile, the share of clusters without a lease.
@@ -120,8 +124,9 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     is_fenced = profile is Profile.FENCES
     judged = has_lease or is_fenced or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
     clock_rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
+    seed = random.getrandbits(32)
     spec = Spec(
-        seed=(seed := random.getrandbits(32)),
+        seed=seed,
         nodes=nodes,
         links=link_str,
         uneven=random.choice([0.5, 1.5]) if has_lease and random.random() < 0.1 and nodes == 2 else 1.0,
@@ -146,11 +151,16 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         has_others_begin=seed % 4 == 0,
         fence_s=round(max_timeout_s * random.choice([0.1, 0.5, 2.0]), 3) if is_fenced else 0.0,
     )
-    if is_fenced:
+    return _with_profile(spec, profile, max_timeout_s, random)
+
+
+def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Random) -> Spec:
+    """Return the spec with the settings that only this profile has."""
+    if profile is Profile.FENCES:
         # Fencing must be quicker than a boot: else each order would hit a node that has just come back.
         reboot_time_s = spec.reboot_s + spec.fence_s + 1.2 * max_timeout_s
         # The devices are quicker than `fence_delay` in some runs, and slower in the others.
-        fence_delay_s = round(spec.fence_s * [0.0, 0.5, 1.0, 4.0][seed // 4 % 4], 3)
+        fence_delay_s = round(spec.fence_s * [0.0, 0.5, 1.0, 4.0][spec.seed // 4 % 4], 3)
         return replace(spec, reboot_s=round(reboot_time_s, 3), fence_delay_s=fence_delay_s)
     if profile is Profile.CLONES:
         return replace(spec, has_twins=True)
@@ -236,24 +246,26 @@ def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
     return sorted(schedule, key=lambda script_line: script_line.at)
 
 
-def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tuple[Scenario, float]]:
+def _may_cut_links(spec: Spec) -> bool:
+    """Tell whether a cut is fair: the cluster has a guard against it, or double runs are not judged."""
+    return spec.uses_lease or not spec.judged or bool(spec.fence_s)
+
+
+def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
     """Return the scenarios that a run may use, with weights; most runs get only a subset."""
     spec = cases.spec
-    random = cases.random
-    uses_lease = spec.uses_lease
-    forbid_double_run = spec.judged
-    may_cut_links = uses_lease or not forbid_double_run or bool(spec.fence_s)
-    pool: list[tuple[Scenario, float]] = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
+    pool: _Pool = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
     pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
     pool.append((cases.service_dies, 0.3))
-    pool += [(cases.configured, 1.0)] if spec.later else []
+    if spec.later:
+        pool += [(cases.configured, 1.0)]
     if profile is Profile.EARS:
         pool += [(cases.daemon_killed, 1.0), (cases.deaf, 4.0), (cases.wrong_key, 2.0)]
         return [*pool, (cases.recorded, 1.0), (cases.copy_heard, 1.0)]
     if profile is Profile.CLONES:
         pool += [(cases.copied, 3.0), (cases.both_cloned, 1.0), (cases.copied_while_busy, 3.0)]
         pool += [(cases.daemon_killed, 1.0)]
-        if uses_lease:
+        if cases.spec.uses_lease:
             pool += [(cases.cut, 1.0), (cases.isolated, 1.5), (cases.crash, 1.0), (cases.disk, 1.0)]
         return pool
     if profile is Profile.SUSPENDED:
@@ -277,58 +289,32 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         return pool
     if profile is Profile.SILENCES:
         pool = [(cases.nothing, 6.0), (cases.operator, 0.5), (cases.restart, 0.3), (cases.action, 0.5)]
-        return [*pool, (cases.late_fault, 4.0), (cases.almost_silent, 1.0)] if may_cut_links else pool
-    if may_cut_links or profile is Profile.QUIET:
+        return (
+            [*pool, (cases.late_fault, 4.0), (cases.almost_silent, 1.0)]
+            if _may_cut_links(cases.spec)
+            else pool
+        )
+    if _may_cut_links(cases.spec) or profile is Profile.QUIET:
         pool += [(cases.daemon_killed, 1.2), (cases.daemon_paused, 1.5), (cases.asleep_while_offering, 2.0)]
         pool += [(cases.maintenance, 1.0), (cases.both_restart, 0.7), (cases.late_listeners, 1.0)]
         pool += [(cases.slow_to_verify, 1.0)]
     if profile is Profile.QUIET:
         return [*pool, (cases.one_path_cut, 1.0)] if spec.links.count("net:") > 1 else pool
     if profile is Profile.RESOURCES:
-        pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5)]
-        pool += [(cases.restart_does_not_help, 2.0), (cases.resource_dies_on_both, 2.0)]
-        pool += [(cases.not_ready, 2.0), (cases.resource_dies_after_a_switch_in_vain, 0.7)]
-        if may_cut_links:
-            pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.daemon_killed, 0.7)]
-            pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0)]
-        if uses_lease:
-            pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
+        pool += _resource_faults(cases)
         return pool
     if profile is Profile.GROUPS:
         pool.append((cases.moved_beside_a_fault, 8.0))
     if profile in (Profile.PLACEMENT, Profile.GROUPS):
-        pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.crash, 1.0)] if may_cut_links else []
+        if _may_cut_links(cases.spec):
+            pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.crash, 1.0)]
         return [*pool, *cases.placement_scenarios()]
     if profile is Profile.TARGETS:
-        pool += [(cases.targets_apart, 2.0), (cases.target_while_away, 2.0), (cases.switched_in_vain, 1.5)]
-        pool += [(cases.cut, 1.5), (cases.isolated, 1.5), (cases.crash, 1.5)] if may_cut_links else []
-        pool = [entry for entry in pool if may_cut_links or entry[0] != cases.targets_apart]
-        pool += [(cases.target_against_freeze, 1.0), (cases.target_while_unannounced, 1.0)]
-        pool += [(cases.given_back_without_a_lease, 1.0)] if uses_lease else []
-        pool.append((cases.fails_everywhere, 1.0))
+        pool += _target_faults(cases)
         return [(cases.set_target, 4.0), *pool]
-    if may_cut_links:
-        pool += [(cases.crash, 1.5), (cases.reinstalled, 0.2), (cases.last_word_in_a_queue, 1.0)]
-        # The lease cannot protect against a paused machine with an unkillable service, so a run gets only one
-        # of these two faults.
-        if random.random() < 0.5:
-            pool.append((cases.machine_paused, 1.5))
-            pool += [(cases.paused_while_cut_off, 1.0), (cases.backup_restored, 0.4)] if uses_lease else []
-        elif uses_lease:
-            pool += [(cases.stuck, 1.0), (cases.stop_hangs, 1.0), (cases.leaves_with_a_failed_stop, 0.7)]
-        pool += [(cases.store, 0.7), (cases.slow_store, 1.0), (cases.guardian, 0.5)]
-        pool += [(cases.slow_stores, 1.0)] if spec.nodes > 2 else []
-        pool += [(cases.promise_forgotten, 0.4)] if uses_lease else []
-    if profile in (Profile.LOSSY, Profile.CHAOS, Profile.RELOAD):
-        pool.append((cases.weather if may_cut_links else cases.mildly_lossy_network, 4.0))
-        pool += [(cases.bare_return, 1.5)] if may_cut_links else []
-    if profile in (Profile.PARTITION, Profile.DISK, Profile.CHAOS, Profile.RELOAD):
-        pool += [(cases.cut, 3.0), (cases.isolated, 3.0), (cases.both_boot_apart, 1.0), (cases.heal_all, 1.0)]
-        pool += [(cases.taken_over_in_vain, 1.0)]
-    if profile in (Profile.DISK, Profile.CHAOS, Profile.RELOAD) and "dio" in spec.links:
-        pool += [(cases.disk, 2.0), (cases.all_disks_fail, 1.0), (cases.lost_writes, 2.0)]
-        pool += [(cases.other_disk, 1.5)] if profile is Profile.DISK else []
-        pool += [(cases.slow_answers, 2.0), (cases.slow_writes, 2.0), (cases.disk_hangs_long, 2.0)]
+    if _may_cut_links(cases.spec):
+        pool += _machine_faults(cases)
+    pool += _link_faults(profile, cases)
     if profile is Profile.RELOAD:
         cases.min_timeout_factor = MIN_TIMEOUT_FACTOR
         cases.max_timeout_factor = MAX_TIMEOUT_FACTOR
@@ -336,9 +322,82 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.file_wrong_while_offering, 0.7), (cases.cut_off, 2.0), (cases.unstored, 1.5)]
         pool += [(cases.longer_while_unstored, 1.0), (cases.paused_with_longer_timeout, 1.0)]
         pool.append((cases.other_nodes, 2.0))
+    return _random_subset(pool, profile, cases)
+
+
+def _resource_faults(cases: PlacementScenarios) -> _Pool:
+    """Return the faults of monitored resources, and those that meet them."""
+    pool: _Pool = []
+    pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5)]
+    pool += [(cases.restart_does_not_help, 2.0), (cases.resource_dies_on_both, 2.0)]
+    pool += [(cases.not_ready, 2.0), (cases.resource_dies_after_a_switch_in_vain, 0.7)]
+    if _may_cut_links(cases.spec):
+        pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.daemon_killed, 0.7)]
+        pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0)]
+    if cases.spec.uses_lease:
+        pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
+    return pool
+
+
+def _target_faults(cases: PlacementScenarios) -> _Pool:
+    """Return the faults that meet on, off and hold."""
+    pool: _Pool = []
+    if _may_cut_links(cases.spec):
+        pool.append((cases.targets_apart, 2.0))
+    pool += [(cases.target_while_away, 2.0), (cases.switched_in_vain, 1.5)]
+    if _may_cut_links(cases.spec):
+        pool += [(cases.cut, 1.5), (cases.isolated, 1.5), (cases.crash, 1.5)]
+    pool += [(cases.target_against_freeze, 1.0), (cases.target_while_unannounced, 1.0)]
+    if cases.spec.uses_lease:
+        pool += [(cases.given_back_without_a_lease, 1.0)]
+    pool.append((cases.fails_everywhere, 1.0))
+    return pool
+
+
+def _machine_faults(cases: PlacementScenarios) -> _Pool:
+    """Return faults that silence a machine, or that break its store or its guardian."""
+    pool: _Pool = []
+    pool += [(cases.crash, 1.5), (cases.reinstalled, 0.2), (cases.last_word_in_a_queue, 1.0)]
+    # The lease cannot protect against a paused machine with an unkillable service, so a run gets only one
+    # of these two faults.
+    if cases.random.random() < 0.5:
+        pool.append((cases.machine_paused, 1.5))
+        if cases.spec.uses_lease:
+            pool += [(cases.paused_while_cut_off, 1.0), (cases.backup_restored, 0.4)]
+    elif cases.spec.uses_lease:
+        pool += [(cases.stuck, 1.0), (cases.stop_hangs, 1.0), (cases.leaves_with_a_failed_stop, 0.7)]
+    pool += [(cases.store, 0.7), (cases.slow_store, 1.0), (cases.guardian, 0.5)]
+    if cases.spec.nodes > 2:
+        pool += [(cases.slow_stores, 1.0)]
+    if cases.spec.uses_lease:
+        pool += [(cases.promise_forgotten, 0.4)]
+    return pool
+
+
+def _link_faults(profile: Profile, cases: PlacementScenarios) -> _Pool:
+    """Return the profile's faults of networks and heartbeat disks."""
+    pool: _Pool = []
+    if profile in (Profile.LOSSY, Profile.CHAOS, Profile.RELOAD):
+        pool.append((cases.weather if _may_cut_links(cases.spec) else cases.mildly_lossy_network, 4.0))
+        if _may_cut_links(cases.spec):
+            pool += [(cases.bare_return, 1.5)]
+    if profile in (Profile.PARTITION, Profile.DISK, Profile.CHAOS, Profile.RELOAD):
+        pool += [(cases.cut, 3.0), (cases.isolated, 3.0), (cases.both_boot_apart, 1.0), (cases.heal_all, 1.0)]
+        pool += [(cases.taken_over_in_vain, 1.0)]
+    if profile in (Profile.DISK, Profile.CHAOS, Profile.RELOAD) and "dio" in cases.spec.links:
+        pool += [(cases.disk, 2.0), (cases.all_disks_fail, 1.0), (cases.lost_writes, 2.0)]
+        if profile is Profile.DISK:
+            pool += [(cases.other_disk, 1.5)]
+        pool += [(cases.slow_answers, 2.0), (cases.slow_writes, 2.0), (cases.disk_hangs_long, 2.0)]
+    return pool
+
+
+def _random_subset(pool: _Pool, profile: Profile, cases: PlacementScenarios) -> _Pool:
+    """Return some of the scenarios. The first one, the operator's, always stays."""
+    random = cases.random
     # A run with few kinds of fault tests each of them more deeply.
     fault_scenarios = pool[1:]
-    extra_cases: list[tuple[Scenario, float]] = [(cases.timeouts, 5.0)] if profile is Profile.RELOAD else []
+    extra_cases: _Pool = [(cases.timeouts, 5.0)] if profile is Profile.RELOAD else []
     if random.random() < FOCUSED_SHARE:
         return [(cases.operator, 1.0), *extra_cases, *random.sample(fault_scenarios, random.choice([1, 2]))]
     return [pool[0], *extra_cases, *(entry for entry in fault_scenarios if random.random() < 0.6)]
