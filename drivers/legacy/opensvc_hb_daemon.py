@@ -7,9 +7,13 @@ import errno
 import json
 import os
 import socket
+import subprocess
 import time
 
 SOCKET = os.environ.get("OPENSVC_HB_SOCKET") or "/run/opensvc/hb.sock"
+STARTED = os.path.dirname(SOCKET) + "/%s.started"
+"""The daemon's flag of a service that runs here: see `linux/tracking/started_flag.py`."""
+IDLE = ("STOPPED", "FROZEN_STOP")
 PROTOCOL = 1
 USAGE = 2
 """The code with which the daemon answers an unknown request."""
@@ -107,6 +111,36 @@ class Daemon(object):
 
 
 DAEMON = Daemon()
+
+
+def refusal(action, error):
+    """Return the line that tells a person why an action has failed."""
+    return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if str(error) == NOT_RUNNING else "")
+
+
+def is_halting():
+    """Tell whether the node halts: then the agent stops whatever our daemon has left running."""
+    try:
+        process = subprocess.Popen(["systemctl", "is-system-running"], stdout=subprocess.PIPE)
+    except OSError:  # no systemd
+        return os.environ.get("RUNLEVEL") in ("0", "6")
+    return process.communicate()[0].strip() == b"stopping"
+
+
+def has_started_flag(svcname):
+    """Tell whether the daemon has left a service running here."""
+    if not os.path.exists(STARTED % svcname):
+        return False
+    with open(STARTED % svcname) as flag:
+        return not flag.read().startswith(("ended", "stopped"))  # stopped by the guardian process
+
+
+def report_change(name, **extra_fields):
+    """Ask the daemon to look at a service that the agent has changed."""
+    try:
+        DAEMON.ask(dict(extra_fields, request="changed", service=name), ANSWER_S)
+    except DaemonError:  # not fatal: the daemon probes services at its start and every minute anyway
+        pass
 
 
 def seen(name, ask=DAEMON.instance):

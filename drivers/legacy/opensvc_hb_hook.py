@@ -1,6 +1,6 @@
 """Makes OpenSVC agent 2.1 know [hb#N], and ask the opensvc_hb daemon before a person's action.
 
-The agent has no heartbeat resource, so five of its modules are patched in memory as it loads them; none of
+The agent has no heartbeat resource, so six of its modules are patched in memory as it loads them; none of
 its files is changed. `hbmgr agent install` adds a line to the site directory of the agent's Python, which
 imports this module at startup and does nothing for other programs. If the agent has changed and a patch does
 not fit, one line reports that, the agent stays as it is, and [hb#N] is ignored.
@@ -64,16 +64,32 @@ def with_orders(module):
     act = module.BaseSvc.action
 
     def action(self, verb, options=None):
-        # Skip objects other than services: a cluster object's hb sections are OpenSVC's own heartbeats.
-        if os.environ.get(CALLER) or self.kind != "svc":
+        # A cluster object's hb sections are OpenSVC's own heartbeats.
+        if not (self.kind == "vol" or (self.kind == "svc" and may_have_heartbeat(self))):
             return act(self, verb, options)
+        from opensvc_hb_orders import run_command
 
         def by_agent(other_verb=None):
             return act(self, other_verb or verb, dict(options or {}, local=True) if other_verb else options)
 
-        return passed_on(self, verb, options, by_agent)
+        if os.environ.get(CALLER):
+            status = run_command(verb, by_agent)
+        elif self.kind == "vol":
+            status = on_volume(self, verb, options, by_agent)
+        else:
+            status = run_command(verb, lambda: on_service(self, verb, options, by_agent))
+        # Hide a failed shutdown from OpenSVC's daemon: after one, it would wait for ever at each later shutdown.
+        # That daemon reports no failure to the operator anyway; our patch `with_checks` does.
+        return 0 if verb == "shutdown" and is_from_agent_daemon() else status
 
     module.BaseSvc.action = action
+
+
+def with_permission(module):
+    """Patch `core.resource`: ask the daemon before each action on a resource of a heartbeat service."""
+    import opensvc_hb_permission
+
+    opensvc_hb_permission.patch(module.Resource, owners_of, module.ex.Error)
 
 
 def with_reasons(module):
@@ -117,12 +133,15 @@ def with_checks(module):
     def create_service(self, paths, options):
         # `deploy` and `original_create` overwrite the service's file (with an empty one if no source is given).
         if paths and (options.provision or not (options.config or options.template)):
-            from utilities.naming import split_path, svc_pathcf
+            from utilities.naming import factory, split_path, svc_pathcf
 
             path = self.create_path(paths, options.namespace)
             name, namespace, kind = split_path(path)
             if kind == "svc" and os.path.exists(svc_pathcf(path)):
                 if refuses("create", "must_be_off", name + "@" + namespace if namespace else name):
+                    return 1
+            elif kind == "vol" and os.path.exists(svc_pathcf(path)):
+                if refuses_volume("create", factory(kind)(name=name, namespace=namespace, volatile=True, node=self)):
                     return 1
         return original_create(self, paths, options)
 
@@ -142,23 +161,78 @@ def refuses(verb, check, argument):
     return False
 
 
-def passed_on(service, verb, options, by_agent):
+def may_have_heartbeat(service):
+    try:
+        return any(section.partition("#")[0] == "hb" for section in service.cd)
+    except Exception:  # the agent reports a bad file itself, and `edit config` must work on it
+        return True
+
+
+def owners_of(agent_object):
+    """Return the heartbeat services to which the resources of a service or a volume belong."""
+    from opensvc_hb_permission import Owner
+
+    is_volume = agent_object.kind == "vol"
+    services = users_of(agent_object) if is_volume else [agent_object]
+    owners = []
+    for service in services:
+        heartbeats = service.get_resources("hb", discard_disabled=False) if may_have_heartbeat(service) else []
+        if heartbeats:
+            hb = min(heartbeats, key=lambda resource: bool(resource.disabled))
+            owners.append(Owner(hb.hb_name, hb.in_namespace(service.name), not is_volume, hb.disabled))
+    return owners
+
+
+def users_of(volume):
+    """Yield the heartbeat services whose files name a volume; the volume's own `children` may lack them."""
+    from utilities.naming import factory, list_services, split_path, svc_pathcf
+
+    for path in list_services(volume.namespace, kinds=["svc"]):
+        name, namespace, _kind = split_path(path)
+        with open(svc_pathcf(path), "rb") as file:
+            text = file.read()
+        if (namespace or "root") != (volume.namespace or "root") or b"[hb" not in text or b"[volume" not in text:
+            continue
+        service = factory("svc")(name=name, namespace=namespace, volatile=True, node=volume.node)
+        resources = service.get_resources("volume", discard_disabled=False)
+        if any(resource.volname == volume.name for resource in resources):
+            yield service
+
+
+def on_volume(volume, verb, options, by_agent):
+    """Refuse to delete a volume of a heartbeat service, or to hand it to the agent's daemon, while it is used."""
+    from opensvc_hb_orders import COMMAND, actions, options_of
+
+    set_options = options_of(volume, (options,), {})
+    meaning = actions.meaning_of(verb, set_options)[0]
+    is_orchestrated = meaning == actions.ORDER and verb not in ("freeze", "thaw") and not set_options.get("local")
+    if not COMMAND.is_running and (is_orchestrated or meaning == actions.WHEN_OFF) and refuses_volume(verb, volume):
+        return 1
+    return COMMAND.run(by_agent)
+
+
+def refuses_volume(verb, volume):
+    return any(refuses(verb, "must_be_off", owner.name) for owner in owners_of(volume) if not owner.is_disabled)
+
+
+def on_service(service, verb, options, by_agent):
     """Do what an operator's action means for the heartbeat; return the exit status."""
     from opensvc_hb_orders import act, actions, options_of
 
     set_options = options_of(service, (options,), {})
     if verb == "stop" and set_options.get("node") == "*":  # a stop node by node would only trigger failovers
         del set_options["node"]
-    if actions.meaning_of(verb, set_options)[0] == actions.AGENT:  # these must work on a bad file too
+    group_action = next((word for word in sys.argv if word in actions.GROUP_ACTIONS.split()), None)
+    if verb in ("start", "stop") and group_action and not any(word.startswith("--rid") for word in sys.argv):
+        verb = group_action  # the agent's parser has turned `stopapp` into `stop --rid app`
+        set_options.pop("rid", None)
+    if actions.meaning_of(verb, set_options)[0] == actions.AGENT and not verb.startswith("start"):
+        return by_agent()  # these must work on a bad file too
+    owners = owners_of(service)
+    if not owners or owners[0].is_disabled:
         return by_agent()
-    if not any(section.partition("#")[0] == "hb" for section in service.cd):
-        return by_agent()
-    hb_resources = [resource for resource in service.get_resources("hb") if not resource.disabled]
-    if not hb_resources:
-        return by_agent()
-    set_options["svcname"] = hb_resources[0].in_namespace(service.name)
-    from_agent_daemon = os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
-    if from_agent_daemon and verb == "start" and set_options.get("rid"):
+    set_options["svcname"] = owners[0].svcname
+    if is_from_agent_daemon() and verb == "start" and set_options.get("rid"):
         # An OpenSVC daemon that was started before our installation lacks our patch, and still restarts.
         standby_rids = [rid for rid, resource in service.resources_by_id.items() if resource.is_standby]
         options["rid"] = ",".join(rid for rid in set_options["rid"].split(",") if rid in standby_rids)
@@ -168,10 +242,11 @@ def passed_on(service, verb, options, by_agent):
     if verb == "shutdown":
         flag = service.freezer.node_flag
         set_options["is_drained"] = os.path.exists(flag) and not os.path.exists(flag + BY_ITSELF)
-    status = act(hb_resources[0].hb_name, verb, set_options, service.log, by_agent)
-    # Hide a failed shutdown from OpenSVC's daemon: after one, it would wait for ever at each later shutdown.
-    # That daemon reports no failure to the operator anyway; our patch `with_checks` does.
-    return 0 if verb == "shutdown" and from_agent_daemon else status
+    return act(owners[0].name, verb, set_options, service.log, by_agent)
+
+
+def is_from_agent_daemon():
+    return os.environ.get("OSVC_ACTION_ORIGIN") == "daemon"
 
 
 COMPLETED = {
@@ -180,6 +255,7 @@ COMPLETED = {
     "core.objects.svcdict": with_heartbeat,
     "core.objects.builder": with_resources,
     "core.objects.svc": with_orders,
+    "core.resource": with_permission,
 }
 
 

@@ -5,22 +5,25 @@
 
 import glob
 import os
-import subprocess
-import time
 
 import opensvc_hb_actions as actions
-from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, ORDER_S, SOCKET, UNDETERMINED
-from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
+import opensvc_hb_detached as detached
+from opensvc_hb_daemon import ANSWER_S, DAEMON, IDLE, NO_SUCH_SERVICE, NOT_RUNNING, ORDER_S, STARTED
+from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb, has_started_flag, is_halting, refusal
+from opensvc_hb_permission import COMMAND, PROBED_WITHIN_S, must_be_off
 
-STARTED = os.path.dirname(SOCKET) + "/%s.started"
-"""The daemon's flag of a service that runs here: see `linux/tracking/started_flag.py`."""
-PROBED_WITHIN_S = 30
 DRAIN = "om node drain"  # the standby reason that marks a drain; `om node thaw` ends only such a standby
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
-IDLE = ("STOPPED", "FROZEN_STOP")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
 BOTH_NODES = {"start": "on", "stop": "off"}
 """Verbs that apply to the service on any node; an older daemon does not know them."""
+
+
+def run_command(action, steps):
+    """Run a person's action on a service of the heartbeat; return the exit status."""
+    if action == "restart":  # its stop may kill the command, and its start must still follow
+        return detached.run(lambda: COMMAND.run(steps))
+    return COMMAND.run(steps)
 
 
 def act(name, action, options, log, by_agent):
@@ -37,9 +40,7 @@ def act(name, action, options, log, by_agent):
     try:
         if meaning == actions.REFUSED:
             raise DaemonError("%s is managed by a heartbeat: %s" % (name, advice.format(name)))
-        if meaning == actions.PART:
-            must_not_run_twice(name, action, options)
-        elif meaning == actions.WHEN_OFF:
+        if meaning == actions.WHEN_OFF:
             must_be_off(name)
         elif meaning == actions.WHEN_IDLE and runs_here(options["svcname"]):
             log.info("%s runs here already" % name)
@@ -49,16 +50,9 @@ def act(name, action, options, log, by_agent):
     except DaemonError as error:
         log.error(refusal(action, error))
         return 1
-    try:
-        return by_agent()
-    finally:
-        if meaning != actions.AGENT:
-            report_change(name)
-
-
-def refusal(action, error):
-    """Return the line that tells a person why an action has failed."""
-    return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if str(error) == NOT_RUNNING else "")
+    if meaning != actions.AGENT or action == "startstandby":
+        COMMAND.changed_names.add(name)
+    return by_agent()
 
 
 def give_order(name, action, options, log, by_agent):
@@ -116,15 +110,6 @@ def restart(name, reason, by_agent):
     if active_node and runs_elsewhere(name) != active_node:  # a third node has started the service first
         return DAEMON.order("switch", name, reason, to=active_node)
     return reply_text
-
-
-def is_halting():
-    """Tell whether the node halts: then the agent stops whatever our daemon has left running."""
-    try:
-        process = subprocess.Popen(["systemctl", "is-system-running"], stdout=subprocess.PIPE)
-    except OSError:  # no systemd
-        return os.environ.get("RUNLEVEL") in ("0", "6")
-    return process.communicate()[0].strip() == b"stopping"
 
 
 def leave_node(is_drain):
@@ -191,51 +176,7 @@ def runs_here(svcname):
         raise
     except DaemonError:
         state = "UNKNOWN"
-    if state != "UNKNOWN" or not os.path.exists(STARTED % svcname):
-        return state in RUNS_HERE
-    with open(STARTED % svcname) as flag:
-        return not flag.read().startswith(("ended", "stopped"))  # stopped by the guardian process
-
-
-def must_not_run_twice(name, action, options):
-    """Refuse to start a part of a service that runs on another node, unless it is a standby resource."""
-    rids = options.get("rid") or []
-    rids = set(rids if isinstance(rids, list) else rids.split(","))
-    resources = getattr(options.get("service"), "resources_by_id", {})
-    is_standby = action == "startstandby" or (rids and all(stays_up(resources.get(rid)) for rid in rids))
-    if "start" in action and not is_standby and runs_elsewhere(name):
-        problem = "%s runs on %s, so nothing of it is started here" % (name, runs_elsewhere(name))
-        raise DaemonError("%s: type takeover to bring it here, or startstandby" % problem)
-
-
-def stays_up(resource):
-    """Tell whether a resource of any agent runs on this node without its service."""
-    return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(resource, "always_on", ())
-
-
-def must_be_off(name):
-    """Raise DaemonError unless the daemon knows that every node keeps a service stopped."""
-    for _ in range(PROBED_WITHIN_S):  # wait: right after `deploy`, the daemon still probes the new service
-        instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
-        if instance.get("state") != "UNKNOWN":
-            break
-        time.sleep(1)
-    if instance.get("code") == NO_SUCH_SERVICE:  # a new service, or one without a heartbeat
-        return
-    if not instance.get("ok"):
-        raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
-    nodes = instance.get("may_run_on", instance.get("nodes"))  # during an upgrade the daemon may be older
-    if nodes:
-        problem = "%s may run or start on %s" % (name, " and ".join(nodes))
-        raise DaemonError("%s: first type hbmgr off %s, which must succeed" % (problem, name))
-
-
-def report_change(name):
-    """Ask the daemon to look at a service that the agent has changed."""
-    try:
-        DAEMON.ask({"request": "changed", "service": name}, ANSWER_S)
-    except DaemonError:  # not fatal: the daemon probes services at its start and every minute anyway
-        pass
+    return has_started_flag(svcname) if state == "UNKNOWN" else state in RUNS_HERE
 
 
 def carry_out(request, name, is_local=False):
@@ -294,5 +235,4 @@ def options_of(service, args, kwargs):
         options.update((name.replace("parm_", ""), value) for name, value in values.items() if value)
     if args and isinstance(args[0], list) and args[0]:  # before 1.8 the first argument is the rids
         options["rid"] = args[0]
-    options["service"] = service  # pass the service, since OpenSVC 2.1 builds its resources later
     return options

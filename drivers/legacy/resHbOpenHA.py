@@ -3,7 +3,7 @@
 `hbmgr agent install` replaces the agent's OpenHA driver with this file; `hbmgr agent remove` undoes that. The
 agents load it by name, with Python 2.6, 2.7 or 3, and offer only the standard library and their own modules.
 Nothing here may fail during the import or a status: the agent would not show the service at all. The daemon
-calls the agent with --cluster, and those calls are left to the agent. As long as OpenHA is in charge of the
+calls the agent with --cluster, and such calls become no orders. As long as OpenHA is in charge of the
 node, the agent's own driver does the work.
 """
 
@@ -20,6 +20,7 @@ import resHb
 from rcGlobalEnv import rcEnv
 
 MOVES = ("start", "stop", "restart", "switch")
+MISFIT = "our driver does not fit this agent, so use hbmgr: %s"
 OPENHA = (
     ("/etc/openha/monitor", "/usr/lib/openha/bin/nmond"),
     ("/usr/local/cluster/conf/monitor", "/usr/local/cluster/bin/nmond"),
@@ -37,10 +38,15 @@ def load(name, path):
     return module
 
 
-actions, daemon, orders = (
-    load(name, "%s/%s.py" % (os.path.dirname(os.path.realpath(LINK)), name))
-    for name in ("opensvc_hb_actions", "opensvc_hb_daemon", "opensvc_hb_orders")
-)
+def load_ours(name):
+    return load(name, "%s/%s.py" % (os.path.dirname(os.path.realpath(LINK)), name))
+
+
+actions = load_ours("opensvc_hb_actions")
+daemon = load_ours("opensvc_hb_daemon")
+load_ours("opensvc_hb_detached")
+permission = load_ours("opensvc_hb_permission")
+orders = load_ours("opensvc_hb_orders")
 DAEMON = daemon.DAEMON
 
 
@@ -70,6 +76,13 @@ def program_of(proc_dir):
         return ""
 
 
+def owners_of(service):
+    """Return the service as the owner of its resources, if it has a heartbeat."""
+    heartbeats = [resource for resource in service.resources_by_id.values() if isinstance(resource, Hb)]
+    heartbeats.sort(key=lambda hb: bool(hb.disabled))
+    return [permission.Owner(hb.cluster_name(), service.svcname, True, hb.disabled) for hb in heartbeats[:1]]
+
+
 class Hb(resHb.Hb):
     """The heartbeat resource of agents 1.5 to 1.8."""
 
@@ -77,6 +90,10 @@ class Hb(resHb.Hb):
         resHb.Hb.__init__(self, rid, "hb.openha", **kwargs)
         self.name = name
         self.problem = ""
+        try:  # not in `on_add`, which the agent skips for a disabled resource
+            permission.patch(sys.modules["resources"].Resource, owners_of, ex.excError)
+        except (KeyError, AttributeError) as error:
+            self.problem = MISFIT % error
 
     def cluster_name(self):
         """Return the service's name in the heartbeat."""
@@ -131,7 +148,7 @@ class Hb(resHb.Hb):
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
                 daemon.forget_old_status(cache_path, self.rid, self.cluster_name())
         except Exception as error:  # an error here must not hide the service
-            self.problem = "our driver does not fit this agent, so use hbmgr: %s" % error
+            self.problem = MISFIT % error
             self.svc.log.error(self.problem)
 
     def listen_to_people(self):
@@ -140,12 +157,16 @@ class Hb(resHb.Hb):
         agent_action = self.svc.action
 
         def action(verb, *args, **kwargs):
+            return orders.run_command(verb, lambda: decide(verb, args, kwargs))
+
+        def decide(verb, args, kwargs):
             orders.let_programs_wait(service)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]
-            from_daemon = options.get("cluster") and meaning not in (actions.MONITOR, actions.WHEN_OFF)
+            is_checked = meaning in (actions.MONITOR, actions.WHEN_OFF) and not os.environ.get(permission.CALLER)
+            is_direct = options.get("cluster") and not is_checked
             # Leave these to OpenSVC: it calls our `freeze` and `thaw`, and refuses to move a frozen service.
-            if from_daemon or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
+            if is_direct or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):
                 return agent_action(verb, *args, **kwargs)
 
             def run_in_agent(other_verb=None):

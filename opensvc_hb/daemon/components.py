@@ -57,6 +57,7 @@ from opensvc_hb.daemon.watchers.node_health import NodeHealth, unwritable_dir_er
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
 from opensvc_hb.daemon.watchers.silence_history import SilenceTracker, silences_path
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
+from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
 from opensvc_hb.fencing.tried import FenceLog
 from opensvc_hb.guardian.client import GuardianUpdate
 from opensvc_hb.guardian.reset import Machine, Resetter
@@ -129,6 +130,13 @@ class Components:
         shorten = partial(truncate_output_files, root)
         self._health = NodeHealth(check_folders, self._start_problem, inbox.put, self._check_network, shorten)
         self._down_interfaces: frozenset[str] = frozenset()
+        self._strays = StrayWatch(
+            lambda: self.board.state,
+            lambda: self.board.loaded.holdings,
+            str(root.run),
+            action_env,
+            self._on_stray_holdings,
+        )
         # components that act
         board = self.board
         fence_log = FenceLog(root.var)
@@ -217,6 +225,7 @@ class Components:
         ):
             component.start()
         self._drop_in_watch.start()
+        self._strays.start()
         self._comparisons.start()
         self._reports.start()
         self._journal_exchange.start()
@@ -245,6 +254,7 @@ class Components:
         """Shut all components down; pending decisions are stored and reported first."""
         crash_mark.remove_mark(self._root)
         self._health.close()
+        self._strays.close()
         self._file_check.closing.set()
         self._inherited_state.supervisor.close()
         self._watch.close()
@@ -302,6 +312,10 @@ class Components:
         state = self.board.state
         if state is None or needs_processing(state, event):
             self._inbox.put(event)
+
+    def _on_stray_holdings(self, name: str) -> None:
+        self._status_cache.probe_next(self.board.svcname_of(name))
+        self._reports.wake()
 
     def _start_problem(self, folder_problem: str) -> str:
         """Return why a start may fail here, "" if nothing is wrong."""
@@ -386,6 +400,7 @@ class Components:
             fences=self._fences.statuses,
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),
+            strays=self._strays.found,
             has_crashed=self._has_crashed,
             peer_versions=self._journal_exchange.peer_versions,
             conf_services=frozenset(path.stem for path in self._root.etc.glob("*.conf")),

@@ -4,7 +4,7 @@ A node may have an agent of its own: 1.5 to 1.8, which OpenHA used to drive, or 
 stops the services, and the agent of this package, the *embedded* one, touches nothing. `agent` in hb.conf can
 say otherwise.
 
-Looks at files by name and runs nothing, so that every command can ask. Agents are told apart by what lies in
+Looks at files and runs nothing, so that every command can ask. Agents are told apart by what lies in
 their tree: the file with the version is made by their packages, and missing in a checkout.
 """
 
@@ -32,6 +32,15 @@ AUTO_S = 5.0  # a freeze flag set within this time of our hook's is agent 2.1's,
 # This file in `var/lib` names the installed agent that last ran the services. If that agent is removed, no
 # other agent may act on the services, because they may still be running.
 LAST_AGENT_FILE = "hb.agent"
+# Any of these tells the `om` of agent 3 from other programs of that name. The client `ox` is optional.
+_AGENT_3_FILES = (
+    "usr/bin/ox",
+    "usr/share/opensvc/compliance",
+    "etc/opensvc/cluster.conf",
+    "etc/systemd/system/opensvc-server.service",
+    "lib/systemd/system/opensvc-server.service",
+    "usr/lib/systemd/system/opensvc-server.service",
+)
 _VERSION_LINE = re.compile(r"^version\s*=\s*[\"']([\w.+~-]+)", re.MULTILINE)
 
 
@@ -135,6 +144,9 @@ def object_path(svcname: str, kind: str = "svc") -> str:
 
 def find_agent(root_dir: Path) -> Optional[InstalledAgent]:
     """Return the agent that is installed below a root directory, None for none."""
+    agent_3 = _find_agent_3(root_dir)  # first: its archive leaves the files of an earlier agent in place
+    if agent_3 is not None:
+        return agent_3
     for agent_dir in AGENT_DIRS:
         install_dir = root_dir / agent_dir
         detected_agent = _detect_agent(install_dir)
@@ -153,7 +165,7 @@ def find_agent(root_dir: Path) -> Optional[InstalledAgent]:
             lib_dir,
             bundled_command if bundled_command.exists() else root_dir / "usr/bin" / command_name,
         )
-    return _find_agent_3(root_dir)
+    return None
 
 
 def _detect_agent(install_dir: Path) -> Optional[tuple[Family, Path, str]]:
@@ -173,13 +185,21 @@ def _detect_agent(install_dir: Path) -> Optional[tuple[Family, Path, str]]:
 
 
 def _find_agent_3(top: Path) -> Optional[InstalledAgent]:
-    """Return agent 3 if its programs `om` and `ox` are installed; it has no directory of its own."""
-    om, ox = (top / "usr/bin" / name for name in ("om", "ox"))
-    if not om.exists() or not ox.exists():
+    """Return agent 3 if it is installed. Its `om` is a compiled program; that of agent 2.1 is a script."""
+    om = top / "usr/bin/om"
+    if not _is_compiled(om) or not any((top / path).exists() for path in _AGENT_3_FILES):
         return None
     etc = top / "etc/opensvc"
     var = top / "var/lib/opensvc"
     return InstalledAgent(Family.OTHER, "OpenSVC agent 3", top / "usr", etc, var, top / "usr/lib", om)
+
+
+def _is_compiled(program: Path) -> bool:
+    try:
+        with program.open("rb") as file:
+            return file.read(4) == b"\x7fELF"
+    except OSError:
+        return False
 
 
 def _read_version(path: Path) -> str:

@@ -54,7 +54,9 @@ sys.path.insert(0, sys.argv[1])
 import core.objects.builder, core.objects.svc, core.objects.svcdict
 if "hb" not in core.objects.svc.DEFAULT_STATUS_GROUPS:
     sys.exit("it does not know [hb#N]: run hbmgr agent install")
-import drivers.resource.hb.openha
+import core.resource, drivers.resource.hb.openha
+if not hasattr(core.resource.Resource, "do_action_unasked"):
+    sys.exit("its resources do not ask the heartbeat before they start: see docs/agents.md")
 if core.objects.svcdict.KEYS["hb"].getkey("name", "openha") is None:
     sys.exit("it does not pass on what [hb#N] says: see docs/agents.md")
 """

@@ -7,7 +7,7 @@ from typing import Iterator
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import RUNNING, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.peers.fencing import is_pinned_to_peer
 from opensvc_hb.core.queries.owners import rivals
@@ -29,6 +29,16 @@ def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
         else:
             kept_stopped = peer_entry.state is State.FROZEN_STOP
         if not kept_stopped:
+            yield peer.node
+
+
+def peers_with_resources(state: NodeState, service_name: str) -> Iterator[str]:
+    """Yield each peer that reports resources of a service as up, even if the service is stopped there."""
+    for peer in state.peers.values():
+        entry = peer.table.get(service_name)
+        if entry is None or peer.is_gone or not entry.resources_up:
+            continue
+        if entry.state in RUNNING or peer.follows_targets:  # older peers always report their resources as up
             yield peer.node
 
 

@@ -56,6 +56,13 @@ class FenceStatus(NamedTuple):
     can_power_off: bool  # at least one level of devices could power the node off
 
 
+class StrayHoldings(NamedTuple):
+    """The mounts, addresses and devices that this node has of a service that is stopped here."""
+
+    stopped_at: float  # the instance's `since` before the poll; a later change of state voids the result
+    texts: tuple[str, ...]
+
+
 @dataclass(frozen=True)
 class DaemonProblems:
     """Problems that the daemon reports in addition to those of the core."""
@@ -90,6 +97,7 @@ class DaemonProblems:
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resource drivers report, whether the resource is up or down
     resources: Sequence[Alarm] = ()
+    strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none
     conf_services: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 

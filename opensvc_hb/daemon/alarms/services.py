@@ -167,7 +167,17 @@ def stopped_but_up_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that were started manually here, because another node will also start them."""
     for name, instance in inputs.state.instances.items():
         is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED_STATES
-        if is_stopped and instance.resources in _UP_STATUSES and inputs.now >= instance.since + ALARM_DELAY_S:
+        stray = inputs.problems.strays.get(name)
+        if stray is not None and stray.stopped_at == instance.since:
+            svcname = inputs.state.config.services[name].svcname
+            problem = (
+                f"it is stopped here, but a part of it is up ({'; '.join(stray.texts)}): if the other node "
+                "runs it, both use that part; release it by hand, or stop the service here:"
+            )
+            yield Alarm("up-though-stopped", problem, f"svcmgr -s {svcname} --cluster stop", name)
+        elif (
+            is_stopped and instance.resources in _UP_STATUSES and inputs.now >= instance.since + ALARM_DELAY_S
+        ):
             svcname = inputs.state.config.services[name].svcname
             extent = "all" if instance.resources is Avail.UP else "a part"
             problem = (

@@ -24,7 +24,7 @@ from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
-from opensvc_hb.daemon.advice.instance_warnings import may_run_on
+from opensvc_hb.daemon.advice.instance_warnings import may_run_on, peers_with_resources
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import openha_peer_alarms
 from opensvc_hb.daemon.alarms.replicas import recovery_commands
@@ -174,7 +174,11 @@ class RequestHandler:
         return instance_document(state, instance, verdict.services.get(instance.service) if verdict else None)
 
     def _query_instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
-        instance = _instance_named(state, request)
+        try:
+            instance = _instance_named(state, request)
+        except _Refused as refusal:  # a peer may run a service whose file this daemon has not accepted
+            up_on = self._up_on(state, str(request.get("service")))
+            return {**error_answer(refusal.code, str(refusal)), "up_on": up_on}
         service = state.config.services[instance.service]
         nodes = {node: shown_state(state, instance, node).name for node in service.nodes}
         allowed_nodes = list(may_run_on(state, instance))
@@ -186,9 +190,19 @@ class RequestHandler:
             "ok": True,
             "nodes": nodes,
             "may_run_on": allowed_nodes,
+            "up_on": self._up_on(state, instance.service),
             "by_operator": by_operator,
             **self._instance_document(state, instance),
         }
+
+    def _up_on(self, state: NodeState, name: str) -> list[str]:
+        """Return the peers that have resources of a service up. Only an alarm tells of a part of them."""
+        nodes = set(peers_with_resources(state, name))
+        verdict = self._sources.last_verdict()
+        for finding in verdict.findings if verdict else ():
+            if finding.id == "up-though-stopped" and finding.service == name:
+                nodes.add(finding.node)
+        return sorted(nodes - {state.config.node})
 
     def _query_round_trip(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "round-trip", "service": S, "from": NODE}`: where could a drill take it?"""
@@ -318,9 +332,15 @@ class RequestHandler:
         self._inbox.put(ev.ResourcesReported(name, avail_status, reports, restarts_spent=True))
         reply({"ok": True})
 
-    def _changed(self, request: Mapping[str, object], _client: PeerCredentials, reply: ReplyTo) -> None:
-        """Handle `{"request": "changed", "service": S}`: an installed agent has acted on the service."""
+    def _changed(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "changed", "service": S}`: an installed agent has acted on the service.
+
+        The optional key "overruled" names an action that a person has forced after our driver's refusal.
+        """
         state = self._state()
+        if request.get("overruled"):
+            action_text = printable(f"{request['overruled']} of {request.get('service')}", NAME_MAX)
+            self._journal_command(f"the refusal to {action_text} was overruled", client)
         self._sources.probe_next(state.config.services[_instance_named(state, request).service].svcname)
         reply({"ok": True})
 

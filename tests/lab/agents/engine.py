@@ -13,6 +13,7 @@ import subprocess
 import time
 
 NODE = socket.gethostname().lower()
+STARTING = ("start", "provision")
 
 
 def read_config(path):
@@ -36,9 +37,39 @@ def run(argv):
     return process.returncode, output
 
 
-class Address(object):
-    is_standby = False
+class Error(Exception):
+    """An action on a resource has failed."""
 
+
+class Resource(object):
+    """Each action on a resource passes through `do_action`."""
+
+    default_optional = is_standby = False
+
+    def __init__(self, rid=None, type=None, **ignored):
+        self.rid = rid
+        self.label = type
+        self.svc = None
+        self.disabled = False
+        self.optional = self.default_optional
+        self.status_logs = []
+
+    def do_action(self, action):
+        """Return the exit status. As in the agents, a provision ends with a start."""
+        is_start = action in STARTING
+        if self.is_up() == is_start:
+            return 0
+        return self.start() if is_start else self.stop()
+
+    def status(self, **kwargs):
+        self.status_logs = []
+        return self._status()
+
+    def status_log(self, text, level="warn"):
+        self.status_logs.append("%s: %s" % (level, text))
+
+
+class Address(Resource):
     def __init__(self, rid, values):
         self.rid, self.name, self.device = rid, values["ipname"], values["ipdev"]
         self.label = "%s@%s" % (self.name, self.device)
@@ -55,9 +86,7 @@ class Address(object):
         return run(["ip", "addr", "del", self.name + "/24", "dev", self.device])[0]
 
 
-class Launcher(object):
-    is_standby = False
-
+class Launcher(Resource):
     def __init__(self, rid, values):
         self.rid, self.script = rid, values["script"]
         self.label = os.path.basename(self.script)
@@ -115,10 +144,12 @@ def avail_of(statuses):
 def act(resources, verb, say):
     """Start all in order, or stop all in the reverse one; return the exit status."""
     failed = 0
-    for resource in resources if verb == "start" else resources[::-1]:
-        if resource.is_up() == (verb == "start"):
-            continue
-        status = getattr(resource, verb)()
+    for resource in resources if verb in STARTING else resources[::-1]:
+        try:
+            status = resource.do_action(verb)
+        except Error as error:
+            say(resource.rid, str(error))
+            return 1
         say(resource.rid, "%s %s: %s" % (verb, resource.label, status))
         failed = failed or status
         if failed and verb == "start":

@@ -216,3 +216,24 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
     assert lab.overlaps("web") == []
     # these nodes cannot reset themselves: a machine too busy for the agent's stop lets go of it later
     lab.wait(lambda: lab.node("n1").shown("web", "ip#1") == "down", "n1 has let go of the address")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [20.0])
+def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_refusal(lab):
+    n1, n2 = lab.nodes
+    start = ("start", "--rid", "app#1", *([] if lab.kind.family is Family.V2 else ["--cluster"]))
+    _assert_refused(n2.agent("web", *start), "web runs or may start on n1")
+    n1.hbmgr("off", "web").check()
+    n1.agent(
+        "web", "start", "--rid", "ip#1", "--local" if lab.kind.family is Family.V2 else "--cluster"
+    ).check()
+    lab.wait(lambda: "(address 10.99.99.1)" in " ".join(n2.hbmgr("status").out.split()), "n2 shows the alarm")
+    _assert_refused(n2.agent("web", *start), "resources of web are up on n1")
+    n2.machine.environment["OPENSVC_HB_CALLER"] = "1"
+    n2.agent("web", *start)
+    lab.wait(
+        lambda: "start app#1 of web was overruled by root" in " ".join(n2.hbmgr("events").out.split()),
+        "it is logged",
+    )

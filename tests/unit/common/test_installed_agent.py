@@ -35,13 +35,15 @@ def test_opensvc_agent_version_is_detected_from_its_installed_files(tmp_path, ve
     [
         (["usr/share/opensvc/lib/osvcd.py", "usr/share/opensvc/lib/resHb.py"], "OpenSVC agent 1.9 or 2.0"),
         (["usr/bin/om", "usr/bin/ox"], "OpenSVC agent 3"),
+        (["usr/bin/om", "lib/systemd/system/opensvc-server.service"], "OpenSVC agent 3"),
+        (["usr/bin/om", "usr/bin/ox", "usr/share/opensvc/opensvc/core/objects/svc.py"], "OpenSVC agent 3"),
     ],
 )
 def test_services_of_unknown_agent_version_are_not_managed(tmp_path, files, name):
     """Neither it nor the embedded one is called for them: there are services of scripts alone."""
     for file in files:
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / file).touch()
+        (tmp_path / file).write_bytes(b"\x7fELF")
     choice = choose_agent(Root(tmp_path))
     assert (choice.driver, choice.active, choice.agent.name) == (Driver.NONE, None, name)
 
@@ -74,3 +76,12 @@ def test_removed_opensvc_agent_is_not_silently_replaced_by_builtin_agent(tmp_pat
     record_choice(root, choose_agent(root))
     (root.hb / "hb.conf").unlink()
     assert choose_agent(root).driver is Driver.EMBEDDED
+
+
+def test_client_of_agent_3_or_another_program_named_om_is_not_agent_3(tmp_path):
+    with_client = make_tree(tmp_path / "node", "2.1")
+    (with_client / "usr/bin/ox").write_bytes(b"\x7fELF")
+    assert find_agent(with_client).family is Family.V2
+    (tmp_path / "usr/bin").mkdir(parents=True)
+    (tmp_path / "usr/bin/om").write_bytes(b"\x7fELF")
+    assert find_agent(tmp_path) is None

@@ -20,7 +20,6 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 
-from agents.commands import ACTIONS_OF, OPTIONS
 from agents.trees import make_tree
 from waiting import LIMIT_S
 
@@ -347,15 +346,17 @@ if sys.argv[2] in ("create", "deploy"):
     node.Options.provision, node.Options.config = sys.argv[2] == "deploy", "config" in sys.argv
     sys.exit(node.Node().create_service(sys.argv[1:2], node.Options))
 svc.VAR = "."
-svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}}
+svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}, "app#1": {"script": "web"}}
 svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
-svc.Svc._act = lambda self, verb: print("by the agent") or 0
+svc.engine.Launcher.is_up = lambda self: None
+svc.engine.Launcher.call = lambda self, verb: print("by the agent") or 0
 options = dict(word.partition("=")[::2] if "=" in word else (word, True) for word in sys.argv[3:])
 sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2], options))
 """
 NODE = """
 import sys
 sys.modules["utilities.naming"] = sys.modules[__name__]
+factory = None
 split_path = lambda path: (path, None, "svc")
 svc_pathcf = lambda path: "." if path == "web" else "no such file"
 class Options(object):
@@ -379,16 +380,21 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web stop upto=fs", "agent, changed"),
         ("STARTED", "web start rid=app#1", "agent, changed"),
         ("STARTED", "web start rid=app#1 by_its_daemon", ""),
-        ("STOPPED STARTED", "web start rid=fs#1", "refused"),
-        ("STOPPED STARTED", "web restart rid=app#1", "refused"),
+        ("STOPPED STARTED", "web start rid=app#1", "refused"),
+        ("STOPPED STARTED", "web provision rid=app#1", "refused"),
+        ("DOWN", "web start rid=app#1", "refused"),
+        ("STARTED", "web stop rid=app#1 stopapp", "refused"),
+        ("STARTED", "web delete dry_run", "refused"),
+        ("STARTED", "web pg_remove force", "refused"),
+        ("STOPPED STARTED", "web restart rid=app#1", "agent, changed, refused"),
         ("STOPPED STARTED", "web stop rid=app#1", "agent, changed"),
         ("STOPPED STARTED", "web startstandby", "agent, changed"),
-        ("STARTED", "web stop node=n2", "agent"),
+        ("STARTED", "web stop node=n2", "agent, changed"),
         ("STARTED", "web stop node=*", "off"),
         ("STOPPED", "web start local", "start"),
         ("FROZEN_STOP STARTED", "web start local", "refused"),
         ("STOPPED", "web start disable_rollback", "refused"),
-        ("STARTED", "web restart", "hold, on, agent"),
+        ("STARTED", "web restart", "hold, on, agent, changed"),
         ("STOPPED STARTED", "web restart", "freeze-stop, off, on, unfreeze"),
         ("FROZEN_STOP STARTED", "web restart", "off, on"),
         ("FROZEN_STOP FROZEN_STOP", "web restart", "off, on"),
@@ -432,7 +438,7 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web boot", ""),
         ("STARTED", "web toc local", ""),
         ("STARTED", "web pg_kill", "refused"),
-        ("STARTED", "web of_a_later_release", "refused"),
+        ("STARTED", "web of_a_later_release", "agent"),
         ("STARTED", "web sync_all", "agent"),
         ("STARTED", "test/svc/web stop", "refused"),
     ],
@@ -468,17 +474,11 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
     assert ", ".join([*daemon.orders, *(word for word in more if more[word])]) == result
 
 
-@pytest.mark.parametrize("version", ["1.8", "2.1"])
-def test_every_opensvc_agent_action_and_option_is_handled_and_documented(version):
-    """The manual names each action that is not simply left to the agent."""
+def test_manual_names_each_action_that_is_not_left_to_the_agent():
     table = runpy.run_path(str(ACTIONS))
-    options = {option for name, names in table.items() if name.endswith("_OPTIONS") for option in names}
     manual = (DRIVER.parents[2] / "docs/agents.md").read_text()
-    assert set(OPTIONS[version].split()) <= options
-    for action in ACTIONS_OF[version].split():
-        meaning, instead = table["meaning_of"](action, {})
-        assert instead != table["UNKNOWN"], action
-        assert meaning in (table["AGENT"], table["PART"]) or f"`{action}" in manual, action
+    actions = " ".join([*table["MEANINGS"].values(), *table["INSTEAD"].values()]).split()
+    assert [action for action in actions if f"`{action}" not in manual] == []
 
 
 LOCKED = """
@@ -576,3 +576,121 @@ def test_thaw_ends_node_standby_only_if_drain_action_had_set_it(tmp_path, standb
     argv, environment = [sys.executable, "-B", "-c", DRAINED], {"OPENSVC_HB_SOCKET": daemon.path}
     assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment) == b"thawed\n"
     assert (daemon.orders[0], daemon.standby) == ("standby force", standby)
+
+
+ASKING = """
+import sys, opensvc_hb_permission as permission
+action, words = sys.argv[1], sys.argv[2:]
+permission.is_halting = lambda: "halting" in words
+permission.syslog.syslog = lambda level, text: sys.stdout.write("logged, ")
+class Service(object):
+    options = None
+    class log(object):
+        warning = staticmethod(len)
+class Resource(object):
+    rid, svc, is_standby = "fs#1", Service, "standby" in words
+    def do_action(self, action):
+        sys.stdout.write("done")
+if "drbd" in words:
+    Resource.stopstandby = None
+owner = permission.Owner("web", "web", "volume" not in words, "disabled" in words)
+permission.patch(Resource, lambda service: [owner], LookupError)
+try:
+    Resource().do_action(action)
+except LookupError:
+    sys.stdout.write("refused")
+"""
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize(
+    ("state", "typed", "result"),
+    [
+        ("STOPPED STARTED", "of_a_later_release", "refused"),
+        ("STOPPED STARTED", "sync_restore", "refused"),
+        ("STOPPED STARTED", "start standby", "done"),
+        ("STOPPED STARTED", "start standby drbd", "refused"),
+        ("STOPPED STARTED", "unprovision standby", "refused"),
+        ("STOPPED STARTED", "stop volume", "done"),
+        ("STOPPED STARTED", "start CALLER=1", "logged, done"),
+        ("STOPPED STARTED", "start CALLER=1 SERVICE=other", "refused"),
+        ("STOPPED UNKNOWN", "start", "refused"),
+        ("FROZEN_STOP STOPPED", "start", "refused"),
+        ("FROZEN_STOP FROZEN_STOP", "unprovision", "done"),
+        ("START_FAILED STOPPED", "start", "done"),
+        ("START_FAILED STARTED", "start", "refused"),
+        ("STARTED STOPPED", "provision", "done"),
+        ("STARTED STOPPED", "unprovision", "refused"),
+        ("STARTED STOPPED", "stop volume", "refused"),
+        ("FROZEN_START FROZEN_STOP", "stop volume", "done"),
+        ("STARTS_UP UNKNOWN", "start", "refused"),
+        ("DOWN UNKNOWN", "start disabled", "refused"),
+        ("DOWN UNKNOWN", "stop", "done"),
+        ("DOWN UNKNOWN", "stop marked", "refused"),
+        ("DOWN UNKNOWN", "stop marked halting", "done"),
+        pytest.param("DOWN UNKNOWN", "stop marked CALLER=1 SERVICE=web", "done", id="the guardian's stop"),
+    ],
+)
+def test_action_on_a_resource_needs_the_daemons_permission(tmp_path, python, state, typed, result):
+    """The second state is that of the other node."""
+    environment = dict(f"OPENSVC_HB_{word}".split("=") for word in typed.split() if "=" in word)
+    environment["OPENSVC_HB_SOCKET"] = str(tmp_path / "hb.sock")
+    if not state.startswith("DOWN"):
+        daemon = Daemon(tmp_path / "hb.sock")
+        daemon.state, daemon.peer = state.split()
+    if "marked" in typed:
+        (tmp_path / "web.started").write_text("this boot\n")
+    argv = [python, "-B", "-c", ASKING, *typed.split()]
+    assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True) == result
+
+
+VOLUME = """
+import sys, opensvc_hb_hook
+from types import SimpleNamespace as Record
+resources = {"volume": Record(volname="data"), "hb": Record(hb_name="web", in_namespace=str, disabled=False)}
+web = Record(name="web", cd=["hb#0"], get_resources=lambda group, **_: [resources[group]])
+sys.modules["utilities.naming"] = Record(
+    factory=lambda kind: lambda **_: web,
+    list_services=lambda namespace, kinds: ["web"],
+    split_path=lambda path: (path, None, "svc"),
+    svc_pathcf=lambda path: "web.conf",
+)
+for name, namespace in (("data", None), ("logs", None), ("data", "test")):
+    volume = Record(kind="vol", name=name, namespace=namespace, node=None)
+    print(*(opensvc_hb_hook.on_volume(volume, verb, {}, int) for verb in ("stop", "delete", "print_status")))
+"""
+
+
+def test_volume_that_a_running_service_names_is_neither_stopped_nor_deleted(tmp_path):
+    (tmp_path / "web.conf").write_text("[volume#1]\nname = data\n[hb#0]\n")
+    environment = {"PYTHONPATH": DRIVER.parent, "OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
+    statuses = subprocess.check_output([sys.executable, "-B", "-c", VOLUME], cwd=tmp_path, env=environment)
+    assert statuses == b"1 1 0\n0 0 0\n0 0 0\n"
+
+
+KILLED = """
+import os, signal, sys, opensvc_hb_orders
+group = os.getpgrp()
+def steps():
+    os.killpg(group, signal.SIGKILL)
+    places = ["cwd"] + ["fd/" + number for number in os.listdir("/proc/self/fd")]
+    used = [place for place in places if os.path.realpath("/proc/self/" + place).startswith(sys.argv[1])]
+    os.write(int(sys.argv[2]), ("uses %s" % used).encode())
+opensvc_hb_orders.run_command("restart", steps)
+"""
+
+
+def test_restart_outlives_its_shell_and_uses_nothing_in_the_shells_directory(tmp_path, python):
+    ours, theirs = socket.socketpair()
+    with ours, theirs, (tmp_path / "output").open("w") as output:
+        subprocess.run(
+            [python, "-B", "-c", KILLED, tmp_path, str(theirs.fileno())],
+            cwd=tmp_path,
+            env={"PYTHONPATH": DRIVER.parent},
+            stdout=output,
+            pass_fds=(theirs.fileno(), output.fileno()),
+            start_new_session=True,
+            check=False,
+        )
+        ours.settimeout(LIMIT_S)
+        assert ours.recv(100) == b"uses []"

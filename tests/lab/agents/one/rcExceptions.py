@@ -1,11 +1,9 @@
 """Exceptions, as drivers of agents 1.5 to 1.8 raise them. The early ones know no excEndAction."""
 
+import engine
 from rcGlobalEnv import EARLY
 
-
-class excError(Exception):
-    pass
-
+excError = engine.Error
 
 if not EARLY:
 

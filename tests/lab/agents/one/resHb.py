@@ -3,6 +3,7 @@
 import os
 
 import rcExceptions as ex
+import resources
 from rcGlobalEnv import EARLY, Paths
 
 
@@ -32,7 +33,7 @@ class Log(object):
         self._write("ERROR", text, *values)
 
 
-class Hb(object):
+class Hb(resources.Resource):
     def __init__(self, rid, type, **ignored):
         self.rid, self.label, self.svc, self.disabled = rid, type, None, False
         self.log = Log(rid)

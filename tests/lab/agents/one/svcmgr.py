@@ -45,7 +45,9 @@ class Service(object):
         self.config = engine.read_config(path)
         self.resources = engine.resources_of(self.config)
         self.hb = resHbOpenHA.Hb(rid="hb#0", name=self.config.get("hb#0", {}).get("name"))
-        self.hb.svc = self
+        self.resources_by_id = {resource.rid: resource for resource in self.resources + [self.hb]}
+        for resource in self.resources_by_id.values():
+            resource.svc = self
         if hasattr(self.hb, "on_add"):
             self.hb.on_add()
 

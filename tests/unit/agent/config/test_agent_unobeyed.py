@@ -82,7 +82,7 @@ def test_upgrade_to_unsupported_opensvc_agent_3_raises_alarm_until_a_script_mana
     shutil.rmtree(tmp_path / "usr/share/opensvc")
     for name in ("om", "ox"):
         (tmp_path / "usr/bin" / name).unlink(missing_ok=True)
-        (tmp_path / "usr/bin" / name).touch()
+        (tmp_path / "usr/bin" / name).write_bytes(b"\x7fELF")
     (error,) = NodeAdapter(root, "n1").declare().errors
     assert "web.conf:12: hb#0: web has no failover: OpenSVC agent 3" in error
     assert error.endswith("docs/agents.md, Version 3")

@@ -5,6 +5,7 @@ import os
 import sys
 from types import SimpleNamespace
 
+import core.resource
 import core.status
 import engine
 
@@ -43,7 +44,7 @@ class BaseSvc:
         if hasattr(resource, "on_add"):
             resource.on_add()
 
-    def get_resources(self, group):
+    def get_resources(self, group, discard_disabled=True):
         return [one for rid, one in self.resources_by_id.items() if rid.partition("#")[0] == group]
 
     def action(self, action, options=None):
@@ -70,6 +71,12 @@ class Svc(BaseSvc):
         if not self.options.get("local") and not self.options.get("rid"):
             self.freeze()  # an orchestrated stop does
         return self._act("stop")
+
+    def provision(self):
+        return self._act("provision")
+
+    def unprovision(self):
+        return self._act("unprovision")
 
     def shutdown(self):
         return self._act("stop")

@@ -1,0 +1,5 @@
+"""The base of drivers."""
+
+import engine
+
+Resource = engine.Resource
