@@ -1,4 +1,4 @@
-"""When are the nodes checked and compared? A worker does each round (`agent/adapters/comparison`).
+"""When are the nodes checked and compared? A worker does each round (`agent/adapters/comparison_round`).
 
 This node's document (`links/wire/documents`) has the descriptions of the services that run here, the results
 of this node's checks and of its comparison with the peers' descriptions, and a request that makes all nodes
@@ -12,7 +12,8 @@ import json
 import logging
 import os
 import threading
-from typing import Any, Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import UP
@@ -23,6 +24,20 @@ from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
+from opensvc_hb.node.comparison_records import (
+    CheckFinding,
+    Description,
+    Differences,
+    Endpoint,
+    NodeDocument,
+    PeerDescription,
+    RoundResults,
+    RoundTasks,
+    decode_document,
+    decode_results,
+    encode_document,
+    encode_tasks,
+)
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -32,7 +47,33 @@ OVERDUE_S = 180.0  # results are too old if the next round has not ended this lo
 # first round after this time.
 RESULT_KEPT_S = 30.0
 SETTLE_DELAY_S = 3.0  # a round waits this long after a service has changed its state, unless it is requested
-OnResult = Callable[[Any], None]
+OnResult = Callable[[object], None]
+Reply = Callable[[dict[str, object]], None]
+_NO_DOCUMENT = NodeDocument(request="")  # stands for the document of a node that has sent none
+
+
+class ReplyLine(NamedTuple):
+    """One finding in the answer to the request `compare`."""
+
+    svcname: str
+    spare_node: str  # "" for a finding of the running node
+    text: str
+
+
+class _Received(NamedTuple):
+    """A peer's newest document."""
+
+    incarnation: int
+    document: NodeDocument
+
+
+class _OwnInputs(NamedTuple):
+    """If one of these values changes, this node describes and checks its services again."""
+
+    request: str
+    peer_requests: Mapping[str, str]
+    running: Sequence[str]
+    configuration: object
 
 
 class NodeComparer:
@@ -53,18 +94,19 @@ class NodeComparer:
         self._on_change = on_change
         self._kept_until: dict[str, float] = {}  # by svcname, when a result without a description ends
         self._wakeup = Wakeup()
-        self._new_clients: TimedQueue[OnResult] = TimedQueue()
+        self._new_clients: TimedQueue[Reply] = TimedQueue()
         self._last_instances: object = None  # only the event loop writes this field and the next
         self._settled_at = 0.0
         # The comparison thread replaces these two values as a whole, so any thread may read them.
-        self._own_document: Mapping[str, Any] = {}
-        self._peer_documents: Mapping[str, tuple[int, Any]] = {}
+        self._own_document = _NO_DOCUMENT
+        self._peer_documents: Mapping[str, _Received] = {}
         self._request_id = os.urandom(8).hex()
         self._due_at = boottime()
-        self._waiting_clients: list[OnResult] = []
-        self._last_inputs: tuple[object, object] = (None, None)  # inputs of the last descriptions and results
+        self._waiting_clients: list[Reply] = []
+        self._last_inputs: Optional[_OwnInputs] = None
+        self._last_compared: Mapping[str, PeerDescription] = {}
         self.documents = Documents(self._wakeup.notify)
-        self.documents.publish({"request": self._request_id})
+        self.documents.publish(encode_document(NodeDocument(self._request_id)))
         self.start = threading.Thread(target=self._compare_loop, name="comparison", daemon=True).start
 
     def follow(self, state: NodeState) -> None:
@@ -74,7 +116,7 @@ class NodeComparer:
             self._settled_at = boottime() + SETTLE_DELAY_S
             self._wakeup.notify()
 
-    def refresh(self, reply: OnResult) -> None:
+    def refresh(self, reply: Reply) -> None:
         """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""
         self._new_clients.put(reply)
         self._wakeup.notify()
@@ -84,43 +126,39 @@ class NodeComparer:
         checked: dict[tuple[str, str], list[Finding]] = {}
         compared: dict[tuple[str, str], list[Finding]] = {}
         for node, document in self._live_node_documents(state).items():
-            for svcname, rows in document.get("checked", {}).items():
-                checked[node, svcname] = [_check_finding(node, row) for row in rows]
-            for svcname, text in document.get("observed", ()):
+            for svcname, findings in document.checked.items():
+                checked[node, svcname] = [_check_finding(node, finding) for finding in findings]
+            for svcname, text in document.observed:
                 finding = Finding("undeclared-use", Severity.UNKNOWN, text, node=node)
                 checked.setdefault((node, svcname), []).append(finding)
-            for svcname, result in _results_of(document).items():
+            for svcname, result in document.all_results().items():
                 compared[node, svcname] = list(_difference_findings(node, result))
         return Evidence(checked=checked, compared=compared, is_overdue=boottime() > self._due_at + OVERDUE_S)
 
-    def findings(self, state: NodeState) -> dict[str, list[tuple[str, str, str]]]:
-        """Return the answer to the request `compare`: lists of a service's name, a spare node and a text."""
-        findings: dict[str, list[Any]] = {
-            "warnings": [(name, "", text) for name, text in self._own_document.get("observed", ())]
-        }
+    def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
+        """Return the answer to the request `compare`, by the kinds of `Differences`."""
+        lines = {"warnings": [ReplyLine(svcname, "", text) for svcname, text in self._own_document.observed]}
         documents = self._live_node_documents(state)
-        remedy = "see hbmgr status" if all(documents.values()) else "upgrade opensvc-hb on all nodes"
-        for name in filter(state.instances.__contains__, state.config.services):
-            service = state.config.services[name]
-            states = {node: state.peers[node].state_of(name) for node in documents if node in state.peers}
-            states[state.config.node] = state.instances[name].state
-            takeover_nodes = [node for node in service.nodes if states.get(node) not in (None, *UP)]
-            for node in takeover_nodes if UP.intersection(states.values()) else ():
-                no_result = {"unknown": f"{node} was not compared with the running node: {remedy}"}
-                for kind, text in documents[node].get("results", {}).get(service.svcname, no_result).items():
-                    findings.setdefault(kind, []).append((service.svcname, node, text))
-                for row in documents[node].get("checked", {}).get(service.svcname, ()):
-                    if row["severity"] == "error" and not _is_ruled_out(state, name, node):
-                        error = (service.svcname, node, f"a start on {node} would fail: {row['cause']}")
-                        findings.setdefault("errors", []).append(error)
-        return findings
+        remedy = (
+            "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
+        )
+        for name, service in state.config.services.items():
+            for node in _spare_nodes(state, name):
+                for kind, text in _spare_node_texts(state, name, node, documents[node], remedy):
+                    lines.setdefault(kind, []).append(ReplyLine(service.svcname, node, text))
+        return lines
 
-    def _live_node_documents(self, state: NodeState) -> dict[str, Any]:
-        """Return the documents of this node and of the live peers; {} for a peer that has sent none."""
+    def _live_node_documents(self, state: NodeState) -> dict[str, NodeDocument]:
+        """Return the documents of this node and of the present daemons of the live peers."""
         documents = {state.config.node: self._own_document}
-        for peer in (peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE):
-            incarnation, document = self._peer_documents.get(peer.node, (0, {}))
-            documents[peer.node] = document if incarnation == peer.incarnation else {}
+        for peer in state.peers.values():
+            if peer.liveness is not Liveness.ALIVE:
+                continue
+            received = self._peer_documents.get(peer.node)
+            if received is not None and received.incarnation == peer.incarnation:
+                documents[peer.node] = received.document
+            else:
+                documents[peer.node] = _NO_DOCUMENT
         return documents
 
     def _compare_loop(self) -> None:
@@ -131,7 +169,7 @@ class NodeComparer:
                 try:
                     self._compare_once(state)
                 except Exception:  # an unexpected error must not end this thread; the results become unknown
-                    self._publish_document({"request": self._request_id})
+                    self._publish_document(NodeDocument(self._request_id))
                     self._due_at = boottime() + self._interval_s(0.0)
                     logging.getLogger("daemon").exception("the nodes were not compared")
                 self._on_change()
@@ -143,86 +181,165 @@ class NodeComparer:
         while not self._new_clients.empty():
             self._waiting_clients.append(self._new_clients.get())
             self._request_id = os.urandom(8).hex()
-        self._peer_documents = self.documents.received()
+        self._peer_documents = self._decode_peer_documents()
         self._update_own_document(state)
-        documents = self._live_node_documents(state)
-        own_node = state.config.node
-        peer_documents = [document for node, document in documents.items() if document and node != own_node]
-        answered_request_ids = {document.get("served", {}).get(own_node) for document in peer_documents}
-        while self._waiting_clients and answered_request_ids <= {self._request_id}:
-            all_rows = (pair for doc in documents.values() for pair in doc.get("descriptions", {}).items())
-            drill_ports = {name: [row[1:3] for row in rows if row[0] == "drill"] for name, rows in all_rows}
-            self._waiting_clients.pop(0)({"ok": True, "ports": drill_ports, **self.findings(state)})
+        while self._waiting_clients and self._have_peers_answered(state):
+            reply = self._waiting_clients.pop(0)
+            reply({"ok": True, "ports": self._endpoints(state), **self.findings(state)})
+
+    def _decode_peer_documents(self) -> dict[str, _Received]:
+        received = {}
+        for node, (incarnation, encoded) in self.documents.received().items():
+            document = decode_document(encoded)
+            if document is not None:
+                received[node] = _Received(incarnation, document)
+        return received
+
+    def _have_peers_answered(self, state: NodeState) -> bool:
+        for node, document in self._live_node_documents(state).items():
+            if node == state.config.node or document is _NO_DOCUMENT:
+                continue
+            if document.served.get(state.config.node) != self._request_id:
+                return False
+        return True
+
+    def _endpoints(self, state: NodeState) -> dict[str, Sequence[Endpoint]]:
+        endpoints = {}
+        for document in self._live_node_documents(state).values():
+            for svcname, description in document.descriptions.items():
+                endpoints[svcname] = description.endpoints
+        return endpoints
 
     def _update_own_document(self, state: NodeState) -> None:
+        """Run a full round if one is due; if only a peer's description has changed, only compare."""
         key_id = self._published.loaded.files.keyring.sealing_key.id
-        request_id = self._request_id
-        answered_ids = {node: document["request"] for node, (_, document) in self._peer_documents.items()}
-        instances = {svc.svcname: state.instances.get(svc.name) for svc in state.config.shared_services}
-        up_names = [name for name, instance in instances.items() if instance and instance.state in UP]
-        descriptions = {  # a service that lacks a prerequisite here has an alarm already
-            name: (owner_node, [] if instance.health.missing_prerequisite else description_rows)
-            for owner_node, document in self._live_node_documents(state).items()
-            for name, description_rows in (
-                document.get("descriptions", {}) if document.get("key") == key_id else {}
-            ).items()
-            if (instance := instances.get(name)) and owner_node != state.config.node
-        }
-        round_inputs = ((request_id, answered_ids, up_names, self._published.loaded), descriptions)
-        must_describe = round_inputs[0] != self._last_inputs[0] or boottime() >= self._due_at
-        if not must_describe and round_inputs == self._last_inputs:
+        peer_requests = {node: received.document.request for node, received in self._peer_documents.items()}
+        inputs = _OwnInputs(self._request_id, peer_requests, _running_here(state), self._published.loaded)
+        to_compare = self._peer_descriptions(state, key_id)
+        is_full_round = inputs != self._last_inputs or boottime() >= self._due_at
+        if not is_full_round and to_compare == self._last_compared:
             return
         former = self._own_document
-        if (request_id, answered_ids) != (former.get("request"), former.get("served")):
+        if inputs.request != former.request or peer_requests != former.served:
             self._on_request()
-        tasks: dict[str, Any] = {"running": [], "described": descriptions}
-        if must_describe:
-            svcnames = [service.svcname for service in state.config.services.values()]
-            tasks.update(running=up_names, checked=["", *svcnames] if svcnames else [])
-        output = self._run_worker(tasks)
-        self._last_inputs = round_inputs
-        document = {**former, "request": request_id, "served": answered_ids, "key": key_id}
-        if must_describe:
-            document["descriptions"] = output.get("running", {})
-            document["observed"] = output.get("local", [])
-            document["checked"] = output.get("checked", {})
-            self._due_at = boottime() + self._interval_s(output.get("cpu_s", 0.0))
-        if any(name not in output.get(kind, ()) for kind, names in tasks.items() for name in names):
-            self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))  # a task has hung
-        document["results"] = output.get("described", {})
-        document["kept"] = self._kept_results(former, {*descriptions, *up_names})
+
+        tasks = self._tasks(state, to_compare, is_full_round)
+        results = self._run_worker(tasks)
+        self._last_inputs = inputs
+        self._last_compared = to_compare
+        if is_full_round:
+            self._due_at = boottime() + self._interval_s(results.cpu_s)
+        if not results.answers_all(tasks):
+            self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
+
+        kept = self._kept_results(former, {*to_compare, *inputs.running})
+        document = replace(
+            former,
+            request=inputs.request,
+            served=peer_requests,
+            key=key_id,
+            results=results.differences,
+            kept=kept,
+        )
+        if is_full_round:
+            document = replace(
+                document,
+                descriptions=results.descriptions,
+                observed=results.observed,
+                checked=results.checked,
+            )
         self._publish_document(document)
+
+    def _peer_descriptions(self, state: NodeState, key_id: object) -> dict[str, PeerDescription]:
+        """Return what the peers say of this node's services, if their digests have the same key."""
+        instances = {
+            service.svcname: state.instances.get(service.name) for service in state.config.shared_services
+        }
+        descriptions = {}
+        for owner, document in self._live_node_documents(state).items():
+            if owner == state.config.node or document.key != key_id:
+                continue
+            for svcname, description in document.descriptions.items():
+                instance = instances.get(svcname)
+                if instance is None:
+                    continue
+                has_alarm = bool(instance.health.missing_prerequisite)  # a difference would repeat that alarm
+                descriptions[svcname] = PeerDescription(owner, Description() if has_alarm else description)
+        return descriptions
+
+    def _tasks(
+        self, state: NodeState, to_compare: Mapping[str, PeerDescription], is_full_round: bool
+    ) -> RoundTasks:
+        loaded = self._published.loaded
+        svcnames = [service.svcname for service in state.config.services.values()]
+        return RoundTasks(
+            to_describe=_running_here(state) if is_full_round else [],
+            to_compare=to_compare,
+            to_check=["", *svcnames] if is_full_round and svcnames else [],
+            holdings=loaded.holdings,
+            digest_key=hmac.digest(loaded.files.keyring.sealing_key.secret, b"file digests", "sha256"),
+        )
 
     def _interval_s(self, cpu_s: float) -> float:
         shortest_s = self._published.loaded.files.settings.status_interval_s
         return min(max(shortest_s, cpu_s / CPU_SHARE), STATUS_INTERVALS_MAX * shortest_s)
 
-    def _kept_results(self, former: Mapping[str, Any], described: set[str]) -> dict[str, Any]:
+    def _kept_results(self, former: NodeDocument, described: set[str]) -> dict[str, Differences]:
         """Return the former results of the services that no node describes, unless they are too old."""
         now = boottime()
-        results = {name: result for name, result in _results_of(former).items() if name not in described}
+        results = {name: result for name, result in former.all_results().items() if name not in described}
         ends = {name: self._kept_until.get(name, now + RESULT_KEPT_S) for name in results}
         self._kept_until = {name: end for name, end in ends.items() if now < end}
         return {name: results[name] for name in self._kept_until}
 
-    def _run_worker(self, tasks: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the worker's answer; {} without tasks, or if it fails. Tasks are large, so go in a file."""
-        if not any(tasks.values()):
-            return {}
-        loaded = self._published.loaded
-        holdings = {
-            name: [(one.kind.value, one.name) for one in owned] for name, owned in loaded.holdings.items()
-        }
-        digest_key = hmac.digest(loaded.files.keyring.sealing_key.secret, b"file digests", "sha256").hex()
-        run_file.put(self._tasks_path, json.dumps([tasks, holdings, digest_key]).encode(), 0o600)
-        answers: TimedQueue[Any] = TimedQueue()
+    def _run_worker(self, tasks: RoundTasks) -> RoundResults:
+        """Return the worker's answer, which is empty if it fails. Tasks are large, so they go in a file."""
+        if not (tasks.to_describe or tasks.to_compare or tasks.to_check):
+            return RoundResults()
+        run_file.put(self._tasks_path, json.dumps(encode_tasks(tasks)).encode(), 0o600)
+        answers: TimedQueue[object] = TimedQueue()
         self._run_round(answers.put)
-        return answers.get() or {}
+        return decode_results(answers.get() or {})
 
-    def _publish_document(self, document: Mapping[str, Any]) -> None:
+    def _publish_document(self, document: NodeDocument) -> None:
         self._own_document = document
-        if not self.documents.publish(document):  # the document is too large
-            self.documents.publish({**document, "descriptions": {}})
+        if not self.documents.publish(encode_document(document)):  # the document is too large
+            self.documents.publish(encode_document(replace(document, descriptions={})))
+
+
+def _running_here(state: NodeState) -> list[str]:
+    """Return the svcnames of the services that run here and have another node."""
+    svcnames = []
+    for service in state.config.shared_services:
+        instance = state.instances.get(service.name)
+        if instance is not None and instance.state in UP:
+            svcnames.append(service.svcname)
+    return svcnames
+
+
+def _spare_nodes(state: NodeState, name: str) -> list[str]:
+    """Return the live nodes that have a service without running it; none if it runs on no live node."""
+    if name not in state.instances:
+        return []
+    states = {
+        node: peer.state_of(name) for node, peer in state.peers.items() if peer.liveness is Liveness.ALIVE
+    }
+    states[state.config.node] = state.instances[name].state
+    if UP.isdisjoint(states.values()):
+        return []
+    return [node for node in state.config.services[name].nodes if states.get(node) not in (None, *UP)]
+
+
+def _spare_node_texts(
+    state: NodeState, name: str, node: str, document: NodeDocument, remedy: str
+) -> Iterator[tuple[str, str]]:
+    """Yield what a spare node's document has against a start of a service, each text after its kind."""
+    svcname = state.config.services[name].svcname
+    no_result = Differences(unknown=f"{node} was not compared with the running node: {remedy}")
+    yield from document.results.get(svcname, no_result).by_kind().items()
+    for finding in document.checked.get(svcname, ()):
+        if finding.severity == "error" and not _is_ruled_out(state, name, node):
+            yield "errors", f"a start on {node} would fail: {finding.cause}"
 
 
 def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
@@ -232,26 +349,21 @@ def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
     return bool(state.peers[node].table[name].problem)
 
 
-def _results_of(document: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a node's result for each service. A node does not differ from its own description."""
-    described: dict[str, Any] = {name: {} for name in document.get("descriptions", {})}
-    return {**document.get("kept", {}), **described, **document.get("results", {})}
+def _check_finding(node: str, found: CheckFinding) -> Finding:
+    cause = f"{found.cause}:" if found.fix else found.cause
+    if found.severity == "error":
+        return finding_of(Alarm("cannot-start", cause, found.fix, subject=found.subject), node)
+    if found.severity == "warning":
+        return finding_of(
+            Alarm("needs-repair", cause, found.fix, subject=found.subject, severity=WARNING), node
+        )
+    return Finding("not-checked", Severity.UNKNOWN, cause, found.fix, subject=found.subject, node=node)
 
 
-def _check_finding(node: str, row: Mapping[str, str]) -> Finding:
-    fix = row["fix"]
-    cause = f"{row['cause']}:" if fix else row["cause"]
-    if row["severity"] == "error":
-        return finding_of(Alarm("cannot-start", cause, fix, subject=row["subject"]), node)
-    if row["severity"] == "warning":
-        return finding_of(Alarm("needs-repair", cause, fix, subject=row["subject"], severity=WARNING), node)
-    return Finding("not-checked", Severity.UNKNOWN, cause, fix, subject=row["subject"], node=node)
-
-
-def _difference_findings(node: str, result: Mapping[str, str]) -> Iterator[Finding]:
-    for kind, text in result.items():
-        if kind == "errors":
-            yield finding_of(Alarm("nodes-differ", text, subject=node), node)
-        else:
-            finding_id = "node-unlike" if kind == "warnings" else "not-checked"
-            yield Finding(finding_id, Severity.UNKNOWN, text, subject=node, node=node)
+def _difference_findings(node: str, differences: Differences) -> Iterator[Finding]:
+    if differences.errors:
+        yield finding_of(Alarm("nodes-differ", differences.errors, subject=node), node)
+    if differences.warnings:
+        yield Finding("node-unlike", Severity.UNKNOWN, differences.warnings, subject=node, node=node)
+    if differences.unknown:
+        yield Finding("not-checked", Severity.UNKNOWN, differences.unknown, subject=node, node=node)

@@ -53,58 +53,92 @@ from opensvc_hb.parsing.ini import Configuration
 
 def declare(loader: Loader, timeout_s: float = LOOKUP_LIMIT_S) -> Declarations:
     """Return the services with an enabled hb resource of type OpenHA that list this node."""
-    svc_decls: dict[str, Declaration] = {}
-    errors = [str(error) for error in loader.node_configuration.errors]
-    claimants: dict[str, Claimant] = {}
-    non_hb: list[ResolvedConfig] = []
-    disabled_svcnames: list[str] = []
-    built: dict[str, tuple[ResolvedConfig, Service]] = {}
-    history = run_history.read(loader.root)
-    svcnames = list_services(loader.root)
-    errors.extend(map(str, duplicate_files(loader.root, svcnames)))
-    for svcname in svcnames:
-        try:
-            config = loader.read_config(svcname)
-            declaration = read_declaration(config)
-        except HbError as error:
-            errors.extend(error.each_line())
-            continue
-        except DRIVER_ERRORS as error:  # a bad file must not hide the other services
-            errors.append(f"{service_file(loader.root, svcname)}: cannot be read: {format_fault(error)}")
-            continue
-        if declaration is None:
-            errors.extend(_inactive_hb_errors(loader, config))
-            non_hb.append(config)
-            disabled_svcnames.extend([svcname] if is_hb_disabled(config) else [])
-            continue
-        validation = loader.check_file(config.svcname, config.file)
+    declarer = _Declarer(loader)
+    declarer.read_files()
+    declarer.query_managers(timeout_s)
+    declarer.refuse_conflicts()
+    return declarer.result()
+
+
+class _Declarer:
+    """The steps of `declare`, and what they collect by svcname."""
+
+    def __init__(self, loader: Loader) -> None:
+        self._loader = loader
+        self._history = run_history.read(loader.root)
+        self._errors = [str(error) for error in loader.node_configuration.errors]
+        self._declarations: dict[str, Declaration] = {}
+        self._claimants: dict[str, Claimant] = {}
+        self._built: dict[str, tuple[ResolvedConfig, Service]] = {}
+        self._without_heartbeat: list[ResolvedConfig] = []
+
+    def read_files(self) -> None:
+        root = self._loader.root
+        svcnames = list_services(root)
+        self._errors.extend(map(str, duplicate_files(root, svcnames)))
+        for svcname in svcnames:
+            try:
+                config = self._loader.read_config(svcname)
+                declaration = read_declaration(config)
+            except HbError as error:
+                self._errors.extend(error.each_line())
+                continue
+            except DRIVER_ERRORS as error:  # a bad file must not hide the other services
+                self._errors.append(f"{service_file(root, svcname)}: cannot be read: {format_fault(error)}")
+                continue
+            if declaration is None:
+                self._errors.extend(_inactive_hb_errors(self._loader, config))
+                self._without_heartbeat.append(config)
+            else:
+                self._add_service(config, declaration)
+
+    def _add_service(self, config: ResolvedConfig, declaration: Declaration) -> None:
+        svcname = config.svcname
+        validation = self._loader.check_file(svcname, config.file)
         service = validation.service
         problems = [str(error) for error in validation.errors]
-        run_rank = _run_rank(history, declaration)
+        run_rank = _run_rank(self._history, declaration)
         try:
-            claimant = make_claimant(config.file, svcname, service, declaration.name, run_rank)
-            svc_decls[svcname] = _with_resources(declaration, service, problems)
-            built.update({svcname: (config, service)} if service is not None else {})
+            self._claimants[svcname] = make_claimant(
+                config.file, svcname, service, declaration.name, run_rank
+            )
+            self._declarations[svcname] = _with_resources(declaration, service, problems)
+            if service is not None:
+                self._built[svcname] = (config, service)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             problems.insert(0, f"{config.file.path}: its drivers fail: {format_fault(error)}")
-            claimant = make_claimant(config.file, svcname, None, declaration.name, run_rank)
-            svc_decls[svcname] = _with_resources(declaration, None, problems)
-        claimants[svcname] = claimant
-        errors.extend(problems)
-    for svcname, (full_decl, extra_claims) in _query_managers(loader, svc_decls, built, timeout_s).items():
-        svc_decls[svcname] = full_decl
-        claimants[svcname] = claimants[svcname]._replace(claims=(*claimants[svcname].claims, *extra_claims))
-    # A service outside the heartbeat may use the same address, disk or name as a heartbeat service.
-    claims = [claim for claimant in claimants.values() for claim in claimant.claims]
-    rivals = [claimant for config in non_hb for claimant in _rival(loader, config, claims, None, history)]
-    for conflict in find_conflicts([*claimants.values(), *rivals]):
-        errors.append(conflict.text)
-        for svcname in conflict.refused:
-            if svcname in svc_decls and not svc_decls[svcname].obstacle:
-                svc_decls[svcname] = replace(svc_decls[svcname], obstacle=conflict.text)
-    # an error in node.conf is found for every service, so duplicate errors are dropped below
-    declarations = _unique_by_name(loader, svc_decls, history)
-    return Declarations(declarations, tuple(dict.fromkeys(errors)), tuple(disabled_svcnames))
+            self._claimants[svcname] = make_claimant(config.file, svcname, None, declaration.name, run_rank)
+            self._declarations[svcname] = _with_resources(declaration, None, problems)
+        self._errors.extend(problems)
+
+    def query_managers(self, timeout_s: float) -> None:
+        answers = _query_managers(self._loader, self._declarations, self._built, timeout_s)
+        for svcname, (declaration, claims) in answers.items():
+            self._declarations[svcname] = declaration
+            claimant = self._claimants[svcname]
+            self._claimants[svcname] = claimant._replace(claims=(*claimant.claims, *claims))
+
+    def refuse_conflicts(self) -> None:
+        """Find services that use the same address, disk or name, also those outside the heartbeat."""
+        claimants = list(self._claimants.values())
+        claims: list[ExclusiveUse] = []
+        for claimant in claimants:
+            claims += claimant.claims
+        for config in self._without_heartbeat:
+            claimants += _rival(self._loader, config, claims, None, self._history)
+        for conflict in find_conflicts(claimants):
+            self._errors.append(conflict.text)
+            for svcname in conflict.refused:
+                declaration = self._declarations.get(svcname)
+                if declaration is not None and not declaration.obstacle:
+                    self._declarations[svcname] = replace(declaration, obstacle=conflict.text)
+
+    def result(self) -> Declarations:
+        return Declarations(
+            services=_unique_by_name(self._loader, self._declarations, self._history),
+            errors=tuple(dict.fromkeys(self._errors)),  # an error in node.conf is found for every service
+            disabled=tuple(config.svcname for config in self._without_heartbeat if is_hb_disabled(config)),
+        )
 
 
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:

@@ -6,7 +6,7 @@ import contextlib
 import os
 import socket
 from pathlib import Path
-from typing import Callable, Iterator, Optional
+from typing import Callable, Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.installed_commands import is_1_8
 from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
@@ -42,6 +42,14 @@ HB_TYPE = "openha"
 _SECTION_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
 
 
+class Volume(NamedTuple):
+    """A volume of agent 2.1: an object with its own file and resources."""
+
+    name: str
+    path: str  # the agent's name for it, such as `test/vol/data`
+    file: Path
+
+
 def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
     """Report hb `type` spellings that agent 1.8 runs, but that make its `edit config` fail."""
     for svcname in list_services(root) if is_1_8(agent) else ():
@@ -71,46 +79,91 @@ def holdings_of(
 
     Without `evaluator` nobody is asked: references that we cannot resolve, and host names, are left out.
     """
+    reader = _HoldingReader(conf, evaluator, path or conf.svcname)
+    for section in _sections_to_stop(conf):
+        yield from reader.of_section(section)
 
-    def value(section: str, *keywords: str) -> str:
+
+def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume:
+    """Return the volume of a [volume#N] whose keyword `name` has this value."""
+    base_name, at_sign, namespace = config.svcname.partition("@")
+    name = written_name or f"{base_name}-vol-{section.partition('#')[2]}"
+    folder = Path(config.file.path).parent
+    if namespace:
+        folder = folder.parent
+    return Volume(name, object_path(name + at_sign + namespace, "vol"), folder / "vol" / f"{name}.conf")
+
+
+class _HoldingReader:
+    """Reads the holdings of the sections of one service or volume, which the agent calls `path`."""
+
+    def __init__(self, config: ResolvedConfig, evaluator: Optional[KeywordEvaluator], path: str) -> None:
+        self._config = config
+        self._evaluator = evaluator
+        self._path = path
+
+    def of_section(self, section: str) -> Iterator[Holding]:
+        family = section.partition("#")[0]
+        type_name = value_of(self._config, section, "type").lower()
+        disk_type = type_name if family == "disk" else family
+        if family == "fs":
+            yield from self._of_file_system(section, type_name)
+        elif family == "ip":
+            host = self._value(section, "ipname")
+            for address in _resolve_addresses(host, use_dns=self._evaluator is not None):
+                yield Holding(HoldingKind.ADDRESS, address)
+        elif disk_type in _DISK_HOLDINGS:
+            kind, keywords = _DISK_HOLDINGS[disk_type]
+            for name in self._value(section, *keywords).split():
+                yield Holding(kind, name)
+        elif family == "volume" and self._evaluator is not None:
+            yield from self._of_volume(section)
+        elif family == "container":
+            yield from self._of_container(section, type_name)
+
+    def _value(self, section: str, *keywords: str) -> str:
+        """Return the value of the first of these keywords that has one."""
         for keyword in keywords:
-            text = value_of(conf, section, keyword)
-            entry = conf.entry(section, scoped(keyword, ""))
-            if evaluator is not None and entry is not None and (not text or "{" in text) and entry.value:
-                text = evaluator(path or conf.svcname, section, keyword)
+            entry = self._config.entry(section, scoped(keyword, ""))
+            if entry is None or not entry.value:
+                continue
+            text = value_of(self._config, section, keyword)
+            if self._evaluator is not None and (not text or "{" in text):
+                text = self._evaluator(self._path, section, keyword)
             if text:
                 return text
         return ""
 
-    staying_devices = {value_of(conf, name, "dev") for name in conf.file.sections if _may_stay_up(conf, name)}
-    base_name, at_sign, namespace = conf.svcname.partition("@")
-    for section in _sections_to_stop(conf):
-        family, _, index = section.partition("#")
-        rtype = value_of(conf, section, "type").lower()
-        disk_type = rtype if family == "disk" else family
-        if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
-            yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
-            dev = value(section, "dev")
-            if is_device(dev, rtype, value_of(conf, section, "mnt_opt")) and dev not in staying_devices:
-                yield Holding(HoldingKind.DEVICE, dev)
-        elif family == "ip":
-            addresses = _resolve_addresses(value(section, "ipname"), use_dns=evaluator is not None)
-            yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
-        elif disk_type in _DISK_HOLDINGS:
-            kind, keywords = _DISK_HOLDINGS[disk_type]
-            yield from (Holding(kind, name) for name in value(section, *keywords).split())
-        elif family == "volume" and evaluator is not None:
-            name = value(section, "name") or f"{base_name}-vol-{index}"
-            with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
-                file = read(Path(conf.file.path).parents[bool(at_sign)] / "vol" / f"{name}.conf", known=KEYS)
-                volume = ResolvedConfig(file, name, conf.node)
-                if value_of(volume, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
-                    yield from holdings_of(volume, evaluator, object_path(name + at_sign + namespace, "vol"))
-        elif family == "container" and rtype == "kvm":
-            yield Holding(HoldingKind.MACHINE, value(section, "name") or base_name)
-        elif family == "container" and rtype in ("docker", "podman") and not value(DEFAULT, *DATA_DIR_KEYS):
-            name = value(section, "name") or f"{namespace and f'{namespace}..'}{base_name}.container.{index}"
-            yield Holding(HoldingKind.CONTAINER, f"{rtype}:{name}")
+    def _of_file_system(self, section: str, type_name: str) -> Iterator[Holding]:
+        config = self._config
+        mount_point = self._value(section, "mnt")
+        if not mount_point.startswith("/"):
+            return
+        yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
+        device = self._value(section, "dev")
+        staying = {
+            value_of(config, name, "dev") for name in config.file.sections if _may_stay_up(config, name)
+        }
+        if is_device(device, type_name, value_of(config, section, "mnt_opt")) and device not in staying:
+            yield Holding(HoldingKind.DEVICE, device)
+
+    def _of_volume(self, section: str) -> Iterator[Holding]:
+        volume = volume_of(self._config, section, self._value(section, "name"))
+        with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
+            config = ResolvedConfig(read(volume.file, known=KEYS), volume.name, self._config.node)
+            if value_of(config, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
+                yield from holdings_of(config, self._evaluator, volume.path)
+
+    def _of_container(self, section: str, type_name: str) -> Iterator[Holding]:
+        base_name, _, namespace = self._config.svcname.partition("@")
+        if type_name == "kvm":
+            yield Holding(HoldingKind.MACHINE, self._value(section, "name") or base_name)
+        elif type_name in ("docker", "podman") and not self._value(DEFAULT, *DATA_DIR_KEYS):
+            prefix = f"{namespace}.." if namespace else ""
+            name = (
+                self._value(section, "name") or f"{prefix}{base_name}.container.{section.partition('#')[2]}"
+            )
+            yield Holding(HoldingKind.CONTAINER, f"{type_name}:{name}")
 
 
 def is_device(dev: str, fs_type: str, mount_options: str) -> bool:
@@ -124,8 +177,13 @@ def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]
     """Yield the start scripts, and the units that links to `hbmgr` stand for, each with its rid."""
     folder = Path(config.file.path).with_suffix(".d")
     for section in _sections_to_stop(config):
-        script, start = (value_of(config, section, keyword) for keyword in ("script", "start"))
-        command = (str(folder / script), "start") if script else tuple(start.split()) if "/" in start else ()
+        script = value_of(config, section, "script")
+        start = value_of(config, section, "start")
+        command: tuple[str, ...] = ()
+        if script:
+            command = (str(folder / script), "start")
+        elif "/" in start:
+            command = tuple(start.split())
         if section.partition("#")[0] == "app" and command:
             units = units_of_script(command[0])
             yield section, Application(units, () if units else command, has_section=False)

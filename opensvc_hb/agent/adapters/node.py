@@ -16,7 +16,7 @@ from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
 from opensvc_hb.agent.adapters import script_services
 from opensvc_hb.agent.adapters.check_script import FENCE_S, check_script_of, find_check_script, run_check
-from opensvc_hb.agent.adapters.comparison import run_comparisons
+from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
@@ -76,36 +76,57 @@ class NodeAdapter:
     def declare(self, at_once: bool = False) -> Declarations:
         """Return the declarations in the order of the services file; unlisted services come last."""
         lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_LIMIT_S
-        choice = choose_agent(self._root)
-        is_foreign = choice.driver is Driver.NONE and choice.agent is not None
-        errors = [str(notice) for notice in failover_notices(self._root, choice.reason)] if is_foreign else []
+        errors = self._unusable_agent_errors()
         if errors and not isinstance(self._agent, NoAgent):  # a new agent has replaced the one in use
             raise NoAgentError("\n".join(errors))
-        agent_decls = self._agent.declare(lookup_s)
-        errors += agent_decls.errors
+        of_agent = self._agent.declare(lookup_s)
+        ordered = self._join_services_file(of_agent)
+        errors += of_agent.errors
+        errors += ordered.errors
+        return Declarations(
+            self._with_script_holdings(ordered.services, lookup_s), tuple(errors), of_agent.disabled
+        )
+
+    def _unusable_agent_errors(self) -> list[str]:
+        choice = choose_agent(self._root)
+        if choice.driver is not Driver.NONE or choice.agent is None:
+            return []
+        return [str(notice) for notice in failover_notices(self._root, choice.reason)]
+
+    def _join_services_file(self, of_agent: Declarations) -> Declarations:
+        """Return the services of that file and then the agent's other ones, with the errors of that file."""
         ordered: dict[str, Declaration] = {}
         service_lines, line_errors, _ = read_checked(services_path(self._root))
-        errors.extend(str(error) for error in line_errors)
-        hb_decls = {declaration.name: declaration for declaration in agent_decls.services}
-        by_svcname = {declaration.svcname: declaration for declaration in agent_decls.services}
+        errors = [str(error) for error in line_errors]
+        by_hb_name = {declaration.name: declaration for declaration in of_agent.services}
+        by_svcname = {declaration.svcname: declaration for declaration in of_agent.services}
         for line in service_lines:
             try:
-                declaration = self._declare_line(line, hb_decls, by_svcname)
+                declaration = self._declare_line(line, by_hb_name, by_svcname)
             except HbError as error:
                 errors.extend(error.each_line())
-                declaration = hb_decls.get(line.name)
+                declaration = by_hb_name.get(line.name)
             if declaration is not None:
                 if declaration.file and check_script_of(line, isinstance(self._agent, EmbeddedAgent)):
                     declaration = replace(declaration, start_limit_s=declaration.start_limit_s + FENCE_S)
                 ordered[line.name] = declaration
                 by_svcname[declaration.svcname] = declaration
-        ordered.update((name, declaration) for name, declaration in hb_decls.items() if name not in ordered)
-        script_svcs = [name for name, svc in ordered.items() if svc.holds == (WHOLE_SCRIPT, UNKNOWN_HOLDING)]
-        lookups = run_limited({name: partial(self.external_use, name) for name in script_svcs}, lookup_s)
-        ordered.update(
-            (name, replace(ordered[name], holds=result.holdings)) for name, result in lookups.items()
-        )
-        return Declarations(tuple(ordered.values()), tuple(errors), agent_decls.disabled)
+        for name, declaration in by_hb_name.items():
+            ordered.setdefault(name, declaration)
+        return Declarations(tuple(ordered.values()), tuple(errors))
+
+    def _with_script_holdings(
+        self, services: Sequence[Declaration], limit_s: float
+    ) -> tuple[Declaration, ...]:
+        """Add the holdings of the script-driven services, as far as they are found in time."""
+        by_name = {service.name: service for service in services}
+        lookups = {}
+        for name, service in by_name.items():
+            if service.holds == (WHOLE_SCRIPT, UNKNOWN_HOLDING):
+                lookups[name] = partial(self.external_use, name)
+        for name, use in run_limited(lookups, limit_s).items():
+            by_name[name] = replace(by_name[name], holds=use.holdings)
+        return tuple(by_name.values())
 
     def external_use(self, svcname: str) -> ExternalUse:
         """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
@@ -223,7 +244,7 @@ class NodeAdapter:
         external_use = self.external_use(svcname)
         return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
 
-    def compare(self) -> dict[str, Any]:
+    def compare(self) -> dict[str, object]:
         loader = self._loader.renewed()
 
         def applications_of(svcname: str) -> Mapping[str, Belongings]:
@@ -243,15 +264,15 @@ class NodeAdapter:
         return ScriptService(self._root, line, self._loader.log(line.name))
 
     def _declare_line(
-        self, line: ServiceLine, hb_decls: Mapping[str, Declaration], by_svcname: Mapping[str, Declaration]
+        self, line: ServiceLine, by_hb_name: Mapping[str, Declaration], by_svcname: Mapping[str, Declaration]
     ) -> Optional[Declaration]:
         """Return a line's declaration, None if not for this node; raises HbError if the files disagree."""
         linked_name = linked_service(line.script)
         svcname = linked_name or line.name
-        agent_decl = hb_decls.get(line.name)
-        if agent_decl is not None:
-            self._check_consistent(line, linked_name, agent_decl)
-            return agent_decl
+        declared = by_hb_name.get(line.name)
+        if declared is not None:
+            self._check_consistent(line, linked_name, declared)
+            return declared
         if svcname in by_svcname:
             name = by_svcname[svcname].name
             problem_text = f"{svcname} is {name} in the heartbeat: write {name} here, on every node"

@@ -40,6 +40,7 @@ from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.comparison_records import CheckFinding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 from opensvc_hb.parsing.ini import DEFAULT, parse, read
@@ -92,15 +93,12 @@ def round_findings(loader: Loader, svcname: str) -> list[NodeFinding]:
     return [finding for finding in findings if finding.severity not in (Severity.ADVICE, Severity.DANGER)]
 
 
-def round_document(loader: Loader, svcname: str) -> list[dict[str, str]]:
+def round_document(loader: Loader, svcname: str) -> list[CheckFinding]:
     """Return `round_findings` as a worker sends them to the daemon."""
     return [
-        {
-            "severity": finding.severity.value,
-            "subject": finding.subject,
-            "cause": printable(finding.cause, CAUSE_CHARS_MAX),
-            "fix": finding.fix,
-        }
+        CheckFinding(
+            finding.severity.value, finding.subject, printable(finding.cause, CAUSE_CHARS_MAX), finding.fix
+        )
         for finding in round_findings(loader, svcname)
     ]
 
@@ -326,7 +324,7 @@ class _EmbeddedChecker:
             if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
                 continue
             cause = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}"
-            remedy = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+            remedy = KINDS[fact.kind].fix.format(name=fact.name, owner="a node that has it")
             if fact.kind in ("user", "group"):
                 yield Finding(cause, remedy, keyword="unit")
             else:

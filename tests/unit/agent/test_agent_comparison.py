@@ -12,6 +12,7 @@ import pytest
 from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.adapters import comparison
+from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service.loader import Loader
@@ -72,9 +73,7 @@ class Nodes:
     def _round(self, node, tasks, key):
         comparison._package.cache_clear(), comparison._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
-        result = comparison.run_comparisons(
-            Loader(self.root, node), True, lambda _svcname: {}, lambda _name: []
-        )
+        result = run_comparisons(Loader(self.root, node), True, lambda _svcname: {}, lambda _name: [])
         return json.loads(json.dumps(result))
 
     def describe(self, key="01"):

@@ -14,6 +14,7 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon import comparison
 from opensvc_hb.daemon.comparison import NodeComparer
+from opensvc_hb.node.comparison_records import decode_document, encode_document
 
 STATES = {"n1": State.STARTED, "n2": State.STOPPED}
 
@@ -42,7 +43,10 @@ class Node:
     def work(self, reply):
         self.rounds += 1
         tasks = json.loads(self.path.read_text())[0]
-        rows = [["", "uid of", "db", self.uid], ["drill", "80", "192.0.2.5"]]
+        rows = [
+            ["", "uid of", "db", self.uid, "", False, True],
+            ["drill", "80", "192.0.2.5", "", "", False, False],
+        ]
         found = {
             it: {} if theirs == rows else {"errors": "uid"} for it, (_, theirs) in tasks["described"].items()
         }
@@ -92,7 +96,7 @@ def test_request_on_either_node_triggers_new_comparison_of_their_application_set
     exchange(n1, n2)
     assert n1.findings == n2.findings == {"errors": [("db", "n2", "uid")]}
     assert [(it["errors"], it["ports"]) for it in replies] == [
-        (n1.findings["errors"], {"db": [["80", "192.0.2.5"]]})
+        (n1.findings["errors"], {"db": [("80", "192.0.2.5")]})
     ]
     assert n1.path.stat().st_mode & 0o077 == 0
 
@@ -161,3 +165,24 @@ def test_result_outlasts_a_move_but_not_a_long_stop(pair, monkeypatch):
     monkeypatch.setattr(comparison, "boottime", lambda: later)
     exchange(n1, n2)
     assert n2.comparisons.evidence(n2.state).compared == {}
+
+
+def test_document_keeps_the_form_that_other_releases_read():
+    """A document in another form counts as none."""
+    rows = [
+        ["", "user", "db", "present", "", True, False],
+        ["drill", "80", "192.0.2.5", "", "", False, False],
+    ]
+    document = {
+        "request": "a",
+        "served": {"n2": "b"},
+        "key": 7,
+        "descriptions": {"db": rows, "scripts": {}, "broken": {"unknown": "why"}, "empty": []},
+        "observed": [["db", "text"]],
+        "checked": {"db": [{"severity": "error", "subject": "fs#1", "cause": "no disk", "fix": ""}]},
+        "results": {"web": {"errors": "uid", "warnings": "file"}},
+        "kept": {"mail": {}},
+    }
+    for sent in (document, {"request": "a"}):
+        assert json.loads(json.dumps(encode_document(decode_document({**sent, "later": 1})))) == sent
+    assert decode_document({**document, "results": []}) is None

@@ -1,0 +1,122 @@
+"""One round of a node: it describes the services that run here, compares itself, and checks itself.
+
+Each task has its own time limit, and one that hangs has no result. Runs in: a worker of the daemon's runner.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from functools import partial
+from typing import Callable, Iterable, Mapping, Sequence, TypeVar
+
+from opensvc_hb.agent.adapters.comparison import NodeComparison
+from opensvc_hb.agent.adapters.script_services import find_script_service
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
+from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
+from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.service.holdings import run_limited
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import local_data_warnings, read_paths
+from opensvc_hb.agent.service.observation import Declared, Observer
+from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.node.comparison_records import (
+    CheckFinding,
+    Description,
+    Differences,
+    Observation,
+    RoundResults,
+    RoundTasks,
+    decode_tasks,
+    encode_results,
+)
+
+Result = TypeVar("Result")
+ApplicationsOf = Callable[[str], Mapping[str, Belongings]]
+COMPARE_LIMIT_S = 15.0
+_NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
+
+
+def run_comparisons(
+    loader: Loader,
+    is_embedded: bool,
+    applications_of: ApplicationsOf,
+    findings_of: Callable[[str], Sequence[CheckFinding]],
+) -> dict[str, object]:
+    """Do the tasks that the daemon has left in a file, and return the encoded results."""
+    tasks = decode_tasks(json.loads((loader.root.run / "hb.comparison").read_text()))
+    this_round = _Round(loader, is_embedded, tasks, applications_of)
+    # Observation comes first: the guardian relies on it, and a description may take seconds.
+    warnings = _run_each(this_round.observe, tasks.to_describe)
+    observed = []
+    for svcname in tasks.to_describe:
+        observed += [Observation(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
+    descriptions = _run_each(this_round.describe, tasks.to_describe)
+    differences = _run_each(this_round.compare, tasks.to_compare)
+    checked = _run_each(findings_of, tasks.to_check)
+    observed += this_round.local_data
+    times = os.times()
+    cpu_s = times.user + times.system + times.children_user + times.children_system
+    return encode_results(RoundResults(descriptions, differences, checked, observed, cpu_s))
+
+
+def _run_each(task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
+    results: dict[str, Result] = {}
+    for svcname in svcnames:
+        results.update(run_limited({svcname: partial(task, svcname)}, COMPARE_LIMIT_S))
+    return results
+
+
+class _Round:
+    """The tasks for one service at a time. A service of scripts alone has no file that lists its needs."""
+
+    def __init__(
+        self, loader: Loader, is_embedded: bool, tasks: RoundTasks, applications_of: ApplicationsOf
+    ) -> None:
+        self._loader = loader
+        self._root = loader.root
+        self._is_embedded = is_embedded
+        self._tasks = tasks
+        self._applications_of = applications_of
+        self._observer = Observer(loader.root, tasks.holdings)
+        self.local_data: list[Observation] = []  # the data that `describe` has found not to move
+
+    def observe(self, svcname: str) -> list[str]:
+        if find_script_service(self._root, svcname) is not None:
+            return []
+        section = "DEFAULT" if self._is_embedded else "env"
+        accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
+        applications = {
+            rid: belongings.declaration for rid, belongings in self._applications_of(svcname).items()
+        }
+        is_busy = partial(is_svc_busy, self._root, svcname)
+        return self._observer.observe(svcname, Declared(applications, accepted, section), is_busy)
+
+    def describe(self, svcname: str) -> Description:
+        try:
+            if find_script_service(self._root, svcname) is not None:
+                return Description(has_file=False)
+            comparison = self._comparison(svcname)
+            holdings = self._tasks.holdings.get(svcname, ())
+            for text in local_data_warnings(self._root, comparison.config, holdings, comparison.section):
+                self.local_data.append(Observation(svcname, text))
+            return comparison.describe()
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            return Description(failure=self._failure_text(error))
+
+    def compare(self, svcname: str) -> Differences:
+        peer = self._tasks.to_compare[svcname]
+        try:
+            if find_script_service(self._root, svcname) is not None:
+                return Differences()
+            return self._comparison(svcname).compare(peer.owner, peer.description)
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            return Differences(unknown=self._failure_text(error))
+
+    def _comparison(self, svcname: str) -> NodeComparison:
+        holdings = self._tasks.holdings.get(svcname, ())
+        return NodeComparison(self._loader, svcname, holdings, self._is_embedded, self._tasks.digest_key)
+
+    def _failure_text(self, error: BaseException) -> str:
+        cause = str(error) if isinstance(error, ActionError) else format_fault(error)
+        return f"the nodes were not compared: {self._loader.node}: {cause}"

@@ -1,0 +1,251 @@
+"""The records of the comparison of nodes, and the JSON in which they travel.
+
+The daemon gives `RoundTasks` to a worker, gets `RoundResults` back, and sends a `NodeDocument` to its peers.
+The other side may be of another release, so unknown keys are ignored, and the encoded forms stay. Pure.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, field
+from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
+
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+Source = TypeVar("Source")
+Target = TypeVar("Target")
+_DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
+
+
+class DescribedFact(NamedTuple):
+    """A driver's or a holding's `Fact`, with the value that it has on the running node."""
+
+    origin: str  # a resource's ID, a unit, a script, or ""
+    kind: str
+    name: str
+    value: str = ""  # "" if the object is missing
+    fix: str = ""
+    must_exist: bool = False
+    must_match: bool = False
+
+
+class Endpoint(NamedTuple):
+    """A TCP port of a service's address, at which `hbmgr drill` may find the service."""
+
+    port: str
+    address: str
+
+
+class Observation(NamedTuple):
+    """A warning of data or work that a service's file does not declare."""
+
+    svcname: str
+    text: str
+
+
+@dataclass(frozen=True)
+class Description:
+    """What a service needs, as the node that runs it sees that."""
+
+    facts: Sequence[DescribedFact] = ()
+    endpoints: Sequence[Endpoint] = ()
+    failure: str = ""  # the reason why the service could not be described
+    has_file: bool = True  # False for a service of scripts alone, whose needs nobody knows
+
+
+@dataclass(frozen=True)
+class PeerDescription:
+    """A description, and the node that it comes from."""
+
+    owner: str
+    description: Description
+
+
+@dataclass(frozen=True)
+class Differences:
+    """How a node differs from a description. All texts are empty for an equal node."""
+
+    errors: str = ""  # the differences that make a start fail
+    warnings: str = ""
+    unknown: str = ""  # the reason why the nodes were not compared
+
+    def by_kind(self) -> dict[str, str]:
+        return {kind: text for kind, text in asdict(self).items() if text}
+
+
+@dataclass(frozen=True)
+class CheckFinding:
+    """One thing that a node lacks, or could not check."""
+
+    severity: str  # "error" or "warning"; any other word means unknown
+    subject: str
+    cause: str
+    fix: str
+
+
+@dataclass(frozen=True)
+class RoundTasks:
+    """What a worker is to do in one round, by svcname."""
+
+    to_describe: Sequence[str]
+    to_compare: Mapping[str, PeerDescription]
+    to_check: Sequence[str]  # "" stands for the node itself
+    holdings: Mapping[str, Sequence[Holding]]
+    digest_key: bytes  # the secret that keeps others from guessing a file's content by its digest
+
+
+@dataclass(frozen=True)
+class RoundResults:
+    """A worker's answer, by svcname. A task that has hung has no entry."""
+
+    descriptions: Mapping[str, Description] = field(default_factory=dict)
+    differences: Mapping[str, Differences] = field(default_factory=dict)
+    checked: Mapping[str, Sequence[CheckFinding]] = field(default_factory=dict)
+    observed: Sequence[Observation] = ()
+    cpu_s: float = 0.0
+
+    def answers_all(self, tasks: RoundTasks) -> bool:
+        return (
+            set(tasks.to_describe).issubset(self.descriptions)
+            and set(tasks.to_compare).issubset(self.differences)
+            and set(tasks.to_check).issubset(self.checked)
+        )
+
+
+@dataclass(frozen=True)
+class NodeDocument:
+    """What a node tells its peers of its last round."""
+
+    request: str  # an ID whose change makes all nodes do a round
+    served: Mapping[str, str] = field(default_factory=dict)  # each peer's request that the round has answered
+    key: object = None  # the ID of the cluster key behind the digests; None before the first round
+    descriptions: Mapping[str, Description] = field(default_factory=dict)
+    observed: Sequence[Observation] = ()
+    checked: Mapping[str, Sequence[CheckFinding]] = field(default_factory=dict)
+    results: Mapping[str, Differences] = field(default_factory=dict)
+    kept: Mapping[str, Differences] = field(default_factory=dict)  # former results without a description
+
+    def all_results(self) -> dict[str, Differences]:
+        """Return the result for each service. A node does not differ from its own description."""
+        described = dict.fromkeys(self.descriptions, Differences())
+        return {**self.kept, **described, **self.results}
+
+
+def encode_tasks(tasks: RoundTasks) -> list[object]:
+    described = {}
+    for svcname, peer in tasks.to_compare.items():
+        described[svcname] = (peer.owner, _encode_description(peer.description))
+    holdings = {}
+    for svcname, owned in tasks.holdings.items():
+        holdings[svcname] = [(holding.kind.value, holding.name) for holding in owned]
+    by_kind: dict[str, object] = {"running": tasks.to_describe, "described": described}
+    if tasks.to_check:
+        by_kind["checked"] = tasks.to_check
+    return [by_kind, holdings, tasks.digest_key.hex()]
+
+
+def decode_tasks(encoded: Any) -> RoundTasks:
+    by_kind, holding_rows, digest_key = encoded
+    to_compare = {}
+    for svcname, (owner, description) in by_kind.get("described", {}).items():
+        to_compare[svcname] = PeerDescription(owner, _decode_description(description))
+    holdings = {}
+    for svcname, rows in holding_rows.items():
+        holdings[svcname] = [Holding(HoldingKind(kind), name) for kind, name in rows]
+    return RoundTasks(
+        to_describe=by_kind.get("running", ()),
+        to_compare=to_compare,
+        to_check=by_kind.get("checked", ()),
+        holdings=holdings,
+        digest_key=bytes.fromhex(digest_key),
+    )
+
+
+def encode_results(results: RoundResults) -> dict[str, object]:
+    return {
+        "running": _map_values(_encode_description, results.descriptions),
+        "described": _map_values(Differences.by_kind, results.differences),
+        "checked": _map_values(_encode_findings, results.checked),
+        "local": results.observed,
+        "cpu_s": results.cpu_s,
+    }
+
+
+def decode_results(encoded: Any) -> RoundResults:
+    return RoundResults(
+        descriptions=_map_values(_decode_description, encoded.get("running", {})),
+        differences=_map_values(_decode_differences, encoded.get("described", {})),
+        checked=_map_values(_decode_findings, encoded.get("checked", {})),
+        observed=[Observation(*row) for row in encoded.get("local", ())],
+        cpu_s=encoded.get("cpu_s", 0.0),
+    )
+
+
+def encode_document(document: NodeDocument) -> dict[str, object]:
+    if document.key is None:
+        return {"request": document.request}
+    return {
+        "request": document.request,
+        "served": document.served,
+        "key": document.key,
+        "descriptions": _map_values(_encode_description, document.descriptions),
+        "observed": document.observed,
+        "checked": _map_values(_encode_findings, document.checked),
+        "results": _map_values(Differences.by_kind, document.results),
+        "kept": _map_values(Differences.by_kind, document.kept),
+    }
+
+
+def decode_document(encoded: Any) -> Optional[NodeDocument]:
+    """Return a peer's document; None if this release cannot read it."""
+    try:
+        return NodeDocument(
+            request=encoded["request"],
+            served=dict(encoded.get("served", {})),
+            key=encoded.get("key"),
+            descriptions=_map_values(_decode_description, encoded.get("descriptions", {})),
+            observed=[Observation(*row) for row in encoded.get("observed", ())],
+            checked=_map_values(_decode_findings, encoded.get("checked", {})),
+            results=_map_values(_decode_differences, encoded.get("results", {})),
+            kept=_map_values(_decode_differences, encoded.get("kept", {})),
+        )
+    except (LookupError, TypeError, ValueError, AttributeError):
+        return None
+
+
+def _map_values(convert: Callable[[Source], Target], by_name: Mapping[str, Source]) -> dict[str, Target]:
+    return {name: convert(value) for name, value in by_name.items()}
+
+
+def _encode_description(description: Description) -> object:
+    """Return a list of rows; a description that has none travels as the result that follows from it."""
+    if description.failure or not description.has_file:
+        return Differences(unknown=description.failure).by_kind()
+    endpoint_rows = [DescribedFact(_DRILL_ORIGIN, port, address) for port, address in description.endpoints]
+    return sorted((*description.facts, *endpoint_rows))
+
+
+def _decode_description(encoded: Any) -> Description:
+    if isinstance(encoded, dict):
+        return Description(failure=_decode_differences(encoded).unknown, has_file=bool(encoded))
+    facts = []
+    endpoints = []
+    for row in encoded:
+        fact = DescribedFact(*row[: len(DescribedFact._fields)])
+        if fact.origin == _DRILL_ORIGIN:
+            endpoints.append(Endpoint(port=fact.kind, address=fact.name))
+        else:
+            facts.append(fact)
+    return Description(facts, endpoints)
+
+
+def _decode_differences(encoded: Any) -> Differences:
+    others = [text for kind, text in encoded.items() if kind not in ("errors", "warnings")]
+    return Differences(encoded.get("errors", ""), encoded.get("warnings", ""), "; ".join(others))
+
+
+def _encode_findings(findings: Sequence[CheckFinding]) -> object:
+    return [asdict(finding) for finding in findings]
+
+
+def _decode_findings(encoded: Any) -> Sequence[CheckFinding]:
+    return [CheckFinding(row["severity"], row["subject"], row["cause"], row["fix"]) for row in encoded]
