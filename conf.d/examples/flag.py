@@ -27,9 +27,13 @@ class FsFlag(Resource):
     sections = ("fs",)  # in which sections
     keywords = (
         Keyword("type", "Chooses this driver.", required=True, candidates=types),
-        # A start makes this file. With Names.FILE each node would check that it has it.
         Keyword(
-            "path", "The file.", convert=absolute_path, required=True, scopable=True, names=Names.NOTHING
+            "path",
+            "The file that exists while the service runs.",
+            convert=absolute_path,
+            required=True,
+            scopable=True,
+            names=Names.NOTHING,  # a start makes it; with Names.FILE each node would check that it has it
         ),
     )
 
@@ -39,18 +43,34 @@ class FsFlag(Resource):
         return str(self.options["path"])
 
     def status(self) -> Status:
-        """Is it there? Asked at any time, on every node: changes nothing, and never takes long."""
-        return Status.UP if Path(self.label).exists() else Status.DOWN
+        """Asked at any time, on every node. It changes nothing, logs nothing, and never takes long."""
+        try:
+            return Status.UP if self.held() else Status.DOWN
+        except ActionError as error:
+            return self.report(Status.WARN, str(error))
+
+    def held(self) -> tuple[str, ...]:
+        """Return what is still active here. Another node starts the service only if that is nothing."""
+        try:
+            Path(self.label).stat()
+        except (FileNotFoundError, NotADirectoryError):
+            return ()
+        except OSError as error:  # an unknown state must not count as stopped
+            raise ActionError(f"cannot examine {self.label}: {error.strerror}") from error
+        return (self.label,)
 
     def start(self) -> None:
-        """Make it. Called again where it is there, it does no harm."""
+        """Create the file. A second start does no harm."""
         try:
             Path(self.label).touch()
         except OSError as error:
             raise ActionError(f"cannot make {self.label}: {error.strerror}") from error
 
     def stop(self) -> None:
-        """Remove it. As long as it is there, the other node does not start the service."""
+        """Remove the file. If it is gone already, log one line and succeed."""
+        if not self.held():
+            self.context.info(f"{self.label} is already removed")
+            return
         try:
             Path(self.label).unlink(missing_ok=True)
         except OSError as error:

@@ -46,11 +46,6 @@ NODES_MAX = 64  # a heartbeat has a 64-bit field with one bit for each node
 
 _MAC_BYTES = 6  # a heartbeat carries one MAC address for each network link
 
-_COLUMNS_BY_TYPE = {
-    **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
-    **dict.fromkeys((LinkType.DIO, LinkType.DISK), "node type device offset timeout"),
-    LinkType.ETCD: "node type url key timeout",
-}
 _LINK_TYPE_NAMES = ", ".join(kind.value for kind in LinkType)
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 _SECONDS_PATTERN = re.compile(r"[0-9]+(\.[0-9]+)?")
@@ -176,7 +171,7 @@ def _parse_link(line: _ParsedLine, nodes: Sequence[str]) -> Optional[Link]:
         bad_type_text = f"{line.columns[1]!r} is unknown: {_LINK_TYPE_NAMES} are allowed"
         line.error("type", tie_breaker_refusal(line.columns[1]) or bad_type_text)
         return None
-    names = _COLUMNS_BY_TYPE[kind].split()
+    names = _column_names(kind)
     if len(line.columns) != len(names):
         article = "an" if kind is LinkType.ETCD else "a"
         text = f"{len(line.columns)} columns, {article} {kind.value} link has {len(names)}: {' '.join(names)}"
@@ -205,6 +200,14 @@ def _parse_link(line: _ParsedLine, nodes: Sequence[str]) -> Optional[Link]:
     if len(line.errors) > old_error_count:
         return None
     return Link(node, kind, device, address, port, timeout_s, line.number)
+
+
+def _column_names(link_type: LinkType) -> tuple[str, ...]:
+    if link_type.is_disk:
+        return ("node", "type", "device", "offset", "timeout")
+    if link_type is LinkType.ETCD:
+        return ("node", "type", "url", "key", "timeout")
+    return ("node", "type", "interface", "address", "port", "timeout")
 
 
 def _parse_urls(line: _ParsedLine, urls_text: str) -> str:
@@ -251,7 +254,7 @@ def _parse_address(line: _ParsedLine, link_type: LinkType, address_text: str) ->
     if link_type is LinkType.NET and not address.is_multicast:
         line.error("address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed")
     is_broadcast = address == ipaddress.ip_address("255.255.255.255")
-    if link_type is LinkType.UNICAST and (address.is_multicast or address.is_unspecified or is_broadcast):
+    if link_type.is_unicast and (address.is_multicast or address.is_unspecified or is_broadcast):
         line.error("address", f"{address_text} is not a node's address: the receiver's is needed")
     return str(address)
 

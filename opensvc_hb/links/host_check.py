@@ -116,7 +116,7 @@ class _MachineCheck:
     def targets_other_node(self, link: Link, links: Sequence[Link]) -> bool:
         """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
         own_ips = {address for addresses in self.machine.interfaces.values() for address in addresses}
-        if link.type is not LinkType.UNICAST or link.address in own_ips or len({k.node for k in links}) < 3:
+        if not link.type.is_unicast or link.address in own_ips or len({k.node for k in links}) < 3:
             return False
         return any(other_link.node == link.node and other_link.address in own_ips for other_link in links)
 
@@ -124,7 +124,7 @@ class _MachineCheck:
         """Check the link's interface, if this node's end of the link uses it."""
         # A unicast sender uses no named interface: as in OpenHA, the routing table chooses one.
         is_own_link = link.node == self.node
-        if is_own_link and link.type is LinkType.UNICAST:
+        if is_own_link and link.type.is_unicast:
             return
         interfaces = self.machine.interfaces
         if link.device not in interfaces:
@@ -135,7 +135,7 @@ class _MachineCheck:
         addresses = [ip for ip in interfaces[link.device] if ipaddress.ip_address(ip).version == ip_version]
         if not addresses:
             self._absent(link, "interface", f"{link.device} has no IPv{ip_version} address on {self.node}")
-        elif link.type is LinkType.UNICAST and not _has_address(link, addresses):
+        elif link.type.is_unicast and not _has_address(link, addresses):
             text = f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)})"
             self._add_note(link, "address", f"{text}: {self.node} will not hear {link.node} on this link")
 

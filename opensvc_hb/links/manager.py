@@ -67,7 +67,7 @@ def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, Carrie
     }
 
 
-# Every link type. A new type needs a carrier, a line here, and a name in the monitor file.
+# Every link type. A new type needs a carrier, a line here, and a member of `LinkType`.
 CARRIERS: Mapping[LinkType, CarrierFactory] = {
     LinkType.NET: MulticastCarrier,
     LinkType.UNICAST: UnicastCarrier,

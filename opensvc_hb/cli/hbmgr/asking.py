@@ -11,6 +11,7 @@ from typing import Any, Mapping, TextIO
 from opensvc_hb import __version__
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 # The wait for the daemon's reply is practically unlimited: the actions that it runs have their own timeouts.
 COMMAND_LIMIT_S = 7 * 86400.0
@@ -52,11 +53,17 @@ def is_unconfigured(root: Root) -> bool:
 
 
 def query(root: Root, message: Mapping[str, object], timeout_s: float = 10.0) -> dict[str, Any]:
-    """Send a request to the daemon and return the answer; raise Refused if the daemon refuses."""
+    """Send a request to the daemon and return the answer; raise DaemonRefused if the daemon refuses."""
     daemon_reply = query_daemon(root, message, timeout_s)
     if not daemon_reply.get("ok"):
         raise DaemonRefused(daemon_reply)
     return daemon_reply
+
+
+def query_status(root: Root, timeout_s: float = 10.0) -> NodeStatus:
+    """Return the daemon's status document; raise an HbError if the daemon gives none."""
+    status: NodeStatus = query(root, {"request": "status"}, timeout_s)["status"]
+    return status
 
 
 def has_package(root: Root) -> bool:

@@ -16,6 +16,7 @@ from typing import Mapping, Optional, Sequence
 from opensvc_hb.cli.openha.console import DaemonQuery
 from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
@@ -26,7 +27,7 @@ QUERY_LIMIT_S = 2.0
 _SIGN_BY_ROLE = {"sender": ">", "listener": "<"}
 _PROGRAM_BY_ROLE = {"sender": "heartd", "listener": "heartc"}
 # The suffix of OpenHA's program name, by link type.
-_TYPE_SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
+_TYPE_SUFFIXES = {kind.value: f"_{kind.value}" for kind in LinkType} | {"net": "", "disk": "_raw"}
 _THREAD_NAME_BYTES = 15
 
 

@@ -31,6 +31,11 @@ class LinkType(enum.Enum):
         """Tell whether this type of link writes its beats to a slot, and so can carry a lease."""
         return self.is_disk or self is LinkType.ETCD
 
+    @property
+    def is_unicast(self) -> bool:
+        """Tell whether a line of this type names the interface and the address of one receiver."""
+        return not self.is_slot and self is not LinkType.NET
+
 
 BEAT_INTERVAL_MAX_S = 1.0
 # A link goes DOWN only after at least this many lost heartbeats in a row. So a heartbeat still arrives in
@@ -279,7 +284,7 @@ class Config:
 
     def reaches_one_peer(self, link: Link) -> bool:
         """Tell whether a link reaches only one of several peers: unicast, with more than two nodes."""
-        return link.type is LinkType.UNICAST and len(self.nodes) > 2
+        return link.type.is_unicast and len(self.nodes) > 2
 
     def links_from(self, node: str) -> tuple[Link, ...]:
         return tuple(link for link in self.links if link.node == node)

@@ -12,6 +12,7 @@ import logging
 import threading
 from typing import Sequence
 
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.store.thread import THREAD_NAME as STORE_THREAD
 from opensvc_hb.guardian.supervisor import THREAD_NAME as GUARDIAN_THREAD
 from opensvc_hb.links.manager import Links
@@ -43,6 +44,5 @@ def _raise_thread_priorities() -> None:
 
 
 def _needs_realtime(thread_name: str) -> bool:
-    return thread_name in (GUARDIAN_THREAD, STORE_THREAD) or any(
-        f"{link_type}-" in thread_name for link_type in ("net", "unicast", "dio", "disk", "etcd")
-    )
+    is_link_thread = any(f"{link_type.value}-" in thread_name for link_type in LinkType)
+    return is_link_thread or thread_name in (GUARDIAN_THREAD, STORE_THREAD)

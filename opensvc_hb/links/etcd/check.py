@@ -65,7 +65,7 @@ def placement_notes(
     """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
     notes: list[str] = []
     hosts = [urlsplit(url).hostname or "" for url in urls]
-    node_hosts = {link.node for link in links} | {k.address for k in links if k.type is LinkType.UNICAST}
+    node_hosts = {link.node for link in links} | {k.address for k in links if k.type.is_unicast}
     lo_ips = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK_PREFIXES)]
     colocated = [host for host in hosts if host in local_ips or host in node_hosts]
     if lo_ips:

@@ -1,10 +1,12 @@
 """What every resource driver promises, whatever it drives."""
 
 import re
+import runpy
 
+import driver_loader
 import pytest
 from disk_of_two_nodes import recording, without_settings
-from driver_loader import DRIVERS, Recorder, context, converted, driver
+from driver_loader import DRIVERS, Recorder, context, converted
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
 from opensvc_hb.linux.managers.systemd_unit import show_argv
@@ -16,6 +18,9 @@ NAMES = sorted(
     for path in (DRIVERS / "resource").glob("*/*.py")
     if not path.name.startswith("_") and path.parent.name in OURS
 )
+
+EXAMPLE = "fs.(the example)"  # every new driver begins as its copy
+NAMES.append(EXAMPLE)
 
 WRITTEN = {
     "app.ocf": {"ocf": "heartbeat:nowhere"},
@@ -44,7 +49,7 @@ WRITTEN = {
     "ip.host": {"ipname": "192.0.2.99", "ipdev": "nosuch0"},
     "share.nfs": {"type": "nfs", "path": "/dev/null/data", "opts": "n1(rw)"},
 }
-"""A section of each driver whose resource is down on every machine."""
+"""Sections whose resource is down on every machine, where `section_of` cannot make one up."""
 
 CANNOT_START = sorted(set(NAMES) - {"fs.tmpfs"})
 """Those whose section names something that no machine has."""
@@ -98,6 +103,23 @@ class Asked(Recorder):
         return super().run(argv, timeout_s) if answer is None else CommandResult(tuple(argv), *answer)
 
 
+def driver(name):
+    if name == EXAMPLE:
+        return runpy.run_path(str(DRIVERS.parent / "conf.d/examples/flag.py"))["FsFlag"]
+    return driver_loader.driver(name)
+
+
+def section_of(name):
+    """Return a driver's section; by default, each required keyword is a path that cannot exist."""
+    if name in WRITTEN:
+        return WRITTEN[name]
+    section = {}
+    for keyword in driver(name).keywords:
+        if keyword.required:
+            section[keyword.name] = keyword.candidates[0] if keyword.candidates else "/dev/null/nowhere"
+    return section
+
+
 def made(name, tmp_path):
     kind = driver(name)
     recorder = Asked(ANSWERS.get(name, {}))
@@ -107,7 +129,7 @@ def made(name, tmp_path):
         resource = kind("x#1pr", options, context(tmp_path, recorder))
         resource.tools_path = ""
         return resource, recorder
-    return kind("x#1", converted(kind, **WRITTEN[name]), context(tmp_path, recorder)), recorder
+    return kind("x#1", converted(kind, **section_of(name)), context(tmp_path, recorder)), recorder
 
 
 @pytest.mark.parametrize("name", NAMES)

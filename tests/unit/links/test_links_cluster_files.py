@@ -9,6 +9,7 @@ from opensvc_hb.core.model.config import Link, LinkType, Service
 from opensvc_hb.errors import ConfigurationErrors, ExitCode
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes, shared_digest
 
+TYPE_NAMES = ", ".join(kind.value for kind in LinkType)
 TUTORIAL = """\
 deb1.opensvc.com net eth1 239.131.50.10 5010 10
 deb1.opensvc.com net eth2 239.131.50.11 5011 10
@@ -72,9 +73,9 @@ def test_port_may_be_decimal_hex_octal_or_udp_service_name(monitor):
         ),
         (
             "deb1.opensvc.com serial /dev0 1 10",
-            "monitor:3: type: 'serial' is unknown: net, unicast, dio, disk, etcd are allowed",
+            f"monitor:3: type: 'serial' is unknown: {TYPE_NAMES} are allowed",
         ),
-        ("deb1.opensvc.com", "monitor:3: type: is missing: net, unicast, dio, disk, etcd are allowed"),
+        ("deb1.opensvc.com", f"monitor:3: type: is missing: {TYPE_NAMES} are allowed"),
         (
             "deb1.opensvc.com net eth1 239.131.50.14 10",
             "monitor:3: columns: 5 columns, a net link has 6: node type interface address port timeout",

@@ -23,7 +23,6 @@ from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Address,
 from opensvc_hb.cli.hbmgr.provisioning.joining import DISK_TYPES, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.setup.options import can_prompt, cluster_spec, conflict, fence_files, fence_names
-from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
@@ -323,7 +322,7 @@ class Setup:
         links = [
             link
             for link in read_monitor(self._root.hb / "monitor", cluster_nodes(self._root))
-            if link.node in (own_node, peer) and (link.type is not LinkType.UNICAST or link.address in addrs)
+            if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addrs)
         ]
         while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):

@@ -87,6 +87,14 @@ def test_example_driver_reports_errors_in_one_line(flag):
         flag.stop()
 
 
+def test_example_driver_does_not_take_an_unknown_state_for_down(flag):
+    """Each copy of the example would inherit that."""
+    Path(flag.label).symlink_to(flag.label)
+    assert flag.status() is Status.WARN
+    with pytest.raises(ActionError, match="cannot examine"):
+        flag.held()
+
+
 MISTAKES = {
     "at import": "import sys\nsys.exit('no licence')\n",
     "syntax": "def x(:\n",

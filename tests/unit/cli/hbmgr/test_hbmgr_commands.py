@@ -1,13 +1,17 @@
 """The list of hbmgr's commands agrees with their modules, which are loaded only when they are needed."""
 
+import re
 import subprocess
 import sys
 from importlib import import_module
+from pathlib import Path
 
 import pytest
 
+from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.command_list import all_entries
 
+TOP = Path(__file__).resolve().parents[4]
 MODULES = sorted({entry.module for entry in all_entries().values()})
 
 PRINT_MODULES = """
@@ -34,3 +38,14 @@ def test_command_loads_neither_other_commands_nor_the_daemon(names):
     command_modules = [module for module in MODULES if f"opensvc_hb.cli.hbmgr.{module}" in loaded]
     assert command_modules == [all_entries()[name].module for name in names]
     assert "opensvc_hb.daemon" not in loaded
+
+
+@pytest.mark.parametrize("file", ["docs/man/hbmgr.1", "conf.d/bash-completion/hbmgr"])
+def test_manual_page_and_completion_have_each_command_and_option(file, capsys):
+    """A contributor learns this without building a package."""
+    for name in all_entries():
+        with pytest.raises(SystemExit):
+            run(["help", name])
+    wanted = {*all_entries(), *re.findall(r"^  (--[a-z-]+)", capsys.readouterr().out, re.MULTILINE)}
+    text = (TOP / file).read_text(encoding="utf-8").replace("\\-", "-")
+    assert wanted - set(re.findall(r"[\w-]+", text)) == set(), f"add them to {file}"
