@@ -76,7 +76,7 @@ def patch(resource_class, owners_of, error_class):
         if not owners:
             return resource.do_action_unasked(action)
         try:
-            ask_owners(owners, effect, "%s %s" % (action, resource.rid), resource.svc.log)
+            check_owners(owners, effect, "%s %s" % (action, resource.rid), resource.svc.log)
         except DaemonError as error:
             COMMAND.was_refused = True
             raise error_class(refusal("%s is refused" % action, error))
@@ -111,7 +111,7 @@ def may_run_everywhere(resource):
     return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(resource, "always_on", ())
 
 
-def ask_owners(owners, effect, action_text, log):
+def check_owners(owners, effect, action_text, log):
     """Raise DaemonError unless our daemon has ordered an action, or permits it, or a person overrules it."""
     # An application inherits the environment of its start, which is no permission for other services.
     tag = os.environ.get(SERVICE_TAG)

@@ -222,6 +222,7 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [20.0])
 def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_refusal(lab):
+    """This also holds while the service is off."""
     n1, n2 = lab.nodes
     start = ("start", "--rid", "app#1", *([] if lab.kind.family is Family.V2 else ["--cluster"]))
     _assert_refused(n2.agent("web", *start), "web runs or may start on n1")

@@ -79,6 +79,7 @@ def test_removed_opensvc_agent_is_not_silently_replaced_by_builtin_agent(tmp_pat
 
 
 def test_client_of_agent_3_or_another_program_named_om_is_not_agent_3(tmp_path):
+    """A wrong detection would leave all services without an agent."""
     with_client = make_tree(tmp_path / "node", "2.1")
     (with_client / "usr/bin/ox").write_bytes(b"\x7fELF")
     assert find_agent(with_client).family is Family.V2

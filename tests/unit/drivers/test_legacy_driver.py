@@ -475,6 +475,7 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
 
 
 def test_manual_names_each_action_that_is_not_left_to_the_agent():
+    """A person must be able to look up why a command did something else."""
     table = runpy.run_path(str(ACTIONS))
     manual = (DRIVER.parents[2] / "docs/agents.md").read_text()
     actions = " ".join([*table["MEANINGS"].values(), *table["INSTEAD"].values()]).split()
@@ -662,6 +663,7 @@ for name, namespace in (("data", None), ("logs", None), ("data", "test")):
 
 
 def test_volume_that_a_running_service_names_is_neither_stopped_nor_deleted(tmp_path):
+    """Another volume, or one of the same name in another namespace, is left to the agent."""
     (tmp_path / "web.conf").write_text("[volume#1]\nname = data\n[hb#0]\n")
     environment = {"PYTHONPATH": DRIVER.parent, "OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
     statuses = subprocess.check_output([sys.executable, "-B", "-c", VOLUME], cwd=tmp_path, env=environment)
@@ -681,6 +683,7 @@ opensvc_hb_orders.run_command("restart", steps)
 
 
 def test_restart_outlives_its_shell_and_uses_nothing_in_the_shells_directory(tmp_path, python):
+    """The stop kills each process that uses the mount."""
     ours, theirs = socket.socketpair()
     with ours, theirs, (tmp_path / "output").open("w") as output:
         subprocess.run(
