@@ -10,6 +10,9 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
 
+# Only a failure that outlasts the schedule shows whether its service ends on a fit node.
+LASTING_FAILURE_SHARE = 0.6
+
 _RELATION_PATTERNS = (
     "{0}/hard_affinity/{1}",
     "{0}/hard_affinity/{1},{0}/parents/{1}",
@@ -81,12 +84,14 @@ class PlacementScenarios(NearTimeoutScenarios):
         ]
 
     def check_fails(self, node: str) -> list[str]:
-        """A check fails on one node or on all; mostly it passes again, on each node at its own moment."""
+        """A check fails on one node or on all. It passes again at different moments, or stays failed."""
         name = self._service()
         nodes = self.random.choice([[node], self.spec.node_names])
         return_s = self._rnd_s(0.2, 8.0)
         fixes = [f"+{return_s + self._rnd_s(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
-        return [*(f"check {name} on {host} fails" for host in nodes), *fixes[self.random.random() < 0.2 :]]
+        if self.random.random() < LASTING_FAILURE_SHARE:
+            del fixes[0]
+        return [*(f"check {name} on {host} fails" for host in nodes), *fixes]
 
     def moved_beside_a_fault(self, node: str) -> list[str]:
         """A planned move meets a check that has just gone bad, a failing action, or a daemon's restart."""
