@@ -27,12 +27,12 @@ nav:
   - Overview: README.md
   - Set up:
       - Install: install.md
-      - Two nodes: two-nodes.md
-      - A witness (etcd): vote.md
+      - Two nodes: tutorial.md
+      - A witness (etcd): witness.md
       - Fencing: fencing.md
       - A replicated disk: replicated-disk.md
       - Applications: applications.md
-      - Docker: docker.md
+      - Docker: docker-engine.md
       - Disks: disks.md
       - Relations: relations.md
       - More nodes: more-nodes.md
@@ -40,9 +40,9 @@ nav:
       - Troubleshooting: troubleshooting.md
       - The verdict: verdict.md
       - Planned work: planned-work.md
-      - Monitored resources: monitoring.md
+      - Monitored resources: restarts.md
       - Checks and failback: placement.md
-      - Notifications: notifications.md
+      - Notifications: monitor-cluster.md
       - Ansible: ansible.md
       - Safety: safety.md
       - The lease: lease.md

@@ -48,5 +48,5 @@ def tie_breaker_refusal(method: str) -> str:
         return ""
     return (
         f"'{name}' is no guard: it answers both nodes, so both would run the services; a lease on a disk or "
-        "in etcd (docs/vote.md), or [fence#N], lets one of them win"
+        "in etcd (docs/witness.md), or [fence#N], lets one of them win"
     )

@@ -202,7 +202,7 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "monitor_action",
         "What happens to the service if a monitored resource is down and no restart helped: "
-        "docs/monitoring.md.",
+        "docs/restarts.md.",
         default="freezestop",
         candidates=MONITOR_ACTIONS,
     ),
@@ -271,7 +271,7 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     _bool_keyword("optional", "An error of this resource is logged, and the action continues."),
     _nodes_key("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional."),
     _bool_keyword(
-        "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/monitoring.md."
+        "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/restarts.md."
     ),
     _nodes_key("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
     scoped("restart", "Restarts before the monitor action.", integer, default=0),

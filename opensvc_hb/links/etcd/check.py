@@ -24,7 +24,7 @@ from opensvc_hb.links.etcd.client import EtcdClient, EtcdRefusedError
 from opensvc_hb.links.etcd.credentials import Access
 from opensvc_hb.linux.network.addresses import read_network
 
-DOCS = "docs/vote.md"
+DOCS = "docs/witness.md"
 REPLY_TIMEOUT_S = 3.0
 HISTORY_MAX_S = 6 * 3600.0  # a history longer than this shows that etcd does not compact
 EXPIRY_WARNING_S = 30 * 86400.0
@@ -175,7 +175,7 @@ def _check_space(url: str, request: SendRequest, slot_replies: SlotReplies, find
                 continue  # the key's first revision was compacted, as it should be
             findings.notes.append(
                 f"etcd: {url} keeps every beat for ever, until its database is full: start it with "
-                "--auto-compaction-retention=1h (docs/vote.md)"
+                "--auto-compaction-retention=1h (docs/witness.md)"
             )
             return
 

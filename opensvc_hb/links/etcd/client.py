@@ -39,13 +39,13 @@ _RETRYABLE_CODES = (4, 14)  # gRPC codes after which another member, or a retry,
 _TRY_NEXT_MEMBER_TEXTS = ("not supported for learner", "not capable")
 _BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
 _ERROR_HINTS = (
-    ("space exceeded", "its database is full, and takes no more writes: see docs/vote.md"),
+    ("space exceeded", "its database is full, and takes no more writes: see docs/witness.md"),
     ("no leader", "it has no leader: too few of its members reach each other"),
     ("leader changed", "it has no leader: too few of its members reach each other"),
     ("request timed out", "it has no leader: too few of its members reach each other"),
     ("user name is empty", "it wants a user: name one in [etcd] of hb.conf"),
     ("authentication failed", "it refuses the user or the password of [etcd] in hb.conf"),
-    ("permission denied", "the user of [etcd] in hb.conf may not use this key: see docs/vote.md"),
+    ("permission denied", "the user of [etcd] in hb.conf may not use this key: see docs/witness.md"),
 )
 
 

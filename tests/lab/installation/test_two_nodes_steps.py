@@ -1,4 +1,4 @@
-"""docs/two-nodes.md, done word for word: it ends in a healthy service, by `hbmgr setup` and by hand.
+"""docs/tutorial.md, done word for word: it ends in a healthy service, by `hbmgr setup` and by hand.
 
 Files and command lines are taken from the text, in its order. What stands in for what it asks for:
 
@@ -50,7 +50,7 @@ class Step:
 
 def parts() -> list[list[Step]]:
     """Return what each part of the page tells its reader to do, in order."""
-    return [_steps(part) for part in (TREE / "docs/two-nodes.md").read_text().split("\n## ")]
+    return [_steps(part) for part in (TREE / "docs/tutorial.md").read_text().split("\n## ")]
 
 
 def _steps(part: str) -> list[Step]:

@@ -105,7 +105,7 @@ def test_replicated_disk_requires_lease_or_fencing():
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
     (said,) = unguarded_replicas(config)
-    assert "docs/vote.md" in said
+    assert "docs/witness.md" in said
     assert unguarded_replicas(replace(config, fenced=frozenset({"deb2"}))) == []
     assert unguarded_replicas(make_config()) == []
 

@@ -167,7 +167,7 @@ def _daemon_steps(context: GuardContext) -> list[GuardStep]:
 def _lease_steps(context: GuardContext) -> list[GuardStep]:
     lease_links = context.config.lease_links
     if not lease_links:
-        hint = "see docs/lease.md, without a shared disk docs/vote.md"
+        hint = "see docs/lease.md, without a shared disk docs/witness.md"
         if context.config.policies.lease is LeasePolicy.NO:
             hint = "lease = no in hb.conf"
         elif context.config.protocol is not Protocol.NATIVE:

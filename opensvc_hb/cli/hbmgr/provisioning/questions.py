@@ -17,7 +17,7 @@ Parsed = TypeVar("Parsed")
 
 GUARD_CHOICES = (
     "a disk that both see; 1 MiB of it is enough",
-    "an etcd on a third machine: docs/vote.md",
+    "an etcd on a third machine: docs/witness.md",
     "a management card (IPMI) in each node, which powers it off: docs/fencing.md",
     "nothing: when all networks are cut, both nodes run the services",
 )

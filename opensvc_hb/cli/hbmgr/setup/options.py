@@ -113,7 +113,7 @@ def fence_files(options: argparse.Namespace, new: Mapping[str, Any], model: Mapp
 
 
 _BMC_PASSWORD_FILE = "card.password"  # noqa: S105 - a file
-_CA_FILE, _ETCD_USER, _ETCD_PASSWORD_FILE = "vote.pem", "opensvc", "opensvc.password"  # see docs/vote.md
+_CA_FILE, _ETCD_USER, _ETCD_PASSWORD_FILE = "vote.pem", "opensvc", "opensvc.password"  # see docs/witness.md
 
 
 def _parse_disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
@@ -148,7 +148,7 @@ def _choose_networks(
 
 
 def _etcd(options: argparse.Namespace, local_facts: Mapping[str, Any], extra_files: dict[str, File]) -> Etcd:
-    """Return the etcd settings; without options, use the CA and password files of docs/vote.md."""
+    """Return the etcd settings; without options, use the CA and password files of docs/witness.md."""
     has_file = local_facts["files"].__contains__
     ca_file = _add_file(options.etcd_ca, extra_files) or (_CA_FILE if has_file(_CA_FILE) else "")
     password_file = _add_file(options.etcd_password_file, extra_files, SECRET_MODE)

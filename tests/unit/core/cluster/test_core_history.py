@@ -139,7 +139,7 @@ def test_clock_skew_between_nodes_is_derived_from_heartbeats():
 
 
 def test_resource_restart_appears_in_history_without_move():
-    """As docs/monitoring.md shows it: when it was found down, for how long, and by which rule."""
+    """As docs/restarts.md shows it: when it was found down, for how long, and by which rule."""
 
     def look(at_s, state, text, rule="M4"):
         record = entry("n1", at_s, "monitor", Facts(part="app#1", after=state), "web", rule=rule)
