@@ -23,8 +23,16 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
+# Messages of earlier releases print these addresses. Each page only links to its subject.
+not_in_nav: |
+  /monitoring.md
+  /notifications.md
+  /operations.md
+  /two-nodes.md
+  /vote.md
+
 nav:
-  - Overview: README.md
+  - Find your task: index.md
   - Set up:
       - Install: install.md
       - Two nodes: tutorial.md

@@ -24,13 +24,21 @@ def on_config(config):
 
 
 def on_files(files, config):
-    """Add the pages of the top folder next to the guides; README.md becomes the home page."""
+    """Add the pages of the top folder next to the guides; index.md takes the place of README.md."""
     for path in [*TOP.glob("*.md"), TOP / "LICENSE"]:
-        text = path.read_text(encoding="utf-8").replace("](docs/", "](")
+        if path.name == "README.md":
+            continue
+        text = path.read_text(encoding="utf-8").replace("](docs/", "](").replace("](README.md", "](index.md")
         files.append(File.generated(config, path.name, content=text))
 
 
 def on_page_markdown(markdown, **_):
+    """Adapt a page to the site, which has all pages in one folder."""
+    markdown = markdown.replace("](../", "](")
+    return indent_lists(markdown)
+
+
+def indent_lists(markdown):
     """Indent and separate the items of lists as MkDocs demands, or their content would fall out of them."""
     written = markdown.split("\n")
     lines = list(written)

@@ -3,7 +3,7 @@
 From the services as its readers have them, through OpenHA's configuration and the failover, to the
 failback: its command lines in their own words, and what each prints, byte for byte but for ids, dates,
 durations, pids and the width at which docker cuts a command. Real engines, real mounts, real addresses,
-real rsync over ssh. On the way every command line of docs/docker-engine.md is run, too, but for `docker pull`: no
+real rsync over ssh. Each command line of docs/docker-engine.md is run, too, but for `docker pull`: no
 registry can be had here. What differs from the text of the tutorial:
 
 - `run_image`: an image's id cannot be chosen, so the words de9a91835513 and b073e328878e stand for ours.

@@ -42,8 +42,8 @@ def test_every_guide_mentioned_in_message_or_manual_page_exists():
 
 def test_the_navigation_of_the_site_lists_each_page_once():
     """`make site` fails otherwise, and `make test` does not run it."""
-    listed = re.findall(r"^ +- .*?([\w-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
-    assert sorted(listed) == sorted(page.name for page in ALL_PAGES)
+    listed = re.findall(r"[ /]([\w-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
+    assert sorted([*listed, "README.md"]) == sorted(page.name for page in ALL_PAGES)
 
 
 def parser_defaults():

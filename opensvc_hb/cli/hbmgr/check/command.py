@@ -301,7 +301,9 @@ def unguarded_replicas(config: Config) -> list[str]:
     if not names or config.lease_links or config.fenced >= set(config.peers):
         return []
     risk = "with networks alone nothing proves that a silent node is off, and its replicated disks stay there"
-    return [f"{names}: {risk}: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"]
+    return [
+        f"{names}: {risk}: let an etcd decide (docs/witness.md), or have it powered off (docs/fencing.md)"
+    ]
 
 
 def watchdog_device_in_use(settings: Settings) -> str:
