@@ -58,6 +58,7 @@ from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
 from opensvc_hb.daemon.watchers.silence_history import SilenceTracker, silences_path
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
+from opensvc_hb.daemon.watchers.writes import WriteWatch
 from opensvc_hb.fencing.tried import FenceLog
 from opensvc_hb.guardian.client import GuardianUpdate
 from opensvc_hb.guardian.reset import Machine, Resetter
@@ -226,6 +227,8 @@ class Components:
             component.start()
         self._drop_in_watch.start()
         self._strays.start()
+        if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
+            WriteWatch(str(self._root.run), lambda: self.configuration.loaded.holdings).start()
         self._comparisons.start()
         self._reports.start()
         self._journal_exchange.start()

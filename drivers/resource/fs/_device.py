@@ -31,6 +31,7 @@ from opensvc_hb.linux.storage.device_use import DeviceProbe, is_claimed, wait_fo
 from opensvc_hb.linux.storage.disk_names import device_number, disk_name, disks_with
 from opensvc_hb.linux.storage.loop_devices import is_backed_by, loop_devices_of
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
+from opensvc_hb.linux.storage.writable import is_disk_lost
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
 from .._commands import run_logged
@@ -148,9 +149,11 @@ class DeviceFileSystem(FileSystem):
             unmounter.kill_users(major_minor, path)
 
     def health(self, mount: Mount) -> tuple[Status, str]:
-        """Also detect a hung device, and a shutdown that only `stat` reveals."""
+        """Also detect a hung or lost device, and a shutdown that only `stat` reveals."""
         hang_text = "" if mount.is_failed else self._hang_message(mount)
         status, problem_text = (Status.WARN, hang_text) if hang_text else super().health(mount)
+        if not problem_text and is_disk_lost(self.sys_path / "dev/block" / mount.device):
+            return Status.DOWN, f"this node has lost the disk {mount.source}: see the kernel's log"
         if problem_text or self.table_shows_shutdown:
             return status, problem_text
         try:

@@ -97,34 +97,51 @@ class Unmounter:
             if not self._signal_holders(is_holder, signum, f"{name}, mounted nowhere,"):
                 return
 
-    def _force_unmount(self, mount: Mount, ns: Optional[Namespace]) -> None:
+    def _force_unmount(self, mount: Mount, namespace: Optional[Namespace]) -> None:
         """Remove one mount, with more force at each attempt."""
-        if self._try_unmount(mount, ns):
+        if self._try_unmount(mount, namespace):
             return
-        # Skip these steps for another namespace: they work by path, and the path may differ there.
-        release_steps = (self._sync, self._server.release, self._server.expire_clients) if ns is None else ()
-        for release_step in release_steps:
-            if release_step(mount) and self._try_unmount(mount, ns):
-                return
-        holder_tests = [mount_user_test(self._mount_ids(mount), mount.device)]
-        if ns is not None:
-            # As a last resort, end all processes of the namespace: a user's namespace may lock the mount.
-            holder_tests.append(lambda pid_dir: namespace_of(pid_dir) == ns.inode)
-        for is_holder in holder_tests:
-            for signum in SIGNAL_SEQUENCE:
-                if not self._signal_holders(is_holder, signum, mount.mount_point):
-                    break
-                if self._try_unmount(mount, ns):
+        if namespace is None:  # these steps work by path, and the path may differ in another namespace
+            for release in (self._sync, self._server.release, self._server.expire_clients):
+                if release(mount) and self._try_unmount(mount, namespace):
                     return
-        holders = holders_text(find_holders(holder_tests[-1], self._proc_path), with_parents=True)
-        blockers = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
-        for pause_s in () if holders or blockers else UNSEEN_HOLDER_PAUSES_S:
-            time.sleep(min(pause_s, self._grace_s))
-            if self._try_unmount(mount, ns):
+        holder_tests = [mount_user_test(self._mount_ids(mount), mount.device)]
+        if namespace is not None:
+            # As a last resort, end all processes of the namespace: a user's namespace may lock the mount.
+            holder_tests.append(lambda pid_dir: namespace_of(pid_dir) == namespace.inode)
+        for is_holder in holder_tests:
+            if self._unmount_by_signals(mount, namespace, is_holder):
                 return
-        why = f"held by {holders}" if holders else blockers or "held by no process that can be seen from here"
-        namespace_note = "" if ns is None else f" (in the mounts of process {ns.pid})"
-        raise ActionError(f"{mount.mount_point}{namespace_note} is busy: {why}")
+        reason = self._busy_reason(mount, holder_tests[-1])
+        if not reason:
+            if self._unmount_after_pauses(mount, namespace):
+                return
+            reason = "held by no process that can be seen from here"
+        namespace_note = "" if namespace is None else f" (in the mounts of process {namespace.pid})"
+        raise ActionError(f"{mount.mount_point}{namespace_note} is busy: {reason}")
+
+    def _unmount_by_signals(
+        self, mount: Mount, namespace: Optional[Namespace], is_holder: HolderTest
+    ) -> bool:
+        for signum in SIGNAL_SEQUENCE:
+            if not self._signal_holders(is_holder, signum, mount.mount_point):
+                return False
+            if self._try_unmount(mount, namespace):
+                return True
+        return False
+
+    def _unmount_after_pauses(self, mount: Mount, namespace: Optional[Namespace]) -> bool:
+        for pause_s in UNSEEN_HOLDER_PAUSES_S:
+            time.sleep(min(pause_s, self._grace_s))
+            if self._try_unmount(mount, namespace):
+                return True
+        return False
+
+    def _busy_reason(self, mount: Mount, is_holder: HolderTest) -> str:
+        holders = holders_text(find_holders(is_holder, self._proc_path), with_parents=True)
+        if holders:
+            return f"held by {holders}"
+        return "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
 
     def _signal_holders(self, is_holder: HolderTest, signum: signal.Signals, busy_object: str) -> bool:
         """End processes that prevent the unmount; False if there are none that may be ended."""

@@ -25,12 +25,6 @@ class FsBind(FileSystem):
     types = ("bind", "none")
     keywords = fs_keywords(types, absolute_path, names=Names.DIRECTORY)
 
-    @property
-    def sort_key(self) -> tuple[str, ...]:
-        """A directory that `hbmgr add` has moved to a disk is mounted after that disk."""
-        disk_mnt, separator, _ = self.dev.partition("/.hbmgr/")
-        return (max(self.mnt, f"{disk_mnt}/"), self.mnt, self.rid) if separator else super().sort_key
-
     def make_mount_point(self) -> None:
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
         if volume_of(self.mnt) and not Path(self.mnt).exists():

@@ -128,48 +128,80 @@ class ActionExecutor:
         return exit_code
 
     def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
+        refusal = self._refusal(action, verb, groups)
+        if refusal:
+            self.log.error(refusal)
+            return False
+        is_whole = (
+            not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
+        )
+        if verb == START:
+            return self._start(action, groups, is_whole and action != "startstandby")
+        return self._stop(action, groups, is_whole)
+
+    def _refusal(self, action: str, verb: str, groups: Sequence[str]) -> str:
+        """Return how an action would take the data from a running application; "" if it would not."""
+        is_whole = self.options.selects_all and groups == STOP_ORDER
+        if not self._was_started() or (verb == STOP and (is_whole or self.options.force)):
+            return ""
+        resources: list[ServiceResource] = []
+        for group in self._groups(groups):
+            resources += self._members_of(action, verb, group)
+        if verb == STOP:
+            return early_processes.partial_stop_error(resources, self.service)
+        started_version = self.loader.started_version(self.service.name)
+        hiding_error = early_processes.hidden_files_error(resources, started_version)
+        return hiding_error or early_processes.remount_error(resources, self.service)
+
+    def _start(self, action: str, groups: Sequence[str], is_whole: bool) -> bool:
         root = self.loader.root
         svcname = self.service.name
-        to_roll_back: list[ServiceResource] = []
-        is_all = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
-        is_full_start = is_all and verb == START and action != "startstandby"
-        if verb == START and self._was_started():  # a takeover skips this check
-            resources = [
-                resource
-                for group in self._groups(groups)
-                for resource in self._members_of(action, verb, group)
-            ]
-            refusal = early_processes.hidden_files_error(resources, self.loader.started_version(svcname))
-            refusal = refusal or early_processes.remount_error(resources, self.service)
-            if refusal:
-                self.log.error(refusal)
-                return False
-        if is_full_start and not self._stray_apps:
+        is_repair = self._was_started()
+        if is_whole and not self._stray_apps:
             rids = [member.rid for member in self.service.members]
             process_tags.forget(str(root.run), svcname, rids, unless=self._was_started)
-        set_action_tag(verb)
-        # Record the start before acting: a start that is killed half way may leave something running.
-        if is_full_start or (is_all and self.options.at_once):
-            started_flag.set_started(root, svcname)  # only a successful stop clears the flag
-        if is_full_start:
+        set_action_tag(START)
+        if is_whole:  # before acting: a start that is killed half way may leave something running
+            started_flag.set_started(root, svcname)
             saved_config.save_config(root, svcname, self.service.path)
+        activated: list[ServiceResource] = []
+        if self._run_groups(action, START, groups, activated):
+            return True
+        if is_repair and early_processes.partial_stop_error(activated, self.service):
+            self.log.info("the storage is not rolled back: a part of the service runs on it")
+            activated = [member for member in activated if member.group not in early_processes.DATA_GROUPS]
+        is_rolled_back = self._roll_back(activated)
+        if is_rolled_back and is_whole and not is_repair:  # after a repair, what ran before still runs
+            started_flag.clear_started(root, svcname)
+            saved_config.discard_config(root, svcname)
+        return False
+
+    def _stop(self, action: str, groups: Sequence[str], is_whole: bool) -> bool:
+        set_action_tag(STOP)
+        if is_whole and self.options.at_once:
+            started_flag.set_started(self.loader.root, self.service.name)  # only a successful stop clears it
+        if not self._run_groups(action, STOP, groups, []):
+            return False
+        if self._resource_step.unstopped_rids:
+            self.log.error(f"not stopped: {', '.join(sorted(self._resource_step.unstopped_rids))}")
+            return False
+        if is_whole:
+            started_flag.clear_started(self.loader.root, self.service.name)
+        return True
+
+    def _run_groups(
+        self, action: str, verb: str, groups: Sequence[str], activated: list[ServiceResource]
+    ) -> bool:
+        """Act on each family; tell whether the action has reached its end."""
         try:
             if verb == START and not self.options.dry_run:
                 self._stop_stray_apps()
             self._resource_step = self._resource_step._replace(stop_by=self._stop_deadline(action))
-            for group_name in self._groups(groups):
-                self._run_group(action, verb, group_name, to_roll_back)
+            for group in self._groups(groups):
+                self._run_group(action, verb, group, activated)
         except ActionAbortedError:
             self.log.error(f"'{action}' action stopped on execution error")
-            if verb == START and self._roll_back(to_roll_back) and is_all and action != "startstandby":
-                started_flag.clear_started(root, svcname)
-                saved_config.discard_config(root, svcname)
             return False
-        if verb == STOP and self._resource_step.unstopped_rids:
-            self.log.error(f"not stopped: {', '.join(sorted(self._resource_step.unstopped_rids))}")
-            return False
-        if is_all and verb == STOP:
-            started_flag.clear_started(root, svcname)
         return True
 
     def _was_started(self) -> bool:

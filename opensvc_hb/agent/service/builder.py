@@ -20,7 +20,14 @@ from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, form
 from opensvc_hb.agent.resource import Resource, ResourceContext
 from opensvc_hb.agent.service import declared_keywords
 from opensvc_hb.agent.service.declared_keywords import COMMON_BY_NAME, TYPE, SectionKeywords, suggest_keyword
-from opensvc_hb.agent.service.model import Check, Service, ServiceResource, log_name, subset_names
+from opensvc_hb.agent.service.model import (
+    Check,
+    Service,
+    ServiceResource,
+    in_start_order,
+    log_name,
+    subset_names,
+)
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
@@ -118,7 +125,7 @@ class ServiceBuilder:
         self._check_default_keys()
         if self.node in self.drpnodes:  # a disaster recovery node has no heartbeat
             resources = [member for member in resources if member.group != "hb"]
-        resources.sort(key=lambda member: (member.set_name, member.resource.sort_key))
+        resources = in_start_order(resources)
         self.resources.extend(member.resource for member in resources if not member.disable)
         return Service(
             name=self.name,

@@ -105,6 +105,22 @@ def remount_error(resources: Sequence[ServiceResource], service: Service) -> str
     )
 
 
+def partial_stop_error(resources: Sequence[ServiceResource], service: Service) -> str:
+    """Return why these resources must not stop alone; "" if nothing else runs on their storage."""
+    storage = [member.rid for member in resources if member.group in DATA_GROUPS and not member.standby]
+    if not storage:
+        return ""
+    stopped_rids = {member.rid for member in resources}
+    for member in service.enabled:
+        is_user = member.group in (*WORKLOAD_GROUPS, "share") and not member.standby
+        if is_user and member.rid not in stopped_rids and _may_run(member):
+            return (
+                f"{member.rid} still runs, and would write to the node's own disk without {storage[0]}: "
+                f"nothing was stopped; stop {member.rid} first, or add --force"
+            )
+    return ""
+
+
 def _is_failed_mount(member: ServiceResource) -> bool:
     mount_points = _real_mount_points((member,))
     try:

@@ -11,6 +11,7 @@ import contextlib
 import functools
 import glob
 import os
+import shlex
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.config.keywords import scoped
@@ -22,9 +23,10 @@ from opensvc_hb.linux.kernel_files import all_pids, names_in
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below
 from opensvc_hb.linux.tracking.process_tags import TagReader
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
@@ -36,21 +38,32 @@ def node_local_data(
     root: Root, config: ResolvedConfig, holdings: Sequence[Holding], extra_paths: Sequence[DataPlace] = ()
 ) -> list[DataPlace]:
     """Return the places with data that will not move, also those of `extra_paths`; raises HbError."""
-    mount_points = [obj.name for obj in holdings if obj.kind is HoldingKind.MOUNT_POINT]
-    mount_points += [str(root.outputs), str(root.log), *excluded_paths(config)]
-    finder = DataFinder(read_mounts(), mount_points)
-    containers = Containers([p for p in holdings if p.kind in CONTAINER_KINDS], run).existing()
-    container_ids = [
-        *(obj.id for obj in containers),
-        *names_in(str(container_notes(str(root.run), config.svcname))),
-    ]
-    vm_names = (p.name for p in holdings if p.kind is HoldingKind.MACHINE)
-    processes = [*(p for name in vm_names for p in machine_processes(name)), *processes_of(container_ids)]
-    pids = (*(obj.pid for obj in processes), *service_pids(root, config.svcname, holdings))
-    places = [p for pid in pids for p in finder.of_process(pid)]
-    for obj in (obj for obj in containers if not obj.is_alive):
-        places += (p for target, source in obj.writable.items() for p in finder.of_mount([source], target))
-    return top_paths([data for data in (*places, *extra_paths) if not is_below(data.path, mount_points)])
+    covered = covered_paths(root, config, holdings)
+    finder = DataFinder(read_mounts(), covered)
+    containers = Containers(
+        [holding for holding in holdings if holding.kind in CONTAINER_KINDS], run
+    ).existing()
+    container_ids = [container.id for container in containers]
+    container_ids += names_in(str(container_notes(str(root.run), config.svcname)))
+    processes = list(processes_of(container_ids))
+    for machine in names_of(holdings, HoldingKind.MACHINE):
+        processes += machine_processes(machine)
+    places: list[DataPlace] = []
+    for pid in (*(process.pid for process in processes), *service_pids(root, config.svcname, holdings)):
+        places += finder.of_process(pid)
+    for container in containers:
+        if not container.is_alive:
+            for target, source in container.writable.items():
+                places += finder.of_mount([source], target)
+    for write in recent_writes.read(str(root.run), config.svcname):
+        places += finder.of_file(write.path, f"{write.program} wrote there")
+    return top_paths([place for place in (*places, *extra_paths) if not is_below(place.path, covered)])
+
+
+def covered_paths(root: Root, config: ResolvedConfig, holdings: Sequence[Holding]) -> list[str]:
+    """Return the paths whose files move with a service, or are meant to stay."""
+    mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
+    return [*mount_points, str(root.outputs), str(root.log), *excluded_paths(config)]
 
 
 def service_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
@@ -68,15 +81,23 @@ def top_paths(data_paths: Sequence[DataPlace]) -> list[DataPlace]:
     return list(data_by_path.values())
 
 
-def local_data_warnings(root: Root, conf: ResolvedConfig, held: Sequence[Holding], section: str) -> list[str]:
+def local_data_warnings(
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], section: str
+) -> list[str]:
     """Return the warning for a service that runs here and may move; `section` takes `node_paths`."""
-    local_paths = node_local_data(root, conf, held)
-    paths = " ".join((*read_paths(conf, section, "node_paths"), *(data.path for data in local_paths)))
+    places = node_local_data(root, config, holdings)
+    if not places:
+        return []
+    movable = [place.path for place in places if not place.obstacle]
+    how = "docs/applications.md"
+    if movable and section == DEFAULT and names_of(holdings, HoldingKind.MOUNT_POINT):
+        how = shlex.join(["hbmgr", "move-data", config.svcname, *movable])
+    paths = " ".join((*read_paths(config, section, "node_paths"), *(place.path for place in places)))
     return [
-        f"data that will not move to another node: {', '.join(map(str, local_paths))}. "
-        "Put them on its disk (docs/applications.md); if each node keeps its own, "
+        f"data that will not move to another node: {', '.join(map(str, places))}. "
+        f"Put them on its disk ({how}); if each node keeps its own, "
         f"write  node_paths = {paths}  into [{section}]"
-    ] * bool(local_paths)
+    ]
 
 
 def excluded_paths(config: ResolvedConfig) -> Iterator[str]:

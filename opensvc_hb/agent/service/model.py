@@ -6,7 +6,7 @@ Records only; `builder` makes them of a file.
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import Any, Mapping, NamedTuple, Optional
+from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.resource import Resource
@@ -118,10 +118,48 @@ def with_removed(config: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
     enabled = config.enabled
     gone = [m._replace(removed=True) for m in started.enabled if not any(_stop_covers(e, m) for e in enabled)]
-    resources = sorted(
-        [*config.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key)
-    )
-    return config._replace(members=tuple(resources)) if gone else config
+    return config._replace(members=tuple(in_start_order([*config.members, *gone]))) if gone else config
+
+
+def in_start_order(members: Iterable[ServiceResource]) -> list[ServiceResource]:
+    """Sort by set and by the drivers' keys; but a file system follows those that hold its source or place."""
+    by_key = sorted(members, key=lambda member: (member.set_name, member.resource.sort_key))
+    providers: dict[tuple[str, str], list[int]] = {}  # positions in `by_key`, by set and directory
+    for position, member in enumerate(by_key):
+        if member.group == "fs":
+            providers.setdefault((member.set_name, _place_of(member)), []).append(position)
+    ordered: list[ServiceResource] = []
+    visited: set[int] = set()
+
+    def append(position: int) -> None:
+        if position in visited:
+            return
+        visited.add(position)
+        member = by_key[position]
+        for folder in _needed_folders(member):
+            for provider in providers.get((member.set_name, folder), ()):
+                append(provider)
+        ordered.append(member)
+
+    for position in range(len(by_key)):
+        append(position)
+    return ordered
+
+
+def _place_of(file_system: ServiceResource) -> str:
+    options = file_system.resource.options
+    return str(options.get("mnt") or options.get("path") or "")
+
+
+def _needed_folders(member: ServiceResource) -> Iterator[str]:
+    """Yield the source of a file system, and the directories above its source and its place."""
+    if member.group != "fs":
+        return
+    for path in (str(member.resource.options.get("dev")), _place_of(member).rpartition("/")[0]):
+        folder = path
+        while folder.startswith("/"):
+            yield folder
+            folder = folder.rpartition("/")[0]
 
 
 def _stop_covers(new_member: ServiceResource, old_member: ServiceResource) -> bool:

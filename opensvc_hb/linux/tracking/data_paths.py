@@ -22,14 +22,21 @@ _DISK_FS_TYPES = re.compile(
 _NO_DATA = re.compile(
     r"/(var/)?(run|tmp|log|lock|cache)(/|$)|/(dev|proc|sys|lib/modules)(/|$)|/usr/(share|lib)/|/$"
     r"|/etc/(localtime|timezone|hosts|hostname|resolv\.conf)$|/var/lib/libvirt/(qemu|swtpm)/"
+    r"|/var/lib/(systemd|opensvc|sudo|wtmpdb|lastlog|cni|containers/cache)/|.*/(__pycache__|\.cache|\.docker)/"
     r"|.*(/logs?(/|$)|[._]log(\.\d+)?$|\.(pid|lock|sock|out)$| \(deleted\)$)"
 )
 _VOLUME_PATH = re.compile(r".*/volumes/([^/]+)/_data")  # the directory of a docker or podman volume
 _ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
-# Directories that the whole node or several applications share, so no one service may own them.
-_SHARED_SYSTEM_DIRS = re.compile(
-    r"/[^/]*|/home/[^/]+|/(usr|var)/[^/]+|/usr/local/[^/]+|/var/lib/(docker|containers|libvirt|systemd|opensvc)"
+_ENGINE_FOLDER = re.compile(r"/var/lib/(docker|containerd|containers)/|.*/\.local/share/containers/")
+# The node needs these directories, so no disk of a service may replace one.
+_NODE_FOLDERS = re.compile(
+    r"/(bin|boot|dev|etc|home|lib|lib64|media|mnt|opt|proc|root|run|sbin|srv|sys|tmp|usr|var)?"
+    r"|/usr/[^/]+|/usr/local/(bin|etc|include|lib|libexec|man|sbin|share|src|var)"
+    r"|/var/(backups|cache|crash|db|empty|lib|local|lock|log|opt|run|snap|spool|tmp)"
+    r"|/var/lib/(apt|containers|dbus|docker|dpkg|libvirt|misc|opensvc|private|rpm|sss|systemd)"
 )
+# Several applications may keep their directories in one of these, such as /data or /var/www.
+_COLLECTIONS = re.compile(r"/[^/]*|/(home|var|usr/local)/[^/]+")
 
 
 class DataPlace(NamedTuple):
@@ -38,7 +45,7 @@ class DataPlace(NamedTuple):
     path: str  # the path on the node; if there is none, the path in the container
     usage: str  # how the application uses the path, as shown to the user
     obstacle: str = ""  # why a shared disk cannot be mounted at the path; "" if it can
-    is_empty: bool = False  # True if the path has no files; only set if there is an obstacle
+    is_empty: bool = False  # True if the path has no files; False if unknown
 
     def __str__(self) -> str:
         return f"{self.path} ({self.usage})"
@@ -50,7 +57,16 @@ def is_below(path: str, folders: Iterable[str]) -> bool:
 
 
 def is_node_folder(folder: str) -> bool:
-    return _SHARED_SYSTEM_DIRS.fullmatch(folder) is not None
+    return _NODE_FOLDERS.fullmatch(folder) is not None
+
+
+def is_disk_type(fs_type: str) -> bool:
+    return _DISK_FS_TYPES.fullmatch(fs_type) is not None
+
+
+def may_be_data(path: str) -> bool:
+    """Tell whether a path of the node is no log, cache or temporary file, and no container engine's."""
+    return not _NO_DATA.match(path) and not _ENGINE_FOLDER.match(path)
 
 
 def volume_of(path: str) -> str:
@@ -59,10 +75,27 @@ def volume_of(path: str) -> str:
     return volume_match[1] if volume_match else ""
 
 
-def data_folder(path: str) -> str:
-    """Return the outermost directory around a file that is not the node's; else the file's own directory."""
+def data_folder(path: str, covered_paths: Sequence[str] = ()) -> str:
+    """Return the outermost directory around a file that one application may own; else the file's directory.
+
+    A directory that contains one of `covered_paths` cannot move as a whole.
+    """
     folders = [str(folder) for folder in reversed(PurePosixPath(path).parents)]
-    return next((folder for folder in folders if not is_node_folder(folder)), folders[-1])
+    for folder in folders:
+        if not (is_node_folder(folder) or _COLLECTIONS.fullmatch(folder) or contains(folder, covered_paths)):
+            return folder
+    return folders[-1]
+
+
+def contains(folder: str, paths: Iterable[str]) -> bool:
+    return any(path.startswith(f"{folder}/") for path in paths)
+
+
+def link_of(pid: int, name: str) -> str:
+    """Return a process's `cwd`, `root` or `exe`; "" if it has ended."""
+    with contextlib.suppress(OSError):
+        return str(Path(f"/proc/{pid}/{name}").readlink())
+    return ""
 
 
 def written_files(pid: int) -> Iterator[tuple[str, str]]:
@@ -82,25 +115,37 @@ class DataFinder:
         self._skipped = covered_paths
 
     def of_process(self, pid: int) -> Iterator[DataPlace]:
-        """Yield the places of a process; one with another root directory runs in a container."""
-        comm = text_of(f"/proc/{pid}/comm")
-        mount_list = parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
-        files = [(path, mount) for path, mount in written_files(pid) if not _NO_DATA.match(path)]
-        if locate_path(mount_list, "/") in (None, locate_path(self._mounts, "/")):
-            for path in (path for path, _ in files if self._is_on_local_disk(path) and Path(path).is_file()):
-                yield from self.of_folder(data_folder(path), f"{comm} writes there")
-            with contextlib.suppress(OSError):  # some programs keep no data file open
-                cwd = str(Path(f"/proc/{pid}/cwd").readlink())
-                if cwd.startswith("/var/lib/") and self._is_on_local_disk(cwd):
-                    yield from self.of_folder(data_folder(f"{cwd}/file"), f"{comm} works there")
+        """Yield the places of a process; one with another root file system runs in a container."""
+        program = text_of(f"/proc/{pid}/comm")
+        mounts = parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
+        is_in_chroot = link_of(pid, "root") not in (
+            "",
+            "/",
+        )  # the kernel shows its paths as the node has them
+        if not is_in_chroot and locate_path(mounts, "/") not in (None, locate_path(self._mounts, "/")):
+            yield from self._of_container(pid, program, mounts)
             return
-        for mount in (node_mount for node_mount in mount_list if "ro" not in node_mount.options):
+        for path, _ in written_files(pid):
+            yield from self.of_file(path, f"{program} writes there")
+        folder = link_of(pid, "cwd")  # some programs keep no data file open
+        if folder.startswith(("/var/lib/", "/var/spool/")) and self.is_on_local_disk(folder):
+            yield from self.of_folder(data_folder(f"{folder}/file", self._skipped), f"{program} works there")
+
+    def _of_container(self, pid: int, program: str, mounts: Sequence[Mount]) -> Iterator[DataPlace]:
+        for mount in mounts:
+            if "ro" in mount.options:
+                continue
             if mount.mount_point == "/":
-                data_dirs = {data_folder(path) for path, mount_id in files if mount_id == str(mount.mount_id)}
-                for path in data_dirs:
-                    yield DataPlace(path, f"inside the container of {comm}", "it is no volume")
-            elif _DISK_FS_TYPES.fullmatch(mount.fs_type):
+                files = [path for path, mount_id in written_files(pid) if mount_id == str(mount.mount_id)]
+                for folder in {data_folder(path) for path in files if not _NO_DATA.match(path)}:
+                    yield DataPlace(folder, f"inside the container of {program}", "it is no volume")
+            elif is_disk_type(mount.fs_type):
                 yield from self.of_mount(list(self._host_paths_of(mount)), mount.mount_point)
+
+    def of_file(self, path: str, usage_text: str) -> Iterator[DataPlace]:
+        """Yield the place of a file that was written, unless the file is gone."""
+        if not _NO_DATA.match(path) and self.is_on_local_disk(path) and Path(path).is_file():
+            yield from self.of_folder(data_folder(path, self._skipped), usage_text)
 
     def of_mount(self, sources: Sequence[str], container_path: str) -> Iterator[DataPlace]:
         """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
@@ -117,19 +162,24 @@ class DataFinder:
         if _ANONYMOUS_VOLUME.fullmatch(volume):
             is_empty = not any(files for _, _, files in os.walk(path))
             yield DataPlace(container_path, "a volume without a name", "give the volume a name", is_empty)
-        elif volume and self._is_on_local_disk(path):
+        elif volume and self.is_on_local_disk(path):
             yield DataPlace(path, f"volume {volume}")
         else:
             yield from self.of_folder(path, f"a container's {container_path}")
 
     def of_folder(self, path: str, usage_text: str) -> Iterator[DataPlace]:
-        if self._is_on_local_disk(path) and not _NO_DATA.match(path):
+        if self.is_on_local_disk(path) and not _NO_DATA.match(path):
             if Path(path).is_dir():
-                yield DataPlace(path, usage_text, "others use it, too" if is_node_folder(path) else "")
+                yield DataPlace(path, usage_text, self._obstacle(path))
             elif Path(path).is_file():
                 yield DataPlace(path, usage_text, "it is no directory")
 
-    def _is_on_local_disk(self, path: str) -> bool:
+    def _obstacle(self, folder: str) -> str:
+        if is_node_folder(folder):
+            return "others use it, too"
+        return "a part of it is mounted or listed by itself" if contains(folder, self._skipped) else ""
+
+    def is_on_local_disk(self, path: str) -> bool:
         """Tell whether a path lies on a disk, and not in a covered directory."""
         device, _ = locate_path(self._mounts, path) or ("", "")
         is_on_a_disk = any(m.device == device and _DISK_FS_TYPES.fullmatch(m.fs_type) for m in self._mounts)

@@ -1,0 +1,118 @@
+"""Does a service write to the node's own disks, even if it has each file open only for a moment?
+
+The writes are noted in `linux/tracking/recent_writes`, and the next comparison warns of them. A writer that
+has ended before its event is read cannot be assigned to a service. Runs in: its own thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import select
+import threading
+import time
+from typing import Callable, Iterable, Mapping, Sequence
+
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.managers.unit_groups import owner_of, units_of
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.storage.write_events import WriteEvent, WriteEvents
+from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, may_be_data
+from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.linux.tracking.recent_writes import Write
+from opensvc_hb.linux.wakeup import poll_one
+from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+
+log = logging.getLogger("daemon")
+
+CPU_SHARE = 0.01  # the most of one processor that this thread takes, however much is written
+CPU_BURST_S = 0.02  # processor time that it may take at once, to see writers that end soon
+MOUNTS_INTERVAL_S = 60.0  # a new file system of the node is watched after this time
+
+
+class WriteWatch:
+    """The thread; `holdings` returns those of each service."""
+
+    def __init__(self, runtime: str, holdings: Callable[[], Mapping[str, Sequence[Holding]]]) -> None:
+        self._runtime = runtime
+        self._holdings = holdings
+        self._watched_holdings: Mapping[str, Sequence[Holding]] = {}
+        self._watched_until = 0.0
+        self._owner_by_unit: dict[str, str] = {}
+        self._tags = TagReader(runtime)
+
+    def start(self) -> None:
+        threading.Thread(target=self._watch_loop, name="writes", daemon=True).start()
+
+    def _watch_loop(self) -> None:
+        try:
+            with contextlib.closing(WriteEvents()) as events:
+                self._note_for_ever(events)
+        except OSError as error:
+            log.info("short writes outside the services' disks are not noticed: fanotify: %s", error.strerror)
+        except Exception:  # the daemon keeps working without this thread
+            log.exception("short writes outside the services' disks are not noticed any more")
+
+    def _note_for_ever(self, events: WriteEvents) -> None:
+        paid_at = boottime()  # when the processor time that was used is within the share again
+        used_s = time.thread_time()
+        while True:
+            self.note_writes(events, MOUNTS_INTERVAL_S)
+            cost_s = time.thread_time() - used_s
+            used_s += cost_s
+            paid_at = max(paid_at, boottime()) + cost_s / CPU_SHARE
+            time.sleep(max(0.0, paid_at - boottime() - CPU_BURST_S / CPU_SHARE))
+
+    def note_writes(self, events: WriteEvents, wait_s: float) -> None:
+        """Wait for one batch of events, and note the services' writes among them."""
+        self._follow_services(events)
+        if not poll_one(events.descriptor, select.POLLIN, wait_s):
+            return
+        self._follow_services(events)
+        self._tags.reload()
+        by_pid: dict[int, list[WriteEvent]] = {}
+        for event in events.read():
+            by_pid.setdefault(event.pid, []).append(event)
+        for pid, events_of_process in by_pid.items():
+            svcname = self._service_of(pid)
+            if svcname:
+                self._note(svcname, text_of(f"/proc/{pid}/comm"), map(events.path_of, events_of_process))
+
+    def _follow_services(self, events: WriteEvents) -> None:
+        """Learn the services' units, and watch each file system that is the node's own."""
+        holdings = self._holdings()
+        if holdings is self._watched_holdings and boottime() < self._watched_until:
+            return
+        self._watched_holdings = holdings
+        self._watched_until = boottime() + MOUNTS_INTERVAL_S
+        self._owner_by_unit = {}
+        skipped = ["/run"]
+        for svcname, service_holdings in holdings.items():
+            self._owner_by_unit.update(dict.fromkeys(units_of(service_holdings), svcname))
+            skipped += names_of(service_holdings, HoldingKind.MOUNT_POINT)
+        disks = [
+            mount for mount in read_mounts() if is_disk_type(mount.fs_type) and mount.fs_type != "overlay"
+        ]
+        events.watch(mount.mount_point for mount in disks if not is_below(mount.mount_point, skipped))
+
+    def _service_of(self, pid: int) -> str:
+        for cgroup in text_of(f"/proc/{pid}/cgroup").splitlines():
+            svcname = owner_of(cgroup, self._owner_by_unit)
+            if svcname:
+                return svcname
+        tag = self._tags.from_timer_slack(pid)
+        if tag is None or not tag.rid.startswith("app#"):
+            return ""
+        argv = command_line(pid)
+        return tag.svcname if argv and not is_our_cmd(argv) else ""
+
+    def _note(self, svcname: str, program: str, paths: Iterable[str]) -> None:
+        if not program or not program.isprintable():
+            program = "a process"
+        writes = [Write(path, program) for path in paths if path and path.isprintable() and may_be_data(path)]
+        if writes:
+            with contextlib.suppress(OSError):  # a full /run has its own alarm
+                recent_writes.add(self._runtime, svcname, writes)

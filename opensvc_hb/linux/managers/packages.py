@@ -1,0 +1,111 @@
+"""Which package has installed an application, and what else belongs to it? dpkg or rpm is asked.
+
+Changes nothing. Source: dpkg-query(1), rpm(8).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+from pathlib import Path
+from typing import Iterable, NamedTuple, Sequence
+
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.managers.systemd_unit import Run
+from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
+
+QUERY_LIMIT_S = 60.0
+_DPKG_FORMAT = "${Package}\t${source:Package}\t${Essential}\t${Provides}\t${Depends}\n"
+_RPM_FORMAT = "%{NAME}\t%{SOURCERPM}\tno\t[%{PROVIDENAME},]\t[%{REQUIRENAME},]\n"
+_SERVICE_FILE = re.compile(r".*/systemd/system/[^/]+\.service|/etc/init\.d/[^/]+")
+_PART_SUFFIXES = ("-common", "-data", "-filesystem")
+
+
+class Package(NamedTuple):
+    """An installed package."""
+
+    name: str
+    source: str
+    is_essential: bool
+    provides: tuple[str, ...]
+    depends: tuple[str, ...]
+
+
+class Packages:
+    """The installed packages; a node without dpkg and rpm has none. Each method may raise ActionError."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._has_dpkg = Path("/var/lib/dpkg/status").exists()
+        self._files: dict[str, list[str]] = {}
+
+    def servers(self, paths: Iterable[str]) -> list[Package]:
+        """Return the packages of these files that bring a service; an interpreter or an engine is none."""
+        servers = []
+        for package in self._described(self.owners(paths)):
+            names = [Path(file).name for file in self.files(package) if _SERVICE_FILE.fullmatch(file)]
+            is_the_nodes = any(has_node_unit_name(name) for name in names if name.endswith(".service"))
+            if names and not is_the_nodes and not package.is_essential:
+                servers.append(package)
+        return servers
+
+    def with_parts(self, servers: Sequence[Package]) -> list[Package]:
+        """Add the packages into which these were split, such as NAME-common."""
+        family = list(servers)
+        for package in family:  # the list grows during the loop
+            known = {member.name for member in family}
+            for part in self._described(sorted(set(package.depends) - known)):
+                is_named_alike = _first_word(part.name) == _first_word(package.name)
+                if part.source == package.source or (is_named_alike and part.name.endswith(_PART_SUFFIXES)):
+                    family.append(part)
+        return family
+
+    def owners(self, paths: Iterable[str]) -> list[str]:
+        """Return the names of the packages that have installed these files or directories."""
+        real_paths = sorted({os.path.realpath(path) for path in paths})
+        unmerged = [path.removeprefix("/usr") for path in real_paths if re.match("/usr/(lib|s?bin)/", path)]
+        names: list[str] = []
+        for line in self._query(("-S",), ("-qf", "--qf", "%{NAME}: /\n"), [*real_paths, *unmerged]):
+            listed, separator, _ = line.partition(": /")
+            if separator and "diversion " not in listed:
+                names += listed.split(", ")
+        return sorted(set(names))
+
+    def files(self, package: Package) -> list[str]:
+        if package.name not in self._files:
+            self._files[package.name] = self._query(("-L",), ("-ql",), [package.name])
+        return self._files[package.name]
+
+    def _described(self, names: Sequence[str]) -> list[Package]:
+        packages = []
+        for line in self._query(("-Wf", _DPKG_FORMAT), ("-q", "--qf", _RPM_FORMAT), names):
+            with contextlib.suppress(ValueError):  # rpm also prints a line for a package that it lacks
+                name, source, essential, provides, depends = line.split("\t")
+                packages.append(Package(name, source, essential == "yes", _names(provides), _names(depends)))
+        return packages
+
+    def _query(self, for_dpkg: Sequence[str], for_rpm: Sequence[str], names: Sequence[str]) -> list[str]:
+        """Return the lines of the answer; both tools fail if they lack one name, but answer for the others."""
+        argv = ["dpkg-query", *for_dpkg] if self._has_dpkg else ["rpm", *for_rpm]
+        if not names or not shutil.which(argv[0]):
+            return []
+        return self._run([*argv, "--", *names], QUERY_LIMIT_S).stdout.splitlines()
+
+
+def settings_named_like(names: Iterable[str], etc: str = "/etc") -> list[str]:
+    """Return the places in /etc that have the name of a package or user: /etc/bind for bind9."""
+    words: set[str] = set()
+    for name in names:
+        words.update((name, _first_word(name), *name.split("-")))
+    return sorted(f"{etc}/{entry}" for entry in names_in(etc) if entry.removesuffix(".conf") in words)
+
+
+def _first_word(name: str) -> str:
+    return re.split("[^a-z]", name)[0]
+
+
+def _names(relations: str) -> tuple[str, ...]:
+    """Return the names in a list such as `a (>= 1), b | c:any`."""
+    return tuple(re.findall(r"(?:^|[,|])\s*(\w[\w.+-]*)", relations))
