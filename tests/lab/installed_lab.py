@@ -44,12 +44,15 @@ class CleanSystem:
     Args:
         root: its directory; made if it is not there.
         suite, packages: of another Debian, and what is installed there.
+        label: the name under which a further set of packages is kept.
     """
 
-    def __init__(self, root: Path, suite: str = SUITE, packages: str = "") -> None:
+    def __init__(self, root: Path, suite: str = SUITE, packages: str = "", label: str = "") -> None:
         self.root = root
         if not root.exists():
-            subprocess.run(["cp", "--archive", _stock_system(suite, packages.split()), root], check=True)
+            subprocess.run(
+                ["cp", "--archive", _stock_system(suite, packages.split(), label), root], check=True
+            )
 
     def run(self, script: str, timeout_s: float = 600.0) -> str:
         """Run lines of shell there; return what they printed. Any that fails fails the test."""
@@ -70,9 +73,11 @@ class CleanSystem:
         return ended.stdout
 
 
-def _stock_system(suite: str, packages: Sequence[str]) -> Path:
+def _stock_system(suite: str, packages: Sequence[str], label: str) -> Path:
     """Return the directory of a stock system; made if it is not there."""
     stock = STOCK.with_name(f"{STOCK.name}-{suite}" if packages else f"{STOCK.name}-{suite}-bare")
+    if label:
+        stock = stock.with_name(f"{stock.name}-{label}")
     with open(f"{stock}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the first test makes the system, and the others wait for it
         if not stock.exists():

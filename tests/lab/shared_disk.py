@@ -28,6 +28,14 @@ LOOP_INFO64_BYTES = 232
 LOOP_INFO64_OFFSET_AT = 24
 
 
+def begin_at(descriptor: int, offset_bytes: int) -> None:
+    """Let a loop device begin at another place of its file; at the file's end it has no blocks."""
+    status = bytearray(LOOP_INFO64_BYTES)
+    fcntl.ioctl(descriptor, LOOP_GET_STATUS64, status)
+    struct.pack_into("Q", status, LOOP_INFO64_OFFSET_AT, offset_bytes)
+    fcntl.ioctl(descriptor, LOOP_SET_STATUS64, bytes(status))
+
+
 class SharedDisk:
     """One disk over `image`, which is made here, empty; the nodes see it at `path`.
 
@@ -92,17 +100,11 @@ class SharedDisk:
 
     def fail(self, node: str) -> None:
         """Take every block of the node's device away: its reads and writes fail at once."""
-        self._begin_at(node, self._size)
+        begin_at(self._descriptors[node], self._size)
 
     def mend(self, node: str) -> None:
         """Give the node its blocks back."""
-        self._begin_at(node, 0)
-
-    def _begin_at(self, node: str, offset_bytes: int) -> None:
-        status = bytearray(LOOP_INFO64_BYTES)
-        fcntl.ioctl(self._descriptors[node], LOOP_GET_STATUS64, status)
-        struct.pack_into("Q", status, LOOP_INFO64_OFFSET_AT, offset_bytes)
-        fcntl.ioctl(self._descriptors[node], LOOP_SET_STATUS64, bytes(status))
+        begin_at(self._descriptors[node], 0)
 
     def detach(self) -> None:
         """Let go of the devices; the kernel frees each when its node has, too."""

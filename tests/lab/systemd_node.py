@@ -9,9 +9,11 @@ outlives it. There is no shared disk: for that there is `Lab`, and for a kernel 
 
 from __future__ import annotations
 
+import contextlib
+import os
 import subprocess
 import time
-from typing import Sequence
+from typing import Iterator, Sequence
 
 from installed_lab import PATH, CleanSystem
 from machine import LabError
@@ -42,6 +44,18 @@ def _apart(script: str, *words: object) -> list[object]:
     return ["unshare", "--mount", "--propagation", "private", "sh", "-euc", script, "apart", *words]
 
 
+@contextlib.contextmanager
+def _terminal() -> Iterator[int]:
+    """Yield a terminal on which somebody presses Enter at each question, and at last Ctrl-D."""
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, b"\n" * 30 + b"\x04")
+        yield terminal
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
 class SystemdNode:
     """One node; it runs while its context is open.
 
@@ -50,6 +64,8 @@ class SystemdNode:
         name: its host name.
         devices: what of /dev it has besides.
     """
+
+    wait_limit_s = LIMIT_S
 
     def __init__(self, system: CleanSystem, name: str, devices: Sequence[str] = ()) -> None:
         self.system = system
@@ -63,10 +79,14 @@ class SystemdNode:
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         self._outside = subprocess.Popen(_apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
         self._wait(lambda: self.pid, "process 1 is there")
+        self.plug_in()
         self._wait(
             lambda: self.status("systemctl is-system-running") in ("running", "degraded"), "it has booted"
         )
         return self
+
+    def plug_in(self) -> None:
+        """Give the node what its boot waits for; this kind of node needs nothing."""
 
     def __exit__(self, *_exception: object) -> None:
         self._outside.kill()
@@ -78,9 +98,10 @@ class SystemdNode:
         """Process 1 as this side numbers it, 0 as long as there is none."""
         return next((pid for pid, (parent, _) in parents().items() if parent == self._outside.pid), 0)
 
-    def run(self, script: str, timeout_s: float = LIMIT_S) -> str:
+    def run(self, script: str, timeout_s: float = LIMIT_S, presses_enter: bool = False) -> str:
         """Run lines of shell on the node; return what they printed. It must succeed."""
-        done = self._run(script, timeout_s)
+        with _terminal() if presses_enter else contextlib.nullcontext(subprocess.DEVNULL) as stdin:
+            done = self._run(script, timeout_s, stdin)
         print(f"{self.name}# {script}\n{done.stdout}{done.stderr}")
         if done.returncode != 0:
             raise LabError(
@@ -88,9 +109,9 @@ class SystemdNode:
             )
         return done.stdout
 
-    def status(self, command: str) -> str:
+    def status(self, command: str, timeout_s: float = LIMIT_S) -> str:
         """Return what a command prints, however it ends."""
-        return self._run(command, LIMIT_S).stdout.strip()
+        return self._run(command, timeout_s).stdout.strip()
 
     def wait(self, command: str, text: str) -> None:
         """Return when a command prints a text."""
@@ -104,12 +125,13 @@ class SystemdNode:
         for number, node in enumerate((self, other), 1):
             node.run(f"ip address add 10.9.0.{number}/24 dev {interface} && ip link set {interface} up")
 
-    def _run(self, script: str, timeout_s: float) -> subprocess.CompletedProcess[str]:
+    def _run(
+        self, script: str, timeout_s: float, stdin: int = subprocess.DEVNULL
+    ) -> subprocess.CompletedProcess[str]:
         inside = ["nsenter", "--all", "--target", str(self.pid), "env", "-i", f"PATH={PATH}", "LANG=C.UTF-8"]
         argv = [*inside, "DEBIAN_FRONTEND=noninteractive", "sh", "-euc", script]
-        nothing = subprocess.DEVNULL
         return subprocess.run(
-            argv, stdin=nothing, capture_output=True, text=True, check=False, timeout=timeout_s
+            argv, stdin=stdin, capture_output=True, text=True, check=False, timeout=timeout_s
         )
 
     def _is_grouped(self) -> bool:
@@ -117,10 +139,10 @@ class SystemdNode:
         return subprocess.run(forget, capture_output=True, check=False).returncode != 0
 
     def _wait(self, condition, what: str) -> None:
-        deadline = time.monotonic() + LIMIT_S
+        deadline = time.monotonic() + self.wait_limit_s
         while not condition():
             if time.monotonic() > deadline:
                 raise LabError(
-                    f"{self.name}: not within {LIMIT_S:g} s: {what}\n{self.status('hbmgr status')}"
+                    f"{self.name}: not within {self.wait_limit_s:g} s: {what}\n{self.status('hbmgr status')}"
                 )
             time.sleep(0.1)

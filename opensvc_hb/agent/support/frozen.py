@@ -1,7 +1,7 @@
 """Is a service, or the whole node, frozen by an operator of the agent?
 
 A flag file each: `FROZEN.SVC` and `FROZEN` in `var/lib/opensvc`. This has nothing to do with the heartbeat's
-FROZEN_STOP and FROZEN_START. If `hbmgr mount` has made a service's flag, the flag names the node with the disks.
+FROZEN_STOP and FROZEN_START. A flag that `hbmgr mount` has made names the node with the disks.
 """
 
 from __future__ import annotations

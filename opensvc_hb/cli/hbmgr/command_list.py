@@ -67,6 +67,11 @@ OTHER_GROUPS: Groups = {
         ),
         Entry("unfreeze", "commands.services", "give a frozen service back to the heartbeat"),
     ],
+    "work on a service's data": [
+        Entry("move-data", "add.move_data", "move further directories to the disk of a service"),
+        Entry("mount", "add.mount", "mount the disks of a service that is off, on this node only"),
+        Entry("unmount", "add.mount", "unmount them, so that the service can start again"),
+    ],
     "after a repair by hand": [
         Entry(
             "force-stop", "commands.services", "declare a service STOPPED here after a failure; runs nothing"

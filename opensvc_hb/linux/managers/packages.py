@@ -87,7 +87,7 @@ class Packages:
         return packages
 
     def _query(self, for_dpkg: Sequence[str], for_rpm: Sequence[str], names: Sequence[str]) -> list[str]:
-        """Return the lines of the answer; both tools fail if they lack one name, but answer for the others."""
+        """Return the answer's lines; both tools fail if they lack one name, but answer for the others."""
         argv = ["dpkg-query", *for_dpkg] if self._has_dpkg else ["rpm", *for_rpm]
         if not names or not shutil.which(argv[0]):
             return []

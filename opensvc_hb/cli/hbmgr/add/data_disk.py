@@ -3,7 +3,8 @@
 The directory of the mount point is the disk's root. Each further directory lies below `.hbmgr`, by its whole
 path, and the service mounts it from there. While a copy is under way, a file on the disk says so. A finished
 copy is noted on this node. Only such copies are ever deleted, and only while their source is still in place.
-The disk is mounted for all this, so no node may be using it. Runs in: `hbmgr add`, on the node with the data.
+The disk is mounted for all this, so no node may be using it.
+Runs in: `hbmgr add` and `move-data`, on the node with the data.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from opensvc_hb.linux.tracking.data_paths import is_below, written_files
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
+DATA_LOCK = "hbmgr add"  # the lock that a command holds while it works on a data disk
 _UNFINISHED_FILE = f"{META_DIR}/unfinished"  # marks a copy in progress, with its source and directories
 _EXTRAS_FILE = f"{META_DIR}/directories"  # lists the copied directories other than the mount point
 
@@ -60,7 +62,7 @@ class DataDisk:
     service: str
     device: str
     mount: str
-    is_mounted: bool  # the operator has already mounted the disk on its mount point
+    is_mounted: bool  # the disk is already mounted on its mount point
     suffix: str  # appended to the name of each directory that was copied
 
     @property
@@ -75,6 +77,9 @@ class DataDisk:
         """Look into the disk; raises StepFailed if it has a part of a copy whose source is elsewhere."""
         with self._mounted("--read-only") as disk_root:
             extra_dirs = text_of(disk_root / _EXTRAS_FILE).splitlines()
+            if self.mount in extra_dirs:
+                problem = f"{self.device} has {self.mount} as a further directory, and other data at its top"
+                raise StepFailed(f"{problem}: name the disk's former mount point with the first --mount")
             dir_summaries = {d: measure(self._target(disk_root, d)) for d in (*directories, *extra_dirs)}
             unused_dirs = self._unused_copies(disk_root, dir_summaries)
             fs_stat = os.statvfs(disk_root)

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import argparse
 from functools import partial
-from typing import Any, Iterator, Mapping
+from typing import Iterator, Mapping
 
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.agent.support.frozen import mounted_text
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
+    Parts,
+    Request,
+    ask,
+    order,
+)
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root, root
 
@@ -28,30 +34,27 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
     if not is_service_name(name):
         raise BadNameError(name)
     try:
-        by_node = {node: client({"do": "service parts", "service": name}) for node, client in clients.items()}
+        request = Request(name, limit_s=REPLY_TIMEOUT_S)
+        replies = {node: ask(client, "parts", request, Parts) for node, client in clients.items()}
     except HbError as error:
         raise SetupRefused(f"{error}\nnothing was stopped or removed") from error
-    dependents = ", ".join(sorted({svc for info in by_node.values() for svc in info["named_by"]}))
-    by_node = {node: node_info for node, node_info in by_node.items() if node_info["exists"]}
-    if by_node and dependents:
-        raise SetupRefused(f"{name} is not removed: first remove it from the relations of {dependents}")
+    by_node = {node: parts for node, parts in replies.items() if parts.exists}
     if not by_node:
-        next(iter(clients.values()))({"do": "service forget", "service": name})  # drop a saved add plan
+        order(next(iter(clients.values())), "forget", request)  # drop the plan of an interrupted `add`
         procedure.report(f"no node has the service {name}: nothing to do")
         return ExitCode.DONE
+    _require_unused(name, replies)
     check_stop(root(), [name])
     steps: list[Step] = []
-    req: Mapping[str, Any]
-    loaded_node = next((node for node, node_info in by_node.items() if node_info["is_loaded"]), None)
+    loaded_node = next((node for node, parts in by_node.items() if parts.is_loaded), None)
     if loaded_node is not None:
-        req = {"do": "service off", "service": name, "limit_s": COMMAND_LIMIT_S}
-        steps.append(Step(f"stop {name} wherever it runs", partial(clients[loaded_node], req), is_final=True))
-    for node, node_info in by_node.items():
-        if node_info["units"] and node_info["mounts"]:
-            mount_points = [mount_point for _, mount_point in node_info["mounts"]]
-            label = f"on {node}, let {', '.join(node_info['units'])} start only while its data are mounted"
-            req = {"do": "service require mounts", "units": node_info["units"], "mounts": mount_points}
-            steps.append(Step(label, partial(clients[node], req), is_final=True))
+        stop = partial(order, clients[loaded_node], "off", Request(name))
+        steps.append(Step(f"stop {name} wherever it runs", stop, is_final=True))
+    for node, parts in by_node.items():
+        if parts.units and parts.mounts:
+            text = f"on {node}, let {', '.join(parts.units)} start only while its data are mounted"
+            request = Request(name, units=parts.units, mounts=tuple(path for _, path in parts.mounts))
+            steps.append(Step(text, partial(order, clients[node], "require mounts", request), is_final=True))
     for node in reversed(list(by_node)):
         steps.append(Step(f"remove its file on {node}", partial(_remove, clients[node], name), is_final=True))
     procedure.show_plan(steps)
@@ -66,18 +69,29 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
     return ExitCode.DONE
 
 
+def _require_unused(name: str, replies: Mapping[str, Parts]) -> None:
+    dependents: set[str] = set()
+    for parts in replies.values():
+        if parts.mounted_on:
+            raise SetupRefused(mounted_text(name, parts.mounted_on))
+        dependents.update(parts.named_by)
+    if dependents:
+        names = ", ".join(sorted(dependents))
+        raise SetupRefused(f"{name} is not removed: first remove it from the relations of {names}")
+
+
 def _remove(client: Client, name: str) -> None:
-    for step_name in ("forget", "remove"):
-        client({"do": f"service {step_name}", "service": name, "keep": True})
+    for step in ("forget", "remove"):
+        order(client, step, Request(name, keep=True))
 
 
-def _leftover_data_text(name: str, node_info: Mapping[str, Any]) -> Iterator[str]:
+def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
-    if node_info["mounts"]:
+    if parts.mounts:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
-        yield from (f"    {command}" for command, _ in node_info["mounts"])
-        for path in node_info["drop_ins"]:
+        yield from (f"    {command}" for command, _ in parts.mounts)
+        for path in parts.drop_ins:
             yield f"If you put the data on the node's own disk instead, delete {path}"
 
 

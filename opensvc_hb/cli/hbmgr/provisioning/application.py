@@ -1,4 +1,4 @@
-"""What is done on one node with an application that has no service yet: find its data, stop it, restart it.
+"""What is done on one node with an application that has no service yet: stop it, and restart it.
 
 Called by `service_steps`.
 """
@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import Any, Mapping, Optional, Sequence
+from typing import Optional, Sequence
 
-from opensvc_hb.agent.adapters.comparison import guess_config_paths
 from opensvc_hb.agent.adapters.installed_commands import config_suffix
 from opensvc_hb.agent.adapters.installed_sections import holdings_of, value_of
 from opensvc_hb.agent.config.names import SUFFIXES
@@ -19,20 +18,23 @@ from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import all_holdings, file_holdings, service_holdings
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.local_data import node_local_data, service_pids
-from opensvc_hb.cli.hbmgr.provisioning import containers, installed, inventory
-from opensvc_hb.cli.hbmgr.provisioning.directories import measure, run_ok
+from opensvc_hb.agent.service.local_data import read_paths
+from opensvc_hb.cli.hbmgr.provisioning import installed, inventory
+from opensvc_hb.cli.hbmgr.provisioning.directories import run_ok
 from opensvc_hb.cli.hbmgr.provisioning.inventory import QUERY_LIMIT_S, VIRSH
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
+    Commands,
+    Request,
+)
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Unit
-from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking import belongings
-from opensvc_hb.linux.tracking.application import Application as DeclaredApplication
-from opensvc_hb.linux.tracking.data_paths import DataPlace
+from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.node.installed_agent import choose_agent
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import parse
 
@@ -40,9 +42,9 @@ from opensvc_hb.parsing.ini import parse
 class NewService:
     """The text of a service's file, as this node would read it."""
 
-    def __init__(self, root: Root, node: str, request: Mapping[str, Any]) -> None:
-        self.name: str = request["service"]
-        self.text: str = request["text"]
+    def __init__(self, root: Root, node: str, request: Request) -> None:
+        self.name = request.service
+        self.text = request.text
         self.loader = Loader(root, node, write_log=lambda _lines: None)  # log to the file, not to stderr
         agent_choice = choose_agent(root)
         self.agent = agent_choice.active  # the installed OpenSVC agent; None if we use the embedded one
@@ -76,22 +78,27 @@ class NewService:
         keywords = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
         return keywords | {key: str(self.application.options.get(key) or "") for key in ("file", "directory")}
 
-    def data_places(self) -> dict[str, Any]:
-        """Return the data that would not move, their size, and the directories that its units name."""
-        run_dir = str(self.loader.root.run)
-        unit_apps = (DeclaredApplication((unit,), has_section=False) for unit in self.units)
-        unit_belongings = [belongings.Belongings(app, run_dir, run) for app in unit_apps if self.agent]
-        agent_holdings = all_holdings(self._holdings(), unit_belongings)
-        data_dirs = inventory.data_directories(self.units)
-        # Also look at what the units and the compose file name: a stopped application shows no open files.
-        nonempty_dirs = [path for path in data_dirs if path.startswith("/var/") and measure(path).files]
-        extra_places = [DataPlace(path, "its unit names it") for path in nonempty_dirs]
-        extra_places += containers.data_places(self.compose_section()) if self.compose_section() else []
-        holdings = agent_holdings if self.service is None else service_holdings(self.service)
-        unmoved_dirs = node_local_data(self.loader.root, self.config, holdings, extra_places)
-        needs_bytes = sum(measure(place.path).needs_bytes for place in unmoved_dirs if not place.obstacle)
-        paths = guess_config_paths(units_of(holdings), service_pids(self.loader.root, self.name, holdings))
-        return {"places": unmoved_dirs, "homes": data_dirs, "needs_bytes": needs_bytes, "config_paths": paths}
+    @property
+    def mount_points(self) -> list[str]:
+        return [str(resource.options.get("mnt")) for resource in self.resources("fs")]
+
+    @property
+    def scripts(self) -> list[str]:
+        return [script for script, is_unit in installed.start_scripts(self.config) if not is_unit]
+
+    @property
+    def config_paths(self) -> tuple[str, ...]:
+        return read_paths(self.config, "DEFAULT" if self.agent is None else "env", "config_paths")
+
+    def all_holdings(self) -> Sequence[Holding]:
+        """Return what the file names, and what its units pull in."""
+        if self.service is not None:
+            return service_holdings(self.service)
+        runtime = str(self.loader.root.run)
+        applications = [Application((unit,), has_section=False) for unit in self.units]
+        return all_holdings(
+            self._holdings(), [belongings.Belongings(each, runtime, run) for each in applications]
+        )
 
     def address_conflicts(self) -> list[str]:
         """Ask the network whether another machine has one of its addresses."""
@@ -109,25 +116,23 @@ class NewService:
         is_up = any(resource.status() is Status.UP for resource in self.resources("app", "container"))
         return is_up or bool(self._live_containers())
 
-    def _live_containers(self) -> list[Any]:
+    def _live_containers(self) -> list[Container]:
         containers = Containers([h for h in self._holdings() if h.kind in CONTAINER_KINDS], run).existing()
         return sorted(
             (container for container in containers if container.is_alive),
             key=lambda container: container.started_at,
         )
 
-    def restarts(self) -> list[Sequence[str]]:
+    def restarts(self) -> Commands:
         """Return the commands that bring back what runs now, after `stop`."""
-        cmds: list[Sequence[str]] = [("systemctl", "start", unit) for unit in self.units]
-        cmds += [(script, "start") for script, is_unit in installed.start_scripts(self.config) if not is_unit]
-        cmds += [(*VIRSH, "start", vm.name) for vm in self._holdings() if vm.kind is HoldingKind.MACHINE]
+        commands: list[tuple[str, ...]] = [("systemctl", "start", unit) for unit in self.units]
+        commands += [(script, "start") for script in self.scripts]
+        commands += [(*VIRSH, "start", name) for name in names_of(self._holdings(), HoldingKind.MACHINE)]
         for container in self._live_containers():
-            has_restart_policy = container.engine == "docker" and container.restart_policy != "no"
-            cmds += [
-                ("docker", "update", f"--restart={container.restart_policy}", container.id)
-            ] * has_restart_policy
-            cmds.append((container.engine, "start", container.id))
-        return cmds
+            if container.engine == "docker" and container.restart_policy != "no":
+                commands.append(("docker", "update", f"--restart={container.restart_policy}", container.id))
+            commands.append((container.engine, "start", container.id))
+        return tuple(commands)
 
     def stop(self) -> None:
         """Stop the application in the way that its service would."""

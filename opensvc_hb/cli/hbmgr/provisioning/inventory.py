@@ -9,7 +9,7 @@ import contextlib
 import os
 import shutil
 from pathlib import Path
-from typing import Any, Iterator, Sequence
+from typing import Collection, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.config.names import list_services, service_file
@@ -18,10 +18,17 @@ from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.hbmgr.provisioning import containers
 from opensvc_hb.cli.hbmgr.provisioning.discovery import disk_content
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
+    DiskFacts,
+    FormerService,
+)
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.host_check import STABLE_DIRS, device_facts
+from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import parse_properties, timespan_s
-from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder
+from opensvc_hb.linux.managers.unit_groups import template_of
+from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder, link_of, written_files
+from opensvc_hb.linux.tracking.strangers import place_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import read
 
@@ -36,7 +43,7 @@ _SYSTEM_UNIT_PREFIXES = (
 )
 
 
-def unmanaged_programs(root: Root, node: str) -> dict[str, list[str]]:
+def unmanaged_programs(root: Root, node: str) -> dict[str, tuple[str, ...]]:
     """Return the applications that run on this node and that no service names, by kind."""
     argv = ("systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend")
     unit_names = [line.split()[0] for line in stdout_of(*argv).splitlines() if line.strip()]
@@ -48,8 +55,8 @@ def unmanaged_programs(root: Root, node: str) -> dict[str, list[str]]:
     managed_names = _configured_values(root, node, *_APP_KEYWORDS)
     managed_units = {value.removesuffix(".service") for value in managed_names}
     return {
-        kind: [program for program in unit_names if program.removesuffix(".service") not in managed_units]
-        for kind, unit_names in names_by_kind.items()
+        kind: tuple(name for name in names if name.removesuffix(".service") not in managed_units)
+        for kind, names in names_by_kind.items()
     }
 
 
@@ -62,18 +69,19 @@ def removed_services_dir(root: Root) -> Path:
     return root.var / "hb/removed"
 
 
-def former_service(root: Root, node: str, program: str) -> dict[str, Any]:
-    """Return the disk and the compose keywords of the last removed service with this application; or {}."""
+def former_service(root: Root, node: str, program: str) -> Optional[FormerService]:
+    """Return the last removed service with this application."""
     for path in sorted(removed_services_dir(root).glob("*"), key=lambda path: -path.stat().st_ctime):
         with contextlib.suppress(HbError):  # skip an invalid service file
             config = ResolvedConfig(read(path, known=KEYS), path.stem, node)
-            programs = (value_of(config, n, key) for n in config.file.sections for key in _APP_KEYWORDS)
-            if program and program.removesuffix(".service") in (n.removesuffix(".service") for n in programs):
+            programs = [name.removesuffix(".service") for name in _values_in(config, _APP_KEYWORDS)]
+            if program.removesuffix(".service") in programs:
                 is_compose = value_of(config, "container#1", "type") == "compose"
                 compose_entries = config.file.entries("container#1") if is_compose else ()
                 keywords = {entry.key: entry.value for entry in compose_entries}
-                return {"path": str(path), "disk": value_of(config, "fs#1", "dev"), "keywords": keywords}
-    return {}
+                disk = value_of(config, "fs#1", "dev")
+                return FormerService(str(path), disk, value_of(config, "fs#1", "mnt"), keywords)
+    return None
 
 
 def existing_settings(app_kind: str, name: str) -> dict[str, str]:
@@ -88,18 +96,52 @@ def existing_settings(app_kind: str, name: str) -> dict[str, str]:
 
 def stop_limit_s(unit: str) -> float:
     """Return how long systemd lets a unit take for its stop; 0 if it does not tell."""
-    return timespan_s(_unit_property("TimeoutStopUSec", unit).strip())
+    return timespan_s(unit_properties("TimeoutStopUSec", unit).strip())
 
 
-def _unit_property(name: str, *units: str) -> str:
-    return stdout_of("systemctl", "show", "--value", f"--property={name}", "--", *units) if units else ""
+def unit_properties(names: str, *units: str) -> str:
+    return stdout_of("systemctl", "show", "--value", f"--property={names}", "--", *units) if units else ""
 
 
-def data_directories(units: Sequence[str]) -> list[str]:
-    """Return the data directories that units name, such as by `StateDirectory=`."""
-    required_mounts = _unit_property("RequiresMountsFor", *units).split()
-    paths = [path for path in required_mounts if is_below(path, ("/var/lib", "/srv"))]
-    return sorted({folder for path in paths if not is_node_folder(folder := data_folder(f"{path}/file"))})
+def data_directories(units: Sequence[str], covered: Sequence[str]) -> list[str]:
+    """Return the data directories that units name, such as by `StateDirectory=`, outside `covered`."""
+    folders = set()
+    for path in unit_properties("RequiresMountsFor", *units).split():
+        if is_below(path, ("/var/lib", "/srv")) and not is_below(path, covered):
+            folders.add(data_folder(f"{os.path.realpath(path)}/file", covered))
+    return sorted(folder for folder in folders if not is_node_folder(folder))
+
+
+def other_units(own_units: Collection[str]) -> dict[str, list[int]]:
+    """Return the processes of each other unit that a service could have; containers are left out."""
+    pids_by_unit: dict[str, list[int]] = {}
+    for pid in all_pids():
+        place = place_of(text_of(f"/proc/{pid}/cgroup"))
+        is_own = place.unit in own_units or template_of(place.unit) in own_units
+        if place.unit and not (is_own or place.engine or place.unit.startswith(_SYSTEM_UNIT_PREFIXES)):
+            pids_by_unit.setdefault(place.unit, []).append(pid)
+    return pids_by_unit
+
+
+def units_using(folders: Sequence[str], own_units: Collection[str]) -> dict[str, str]:
+    """Return the other units that write or work in these directories, and how."""
+    real_folders = [os.path.realpath(folder) for folder in folders]
+    usages = {}
+    for unit, pids in other_units(own_units).items():
+        for pid in pids:
+            if is_below(link_of(pid, "cwd"), real_folders):
+                usages[unit] = f"works in {link_of(pid, 'cwd')}"
+            for path, _ in written_files(pid):
+                if is_below(path, real_folders):
+                    usages[unit] = f"writes to {path}"
+    return usages
+
+
+def services_by_mount_point(root: Root, node: str) -> dict[str, str]:
+    services: dict[str, str] = {}
+    for config in _configs(root, node):
+        services.update(dict.fromkeys(_values_in(config, ["mnt"]), config.svcname))
+    return services
 
 
 def device_of(disk: str) -> str:
@@ -112,12 +154,12 @@ def device_of(disk: str) -> str:
     return os.path.realpath(disk)
 
 
-def disk_facts(disk: str) -> dict[str, Any]:
+def disk_facts(disk: str) -> DiskFacts:
     """Return a disk's size, its file system's type, label and UUID, and why no service can have it."""
     dev = device_of(disk)
     facts = device_facts(dev)
     if isinstance(facts, str):
-        return {"problem": facts}
+        return DiskFacts(problem=facts)
     props = parse_properties(stdout_of("blkid", "--probe", "--output", "export", dev))
     fs_type = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else ""
     problem = ""
@@ -126,11 +168,10 @@ def disk_facts(disk: str) -> dict[str, Any]:
         usage = "a heartbeat's slot" if usage.startswith("a slot") else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"
     label = props.get("LABEL", "").replace("\\", "")
-    uuid = props.get("UUID")
-    return {"problem": problem, "size_bytes": facts.size_bytes, "type": fs_type, "label": label, "uuid": uuid}
+    return DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"))
 
 
-def free_disks(root: Root, node: str) -> dict[str, dict[str, Any]]:
+def free_disks(root: Root, node: str) -> dict[str, DiskFacts]:
     """Return the disks that nobody uses and no service names, each by one persistent name."""
     used_devices = {device_of(device) for device in _configured_values(root, node, "dev")}
     disks = {}
@@ -139,15 +180,24 @@ def free_disks(root: Root, node: str) -> dict[str, dict[str, Any]]:
         if not isinstance(dev_facts, str) and not dev_facts.in_use_by and device_of(path) not in used_devices:
             used_devices.add(device_of(path))
             disks[path] = disk_facts(path)
-    return {name: dev_facts for name, dev_facts in disks.items() if not dev_facts["problem"]}
+    return {name: dev_facts for name, dev_facts in disks.items() if not dev_facts.problem}
+
+
+def _configs(root: Root, node: str) -> Iterator[ResolvedConfig]:
+    for svcname in list_services(root):
+        with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
+            yield ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, node)
 
 
 def _configured_values(root: Root, node: str, *keywords: str) -> Iterator[str]:
-    for svcname in list_services(root):
-        with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
-            config = ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, node)
-            for section in config.file.sections:
-                yield from filter(None, (value_of(config, section, keyword) for keyword in keywords))
+    for config in _configs(root, node):
+        yield from _values_in(config, keywords)
+
+
+def _values_in(config: ResolvedConfig, keywords: Sequence[str]) -> Iterator[str]:
+    for section in config.file.sections:
+        with contextlib.suppress(HbError):  # a reference that cannot be resolved
+            yield from filter(None, (value_of(config, section, keyword) for keyword in keywords))
 
 
 def stdout_of(*argv: str) -> str:

@@ -67,9 +67,9 @@ def run_step(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any
     """Carry out one step on this node; a failure is returned in the answer's `error`."""
     try:
         if str(request["do"]).startswith("service "):
-            from opensvc_hb.cli.hbmgr.provisioning.service_steps import STEP_HANDLERS
+            from opensvc_hb.cli.hbmgr.provisioning.service_steps import run_service_step
 
-            return STEP_HANDLERS[request["do"]](root, node, request)
+            return run_service_step(root, node, request)
         if request["do"] in ("services", "pack", "unpack", "discard"):
             from opensvc_hb.cli.hbmgr.provisioning import service_files
 

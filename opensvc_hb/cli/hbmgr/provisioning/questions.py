@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import getpass
 import sys
+from functools import partial
 from typing import Callable, Sequence, TypeVar
 
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SharedNet
@@ -48,15 +49,19 @@ def word(answer: str) -> str:
 
 def choose_one(choice_texts: Sequence[str], question: str, default: int = 0) -> int:
     """Show a list, and return the number of the chosen item."""
+    show_list(choice_texts)
+    return prompt(question, str(default) if default else "", partial(parse_number, len(choice_texts)))
 
-    def parse_number(answer: str) -> int:
-        if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= len(choice_texts)):
-            raise ValueError(f"a number from 1 to {len(choice_texts)} is needed")
-        return int(answer)
 
-    for choice_number, text in enumerate(choice_texts, 1):
-        print(f"  {choice_number}  {text}")
-    return prompt(question, str(default) if default else "", parse_number)
+def show_list(choice_texts: Sequence[str]) -> None:
+    for number, text in enumerate(choice_texts, 1):
+        print(f"  {number}  {text}")
+
+
+def parse_number(highest: int, answer: str) -> int:
+    if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= highest):
+        raise ValueError(f"a number from 1 to {highest} is needed")
+    return int(answer)
 
 
 def choose_nets(

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import ipaddress
+import itertools
 import math
 import os
 import uuid
 from collections import Counter
-from typing import Any, Mapping, NamedTuple, Sequence
+from typing import Mapping, NamedTuple, Sequence
 
+from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
+    NodeFacts,
+)
 from opensvc_hb.linux.managers.systemd_unit import unit_name
-from opensvc_hb.linux.tracking.data_paths import is_node_folder
+from opensvc_hb.linux.tracking.data_paths import contains, is_node_folder
+from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import SIMPLE
 
 
@@ -19,22 +25,22 @@ class ProgramKind(NamedTuple):
     """A kind of application."""
 
     description: str  # the name of this kind of application, as shown to the user
-    section: str  # the application's section in the service's file
+    family: str  # the family of the application's section in the service's file
     keywords: Mapping[str, str]  # the section's keywords; "{}" is replaced by the application's name
 
 
 _SEQUENCE_KEYWORDS = {"start": "10", "stop": "10", "check": "10"}
 # The kinds of application, keyed by the `hbmgr add` option that selects each.
 PROGRAM_KINDS: Mapping[str, ProgramKind] = {
-    "unit": ProgramKind("systemd unit", "app#1", {"unit": "{}"}),
-    "script": ProgramKind("start script", "app#1", {"script": "{}", **_SEQUENCE_KEYWORDS}),
-    "container": ProgramKind("container", "container#1", {"type": "podman", "name": "{}"}),
-    "image": ProgramKind("image", "container#1", {"type": "podman", "image": "{}"}),
-    "compose": ProgramKind("compose file", "container#1", {"type": "compose", "file": "{}"}),
-    "vm": ProgramKind("virtual machine", "container#1", {"type": "kvm", "name": "{}"}),
+    "unit": ProgramKind("systemd unit", "app", {"unit": "{}"}),
+    "script": ProgramKind("start script", "app", {"script": "{}", **_SEQUENCE_KEYWORDS}),
+    "container": ProgramKind("container", "container", {"type": "podman", "name": "{}"}),
+    "image": ProgramKind("image", "container", {"type": "podman", "image": "{}"}),
+    "compose": ProgramKind("compose file", "container", {"type": "compose", "file": "{}"}),
+    "vm": ProgramKind("virtual machine", "container", {"type": "kvm", "name": "{}"}),
 }
 _MONITOR_KEYWORDS = {"monitor": "true", "restart": "2"}
-_SYSTEM_DIRECTORIES = ("", "boot", "dev", "etc", "home", "proc", "root", "run", "sys", "tmp", "usr", "var")
+_MOUNTABLE_NODE_FOLDERS = ("/srv", "/opt", "/mnt", "/media")  # never proposed, but a node boots without them
 
 
 class ServiceSpec(NamedTuple):
@@ -51,7 +57,8 @@ class ServiceSpec(NamedTuple):
     interfaces: Mapping[str, Mapping[str, str]] = {}  # the interface for each service address on each node
     dialect: str = ""  # the installed agent's file format ("1.5" ... "2.1"); "" for the embedded agent
     extra_dirs: Sequence[str] = ()  # further directories to bind-mount from the disk
-    stop_limit_s: float = 0.0  # the stop timeout of the application's unit; 0 if unknown
+    stop_limit_s: float = 0.0  # the stop timeout of the application's units; 0 if unknown
+    further_units: Sequence[str] = ()  # these start after `program`, in this order
 
 
 def file_text(spec: ServiceSpec) -> str:
@@ -74,21 +81,47 @@ def file_text(spec: ServiceSpec) -> str:
         # No `restart`: a failed file system cannot be mounted again under its application.
         blocks.append(f"[fs#1]\n{mount_lines}\nmonitor = true")
     for number, folder in enumerate(spec.extra_dirs, 2):
-        bind_source = quoted(f"{spec.mount}/{META_DIR}{folder}")
-        blocks.append(f"[fs#{number}]\ntype = bind\ndev = {bind_source}\nmnt = {quoted(folder)}")
+        blocks.append(_bind_section(number, spec.mount, folder))
     if spec.kind:
-        program = PROGRAM_KINDS[spec.kind]
-        base_keywords = {key: text.format(quoted(spec.program)) for key, text in program.keywords.items()}
-        if spec.dialect and spec.kind == "unit":  # installed agents run a unit through a script link
-            base_keywords = {"script": unit_name(spec.program), **_SEQUENCE_KEYWORDS}
-        elif spec.dialect == "1.8" and spec.kind == "image":
-            base_keywords = {"type": "docker", "run_image": spec.program}
-        keywords = {**base_keywords, **spec.keywords, **_MONITOR_KEYWORDS}
-        if "container_name" in keywords:  # docker only; agent 2.1 calls this keyword `name`
-            del keywords["container_name" if spec.dialect == "2.1" else "name"]
-        lines = map(" = ".join, keywords.items())
-        blocks.append("\n".join([f"[{program.section}]", *lines]))
+        for number, name in enumerate((spec.program, *spec.further_units), 1):
+            blocks.append(_application_section(spec, number, name))
     return "\n\n".join(blocks) + "\n"
+
+
+def _application_section(spec: ServiceSpec, number: int, name: str) -> str:
+    kind = PROGRAM_KINDS[spec.kind]
+    keywords = {key: text.format(quoted(name)) for key, text in kind.keywords.items()}
+    if spec.dialect and spec.kind == "unit":  # installed agents run a unit through a script link
+        later_count = len(spec.further_units) + 1 - number
+        sequence = {"start": str(9 + number), "stop": str(10 + later_count)}
+        keywords = {"script": unit_name(name), **_SEQUENCE_KEYWORDS, **sequence}
+    elif spec.dialect == "1.8" and spec.kind == "image":
+        keywords = {"type": "docker", "run_image": name}
+    keywords = {**keywords, **spec.keywords, **_MONITOR_KEYWORDS}
+    if "container_name" in keywords:  # docker only; agent 2.1 calls this keyword `name`
+        del keywords["container_name" if spec.dialect == "2.1" else "name"]
+    return "\n".join([f"[{kind.family}#{number}]", *map(" = ".join, keywords.items())])
+
+
+def bind_source(mount: str, folder: str) -> str:
+    """Return where the disk at `mount` keeps a further directory."""
+    return f"{mount}/{META_DIR}{folder}"
+
+
+def _bind_section(number: int, mount: str, folder: str) -> str:
+    source = quoted(bind_source(mount, folder))
+    return f"[fs#{number}]\ntype = bind\ndev = {source}\nmnt = {quoted(folder)}\nmonitor = true"
+
+
+def with_directories(text: str, mount: str, folders: Sequence[str]) -> str:
+    """Return a service's file with a section for each further directory that it lacks."""
+    for folder in folders:
+        file = parse(text, "", KEYS)
+        sources = [file.own(section, "dev") for section in file.sections]
+        if quoted(bind_source(mount, folder)) not in (source.value for source in sources if source):
+            number = next(number for number in itertools.count(2) if f"fs#{number}" not in file.sections)
+            text = f"{text.rstrip()}\n\n{_bind_section(number, mount, folder)}\n"
+    return text
 
 
 def quoted(value: str) -> str:
@@ -99,9 +132,20 @@ def quoted(value: str) -> str:
 def parse_mount(path_text: str) -> str:
     """Return the absolute path of a directory that a disk may replace; raises ValueError."""
     path = os.path.abspath(os.path.expanduser(path_text))  # noqa: PTH100, PTH111 - text
-    if not path_text or (is_node_folder(path) and path.split("/")[1] in _SYSTEM_DIRECTORIES):
+    if not path_text or (is_node_folder(path) and path not in _MOUNTABLE_NODE_FOLDERS):
         raise ValueError(f"{path} belongs to the node: name a directory of the application")
     return path
+
+
+def parse_mounts(texts: Sequence[str]) -> list[str]:
+    """Return the paths of directories that can move side by side; raises ValueError."""
+    paths = list(dict.fromkeys(map(parse_mount, texts)))
+    for path in paths:
+        if not path.isprintable():
+            raise ValueError(f"{path!r} is no name: it has more than one line")
+        if contains(path, paths):
+            raise ValueError(f"{path} contains another of the directories: name only {path}")
+    return paths
 
 
 def _interface_lines(nic_by_node: Mapping[str, str]) -> str:
@@ -111,7 +155,7 @@ def _interface_lines(nic_by_node: Mapping[str, str]) -> str:
     return "\n".join([f"ipdev = {common_nic}", *scoped_lines])
 
 
-def interfaces_of(ip_text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> tuple[str, dict[str, str]]:
+def interfaces_of(ip_text: str, node_facts: Mapping[str, NodeFacts]) -> tuple[str, dict[str, str]]:
     """Return an address without its prefix length, and the interface of each node in its network."""
     # `node_facts` has each node's `addresses`. Raises ValueError if the text is not a host address, is a
     # node's own address, or is outside some node's networks.
@@ -123,7 +167,7 @@ def interfaces_of(ip_text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> 
     interfaces: dict[str, str] = {}
     for node, facts in node_facts.items():
         networks: list[str] = []
-        for interface, own_address, prefix_len, *_ in facts["addresses"]:
+        for interface, own_address, prefix_len, *_ in facts.addresses:
             network = ipaddress.ip_network(f"{own_address}/{prefix_len}", strict=False)
             networks.append(f"{network} on {interface}")
             if address == ipaddress.ip_address(own_address):
@@ -139,10 +183,10 @@ def interfaces_of(ip_text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> 
     return str(address), interfaces
 
 
-def shared_networks(node_facts: Mapping[str, Mapping[str, Any]]) -> str:
+def shared_networks(node_facts: Mapping[str, NodeFacts]) -> str:
     """Return the networks that all nodes share, as text for a prompt."""
     nets = [
-        {str(ipaddress.ip_interface(f"{ip}/{length}").network): ip for _, ip, length, *_ in node["addresses"]}
+        {str(ipaddress.ip_interface(f"{ip}/{length}").network): ip for _, ip, length, *_ in node.addresses}
         for node in node_facts.values()
     ]
     # Skip a network in which nodes have the same address: it is a local bridge, such as docker's.

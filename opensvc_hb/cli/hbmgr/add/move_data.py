@@ -1,0 +1,215 @@
+"""`hbmgr move-data SVC DIRECTORY...`: further directories go to the disk of a service that exists.
+
+No node can start the service from before the copy until every node has the new file (`mount`). This node's
+file is changed first, and only after the copy. So that file tells a repeated command what is left to do.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+from functools import partial
+from pathlib import Path
+from typing import Mapping, Sequence
+
+from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.add import dialogue
+from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
+from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
+from opensvc_hb.cli.hbmgr.add.mount import Maintenance, run_maintenance
+from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
+from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, measure, state_file
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, NodeFacts, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source, parse_mounts, with_directories
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_disk_type
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import runs_on
+
+REASON = "hbmgr move-data"  # by this reason of the target, a repeated command knows that the service ran
+
+
+class MoveData:
+    """One run of the command."""
+
+    def __init__(self, options: argparse.Namespace, maintenance: Maintenance, procedure: Procedure) -> None:
+        self._options = options
+        self._maintenance = maintenance
+        self._procedure = procedure
+        self._name = maintenance.name
+        self._node = maintenance.node
+        self._clients = maintenance.clients
+        self._transfer = Transfer(procedure, self._clients)
+        self._source: str = options.data_from or ""
+        if self._source not in ("", DISK, *self._clients):
+            raise WrongInvocation(f"move-data --data-from: write {', '.join(self._clients)} or {DISK}")
+        self._disk = self._data_disk()
+        self._directories = self._wanted_directories()
+        self._uncopied = [path for path in self._directories if path not in maintenance.mount_points]
+        self._begun_copies: list[Step] = []
+
+    def _data_disk(self) -> DataDisk:
+        """Return the service's first file system on a disk."""
+        for member in self._maintenance.service.enabled:
+            options = member.resource.options
+            fs_type = str(options.get("type"))
+            is_disk = member.group == "fs" and (is_disk_type(fs_type) or fs_type == "auto")
+            if is_disk and not (member.standby or member.optional):
+                root = self._maintenance.root
+                suffix = new_suffix(self._name)
+                return DataDisk(root, self._node, self._name, options["dev"], options["mnt"], True, suffix)
+        remedy = f"hbmgr remove {self._name}, and then hbmgr add with --disk"
+        raise SetupRefused(f"{self._name} has no file system on a disk: {remedy}")
+
+    def _wanted_directories(self) -> list[str]:
+        """Return the directories that the command names, except those inside a file system of the service."""
+        try:
+            paths = parse_mounts([os.path.realpath(path) for path in parse_mounts(self._options.directories)])
+        except ValueError as error:
+            raise WrongInvocation(f"move-data: {error}") from None
+        mount_points = [os.path.realpath(path) for path in self._maintenance.mount_points]
+        sources = [member.resource.options.get("dev") for member in self._maintenance.service.enabled]
+        wanted = []
+        for path in paths:
+            if bind_source(self._disk.mount, path) in sources:  # an interrupted command may have come so far
+                wanted.append(path)
+            elif is_below(path, mount_points):
+                self._procedure.report(f"{path} moves with {self._name} already")
+            elif contains(path, mount_points):
+                raise SetupRefused(
+                    f"{path} contains a file system of {self._name}: name the directories beside it"
+                )
+            elif not Path(path).is_dir():
+                raise SetupRefused(f"{path} is no directory on {self._node}: correct the name, or create it")
+            else:
+                wanted.append(path)
+        return wanted
+
+    def execute(self) -> ExitCode:
+        """Check all nodes, show the steps that are missing, and carry them out."""
+        maintenance = self._maintenance
+        maintenance.require_free()
+        status = query_service(maintenance.root, self._name)
+        target = status.get("wish")
+        was_interrupted = target is not None and (target["word"], target["reason"]) == ("off", REASON)
+        look = Request(self._name, may_exist=True)
+        texts = {node: ask(client, "look", look, NodeFacts).file for node, client in self._clients.items()}
+        write_steps = self._write_steps(texts)
+        if not write_steps and not was_interrupted and not (maintenance.holder and self._directories):
+            self._procedure.report(f"these data are on the disk of {self._name}: nothing to do")
+            return ExitCode.DONE
+        is_running = self._require_here_or_off(runs_on(status))
+        steps = self._steps(texts[self._node], write_steps, is_running)
+        if is_running or was_interrupted:
+            steps.append(Step(f"start {self._name}", partial(self._set_target, "on"), is_final=True))
+        self._procedure.show_plan(steps)
+        if self._options.dry_run or (self._procedure.is_interactive and not dialogue.confirm("Do this?")):
+            self._procedure.report("nothing was written")
+            return ExitCode.DONE
+        check_stop(maintenance.root, [self._name])
+        self._procedure.run_steps(steps)
+        self._transfer.report_old_files(self._disk.suffix)
+        return ExitCode.DONE
+
+    def _require_here_or_off(self, running_nodes: Sequence[str]) -> bool:
+        """Tell whether the service runs on this node."""
+        if self._maintenance.holder or not running_nodes:
+            self._maintenance.require_off()
+            return False
+        if self._node not in running_nodes:
+            remedy = f"type this command there; if the data are here, first type hbmgr off {self._name}"
+            raise SetupRefused(f"{self._name} runs on {running_nodes[0]}: {remedy}")
+        return True
+
+    def _write_steps(self, texts: Mapping[str, str]) -> list[Step]:
+        """Return the steps that change each node's file, after that node has judged the new text."""
+        new_text = with_directories(texts[self._node], self._disk.mount, self._directories)
+        steps = []
+        for node, client in self._clients.items():
+            if with_directories(texts[node], self._disk.mount, self._directories) != new_text:
+                remedy = f"where it is right, type svcmgr -s {self._name} syncnodes --force"
+                raise SetupRefused(f"the file of {self._name} differs on {node}: {remedy}")
+            if texts[node] == new_text:
+                continue
+            request = Request(self._name, text=new_text, former_text=texts[node])
+            for error in ask(client, "judge change", request, Judgement).errors:
+                raise SetupRefused(f"{node}: {error}\nnothing was written")
+            write = partial(order, client, "replace", request)
+            steps.append(Step(f"write the service's file on {node}", write, is_final=True))
+        return steps
+
+    def _steps(self, text: str, write_steps: Sequence[Step], is_running: bool) -> list[Step]:
+        maintenance = self._maintenance
+        request = Request(self._name, text=text, disk=self._disk.device, directories=tuple(self._directories))
+        contents = self._transfer.contents(request, "add a section [app#N] with  unit = {}")
+        steps = []
+        if is_running:
+            stop = partial(self._set_target, "off")
+            steps.append(Step(f"stop {self._name}", stop, partial(self._set_target, "on")))
+        steps.append(maintenance.claim_step())
+        if self._uncopied:
+            if is_running:  # the disk is mounted, so all can be settled before the stop
+                self._copy_steps(contents)
+            copy_text = f"copy {', '.join(self._uncopied)} to {self._disk.device}"
+            steps += [maintenance.mount_step(), Step(copy_text, partial(self._copy, contents), self._discard)]
+        # The application may still create files here, so a directory that is empty now is renamed, too.
+        folders = dict.fromkeys(self._clients, self._directories) if self._directories else {}
+        renames = self._transfer.rename_steps(self._name, folders, self._disk.suffix)
+        unmount = maintenance.unmount_step()._replace(is_final=True)
+        release = maintenance.release_step()
+        return [*steps, unmount, *write_steps, *renames, release._replace(do=partial(self._finish, release))]
+
+    def _copy_steps(self, contents: Mapping[str, Mapping[str, DirStats]]) -> list[Step]:
+        """Settle whose data count; the disk must be mounted."""
+        if not os.path.ismount(os.path.realpath(self._disk.mount)):
+            raise SetupRefused(f"{self._disk.mount} is not mounted: see hbmgr status {self._name}")
+        survey = self._disk.survey(self._uncopied)
+        by_holder = {}
+        for holder, by_directory in {**contents, DISK: survey.contents}.items():
+            by_holder[holder] = {path: by_directory[path] for path in self._uncopied}
+        data = Holders(self._node, by_holder)
+        self._source = self._transfer.settle_source(data, self._source)
+        copied = data.dirs_to_copy(self._source, self._disk.device)
+        return self._transfer.copy_steps(self._disk, copied, survey.free_bytes)
+
+    def _copy(self, contents: Mapping[str, Mapping[str, DirStats]]) -> None:
+        stopped = {path: measure(path) for path in self._uncopied}  # the stop may have written there
+        for step in self._copy_steps({**contents, self._node: stopped}):
+            self._begun_copies.append(step)
+            step.do()
+
+    def _discard(self) -> None:
+        for step in self._begun_copies:
+            assert step.undo is not None, "a copy can be undone"
+            step.undo()
+
+    def _finish(self, release: Step) -> None:
+        """Forget the copy before any node may use it: a copy that is noted may be deleted."""
+        state_file(self._maintenance.root, self._name, "copy").unlink(missing_ok=True)
+        release.do()
+
+    def _set_target(self, verb: str) -> None:
+        request = {"request": "command", "verb": verb, "services": [self._name], "reason": REASON}
+        self._procedure.report(str(query(self._maintenance.root, request, COMMAND_LIMIT_S).get("text", "")))
+
+
+def move_data(options: argparse.Namespace, root: Root) -> ExitCode:
+    def move(maintenance: Maintenance, procedure: Procedure) -> ExitCode:
+        return MoveData(options, maintenance, procedure).execute()
+
+    return run_maintenance(move, options, root)
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "service", "SVC")
+    add_value(parser, "directories", "DIRECTORY", nargs="+")
+    add_value(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_flag(parser, "--dry-run", "show the steps; write nothing")
+
+
+COMMANDS = {"move-data": Command(move_data, _add_options, needs_cluster=True, has_json_errors=True)}

@@ -1,0 +1,99 @@
+"""Which steps bring directories from the nodes to a shared disk? `add` and `move-data` both use these."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import Mapping, Sequence
+
+from opensvc_hb.cli.hbmgr.add import dialogue
+from opensvc_hb.cli.hbmgr.add.data import Holders, content_text, total_content
+from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
+from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Contents, Request, ask, order
+
+
+def new_suffix(service: str) -> str:
+    """Return what is appended to the name of each old data directory."""
+    return time.strftime(f".before-{service}-%Y%m%d-%H%M%S")
+
+
+class Transfer:
+    """The directories of one command; `clients` has this node first."""
+
+    def __init__(self, procedure: Procedure, clients: Mapping[str, Client]) -> None:
+        self._procedure = procedure
+        self._clients = clients
+        self._node = next(iter(clients))
+        self._renamed: dict[str, Sequence[str]] = {}  # the directories renamed so far, by node
+
+    def contents(self, request: Request, unit_remedy: str) -> dict[str, Mapping[str, DirStats]]:
+        """Return each node's files; refuse if another unit uses them. `unit_remedy` has {} for that unit."""
+        by_node = {}
+        errors = []
+        for node, client in self._clients.items():
+            reply = ask(client, "contents", request, Contents)
+            by_node[node] = reply.contents
+            for unit, usage in reply.users.items():
+                remedy = f"{unit_remedy.format(unit)}, or: systemctl disable --now {unit}"
+                errors.append(f"{node}: {unit} {usage}, and is no part of the service: {remedy}")
+        if errors:
+            raise SetupRefused("\n".join([*errors, "nothing was written"]))
+        return by_node
+
+    def settle_source(self, data: Holders, source: str) -> str:
+        """Return whose data count; ask if that matters, and `source` does not say it."""
+        if source or not data.is_source_ambiguous:
+            return source
+        heading = "The service can have the data of one place only:"
+        self._procedure.report("\n".join([heading, *data.summary(time.time())]))
+        holders = list(dict.fromkeys((self._node, *data.holders())))
+        if not self._procedure.is_interactive:
+            options = " or ".join(f"--data-from {holder}" for holder in holders)
+            raise SetupRefused(f"say whose data are the right ones: {options}; the others are kept")
+        return dialogue.choose_source(holders, data.default_source)
+
+    def copy_steps(self, disk: DataDisk, copied: Mapping[str, DirStats], free_bytes: int) -> list[Step]:
+        """Return the step that copies these directories, if there are any; refuse if they do not fit."""
+        if not copied:
+            return []
+        total = total_content(copied.values())
+        if total.needs_bytes > free_bytes:
+            needed = size_text(total.needs_bytes)
+            free = size_text(max(0, free_bytes))
+            raise SetupRefused(
+                f"the data need {needed}, and {disk.device} takes {free}: choose a larger disk"
+            )
+        text = f"copy {', '.join(copied)} to {disk.device} ({content_text(total)})"
+        copy = partial(disk.copy, list(copied), total.needs_bytes, self._procedure.report)
+        return [Step(text, copy, partial(disk.discard, list(copied)))]
+
+    def rename_steps(self, service: str, by_node: Mapping[str, Sequence[str]], suffix: str) -> list[Step]:
+        steps = []
+        for node, folders in by_node.items():
+            request = Request(service, directories=tuple(folders), suffix=suffix)
+            text = f"on {node}, rename {', '.join(folders)} to *{suffix}"
+            put_back = partial(order, self._clients[node], "put back", request)
+            steps.append(Step(text, partial(self._rename, node, request), put_back))
+        return steps
+
+    def _rename(self, node: str, request: Request) -> None:
+        done = order(self._clients[node], "set aside", request)
+        self._renamed[node] = done.renamed
+        if done.hidden:
+            self._procedure.report(
+                f"  the disk is mounted there: old files stay below {', '.join(done.hidden)}"
+            )
+
+    def report_old_files(self, suffix: str) -> None:
+        report = self._procedure.report
+        for node, folders in self._renamed.items():
+            if folders:
+                old = " ".join(f"{folder}{suffix}" for folder in folders)
+                report(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
+        if self._renamed.get(self._node):
+            places = " or ".join(self._renamed[self._node])
+            report(f"a shell that stood in {places} is now among the old files: cd again")

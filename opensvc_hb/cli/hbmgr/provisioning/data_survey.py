@@ -1,0 +1,113 @@
+"""What does this node know about the data of a new service's application? Changes nothing.
+
+The kernel shows where it writes now (`agent/service/local_data`), and `data_hints` adds the rest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+from pathlib import Path
+from typing import Sequence
+
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
+from opensvc_hb.cli.hbmgr.provisioning import containers, inventory
+from opensvc_hb.cli.hbmgr.provisioning.application import NewService
+from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
+from opensvc_hb.cli.hbmgr.provisioning.directories import measure
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import DataHint, DataReport
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers.packages import Packages
+from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking import settings
+from opensvc_hb.linux.tracking.data_paths import DataPlace, is_disk_type
+from opensvc_hb.node.ownership import HoldingKind, names_of
+
+_PATH_PROPERTIES = "RequiresMountsFor,ReadWritePaths,BindPaths,WorkingDirectory,ExecStart,Environment"
+
+
+class DataSurvey:
+    """One look at an application, which need not run."""
+
+    def __init__(self, service: NewService) -> None:
+        self._service = service
+        self._root = service.loader.root
+        self._holdings = service.all_holdings()
+        self._units = units_of(self._holdings)
+        self._shown_units = [unit for unit in self._units if "@." not in unit]  # systemd shows no template
+        self._pids = service_pids(self._root, service.name, self._holdings)
+        self._covered = covered_paths(self._root, service.config, self._holdings)
+        self._packages = Packages(run)
+        self._servers = settings.server_packages(self._packages, self._units, self._pids)
+        self._config_paths = settings.guess_config_paths(self._units, self._pids, self._servers)
+
+    def report(self) -> DataReport:
+        service = self._service
+        homes = inventory.data_directories(service.units, self._covered)
+        # Also take what the units and the compose file name: a stopped application shows no open files.
+        filled_homes = [path for path in homes if path.startswith("/var/") and measure(path).files]
+        named = [DataPlace(path, "its unit names it") for path in filled_homes]
+        if service.compose_section():
+            named += containers.data_places(service.compose_section())
+        places = node_local_data(self._root, service.config, self._holdings, named)
+        hints = self._hints()
+        likely = top_paths([*places, *(hint.place for hint in hints if not hint.doubt)])
+        folders = [place.path for place in likely if not place.obstacle]
+        return DataReport(
+            places=tuple(places),
+            hints=tuple(hints),
+            homes=tuple(homes),
+            needs_bytes=sum(measure(folder).needs_bytes for folder in folders),
+            config_paths=tuple(self._config_paths),
+            companions=self._companions(folders) if self._units else {},
+        )
+
+    def _hints(self) -> list[DataHint]:
+        not_on_disks = [mount.mount_point for mount in read_mounts() if not is_disk_type(mount.fs_type)]
+        covered = [*self._covered, *(path for path in not_on_disks if path != "/")]
+        foreign = inventory.services_by_mount_point(self._root, self._service.loader.node)
+        return HintFinder(covered, foreign).hints(self._traces())
+
+    def _traces(self) -> Traces:
+        texts = {unit: inventory.unit_properties(_PATH_PROPERTIES, unit) for unit in self._shown_units}
+        files = [*self._config_paths, *self._service.config_paths]
+        files += settings.paths_in(inventory.unit_properties("EnvironmentFiles", *self._shown_units))
+        for path in settings.paths_in("\n".join(texts.values())):
+            if os.path.isfile(path):  # noqa: PTH113 - a text may name a path that is too long
+                files.append(path)
+        texts.update(settings.settings_texts(files))
+        texts.update({script: settings.without_comments(text_of(script)) for script in self._service.scripts})
+        family = self._packages.with_parts(self._servers)
+        virtual_packages: list[str] = []
+        for package in family:
+            virtual_packages += package.provides
+        other_users = {}
+        for unit, pids in inventory.other_units(self._units).items():
+            other_users.update({account.pw_name: unit for account in settings.accounts_of(pids)})
+        package_files = {package.name: self._packages.files(package) for package in family}
+        return Traces(texts, package_files, virtual_packages, self._accounts(), other_users)
+
+    def _accounts(self) -> list[pwd.struct_passwd]:
+        """Return the users of its processes and units, and those that are named like its packages."""
+        accounts = settings.accounts_of(self._pids)
+        names = inventory.unit_properties("User", *self._shown_units).split()
+        for name in (*names, *(package.name for package in self._servers)):
+            with contextlib.suppress(KeyError):
+                accounts.append(pwd.getpwnam(name))
+        return [account for account in dict.fromkeys(accounts) if account.pw_uid not in (0, settings.NOBODY)]
+
+    def _companions(self, folders: Sequence[str]) -> dict[str, str]:
+        """Return the units without a service that use the same data, or come with the same package."""
+        reasons = {}
+        for package in self._servers:
+            names = {Path(file).name for file in self._packages.files(package)}
+            if names.intersection(self._units):
+                reasons.update(dict.fromkeys(names, f"comes with the package {package.name}, too"))
+        mount_points = names_of(self._holdings, HoldingKind.MOUNT_POINT)
+        reasons.update(inventory.units_using([*folders, *mount_points], self._units))
+        free_units = [unit for unit in inventory.other_units(self._units) if kind_of_drop_in(unit) is None]
+        return {unit: reasons[unit] for unit in sorted(free_units) if unit in reasons}

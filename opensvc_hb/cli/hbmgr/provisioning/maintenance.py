@@ -1,0 +1,94 @@
+"""Which requests does one node answer for `hbmgr mount`, `unmount` and `move-data`?
+
+While one node has a service's disks, the service is frozen in the agent of every node. That flag outlasts a
+boot, and no daemon starts a service that has it. Called by `node_steps`. Each change can be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.declare import conflict_text
+from opensvc_hb.agent.service import change
+from opensvc_hb.agent.service.early_processes import DATA_GROUPS
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query_daemon
+from opensvc_hb.cli.hbmgr.provisioning.application import NewService
+from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
+from opensvc_hb.client import DaemonDown
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.paths import Root
+
+
+def claim(root: Root, node: str, request: Request) -> Done:
+    """Freeze a service here for the node that is to mount it; refuse if this node uses the disks."""
+    name = request.service
+    with service_lock(root, name, LOCK_WAIT_S, "mount"):
+        holder = frozen.mounting_node(root, name)
+        if holder not in ("", request.node):
+            raise StepFailed(frozen.mounted_text(name, holder))
+        if not holder and frozen.service_flag(root, name).exists():
+            raise StepFailed(f"somebody has frozen {name} here: svcmgr -s {name} thaw")
+        if is_started(root, name):
+            raise StepFailed(f"{name} was started here, and not stopped: svcmgr -s {name} --cluster stop")
+        if node != request.node:
+            _require_unused_storage(root, node, name)
+        frozen.freeze_for_mount(root, name, request.node)
+    return Done()
+
+
+def release(root: Root, node: str, request: Request) -> Done:
+    """Undo `claim`; the flag of an operator, or for another node, stays."""
+    if frozen.mounting_node(root, request.service) == request.node:
+        _require_unused_storage(root, node, request.service)
+        frozen.thaw(root, request.service)
+        _reload(root)  # the daemon must know it before the next `on`
+    return Done()
+
+
+def _require_unused_storage(root: Root, node: str, name: str) -> None:
+    for member in Loader(root, node).service(name).enabled:
+        if member.group in DATA_GROUPS and not member.standby:
+            for held in member.resource.held():
+                raise StepFailed(f"{member.rid} is active here ({held}): release it first")
+
+
+def act_on_storage(action: str, root: Root, node: str, request: Request) -> Done:
+    """Run `startfs` or `stopfs`, with the reservations and the volume groups."""
+    lines: list[str] = []
+    loader = Loader(root, node, write_log=lines.append)
+    options = Options(cluster=True, ignore_frozen=True, by_hand=True)
+    if run_action(loader, loader.service(request.service, cluster=True), action, options) != 0:
+        raise StepFailed("\n".join([f"{action} has failed:", *map(str.rstrip, lines)]))
+    return Done()
+
+
+def judge_change(root: Root, node: str, request: Request) -> Judgement:
+    """Return why this node would not take a new text for a service's file."""
+    changed = NewService(root, node, request)
+    change.require_valid_config(changed.loader, changed.name, changed.path, changed.text)
+    conflict = changed.service and conflict_text(changed.loader, changed.service, changed.config.file)
+    return Judgement((conflict.rpartition(": ")[0],) if conflict else ())
+
+
+def replace_text(root: Root, node: str, request: Request) -> Done:
+    """Replace a service's file unless somebody has edited it, and have the daemon read it."""
+
+    def new_text(text: str) -> str:
+        if text not in (request.former_text, request.text):
+            raise StepFailed(f"somebody has changed the file of {request.service} meanwhile")
+        return request.text
+
+    change.change_file(Loader(root, node), request.service, new_text)
+    _reload(root)
+    return Done()
+
+
+def _reload(root: Root) -> None:
+    with contextlib.suppress(DaemonDown):
+        query_daemon(root, {"request": "reload"}, COMMAND_LIMIT_S)

@@ -1,0 +1,107 @@
+"""Where are the settings of an application, and which paths and accounts do they name?
+
+No file format is known here, so each answer is a guess: it may warn, or be proposed. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import re
+from pathlib import Path
+from typing import Iterable, Iterator, Sequence
+
+from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
+from opensvc_hb.linux.managers.packages import Package, Packages, settings_named_like
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, link_of
+
+FILES_MAX = 2000
+FILE_BYTES_MAX = 1 << 20
+LOGIN_UIDS = range(1000, 60000)  # the accounts of people, by the defaults of login.defs(5)
+NOBODY = 65534
+_UNUSED = re.compile(r"(~|-available|\.(bak|old|orig|proto|default|example|sample|dpkg-\w+|ucf-\w+|rpm\w+))$")
+_COMMENT = re.compile(r"^\s*(;|//|--\s|/\*|\*\s).*|(^|\s)#.*", re.MULTILINE)
+_PATH = re.compile(r"""(?<![\w/.})$*~-])/\w[^\s"',;:<>(){}$%*?|]*""")
+_PATH_WITH_BLANKS = re.compile(r"""(?:["']|=[ \t]*)(/\w[^\n"']* [^\n"']*)""")
+
+
+def server_packages(packages: Packages, units: Sequence[str], pids: Sequence[int]) -> list[Package]:
+    """Return the packages of an application's units and running programs."""
+    files = [link_of(pid, "exe").removesuffix(" (deleted)") for pid in pids]
+    for unit in units:
+        files += paths_of_unit(unit)[:1]
+    return packages.servers(filter(None, files))
+
+
+def accounts_of(pids: Iterable[int]) -> list[pwd.struct_passwd]:
+    """Return the users as whom processes run, except root and nobody."""
+    uids: set[int] = set()
+    for pid in pids:
+        uids.update(map(int, re.findall(r"\nUid:\s+(\d+)", text_of(f"/proc/{pid}/status"))))
+    accounts = []
+    for uid in sorted(uids - {0, NOBODY}):
+        with contextlib.suppress(KeyError):
+            accounts.append(pwd.getpwuid(uid))
+    return accounts
+
+
+def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Sequence[Package]) -> list[str]:
+    """Return the places in /etc that a command line names, or that are named like a unit, package or user."""
+    paths = {f"/etc/{unit.rpartition('.')[0]}" for unit in units}
+    paths = set(filter(os.path.isdir, paths))
+    for pid in pids:
+        for file in map(Path, re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid)))):
+            if file.is_file():
+                paths.add(str(file if len(file.parts) < 5 else file.parent))
+    names = [package.name for package in servers]
+    if servers:
+        names += [account.pw_name for account in accounts_of(pids)]
+    is_instance = any("@" in unit for unit in units)
+    for path in settings_named_like(names):
+        if not (is_instance and contains(path, paths)):  # the rest of that directory is for other instances
+            paths.add(path)
+    return sorted(path for path in paths if not is_below(path, paths - {path}))
+
+
+def settings_texts(paths: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield each file at or below these paths, with its text without comments; scripts are left out."""
+    entries = [Path(path) for path in paths]
+    for entry in entries:  # the list grows during the loop
+        if _UNUSED.search(entry.name):
+            continue
+        if entry.is_dir() and len(entries) < FILES_MAX:
+            entries += [entry / name for name in sorted(names_in(entry))]
+        elif entry.is_file() and entry.stat().st_size < FILE_BYTES_MAX:
+            text = text_of(entry)
+            if not text.startswith("#!"):
+                yield str(entry), without_comments(text)
+
+
+def without_comments(text: str) -> str:
+    """Return the text of a file without its comments; "" for a binary file."""
+    return "" if "\0" in text else _COMMENT.sub("", text)
+
+
+def paths_in(text: str) -> list[str]:
+    """Return the absolute paths in a text, each up to its first variable or pattern."""
+    paths = (*_PATH.findall(text), *_PATH_WITH_BLANKS.findall(text))
+    return list(dict.fromkeys(os.path.normpath(path.strip()) for path in paths))
+
+
+def login_users(servers: Sequence[Package], config_paths: Sequence[str]) -> list[str]:
+    """Return the people whom an application may let in: all if it uses PAM, else those whom it names."""
+    names = []
+    for name, uid in re.findall(r"(?m)^([^:\n]+):[^:\n]*:(\d+):", text_of("/etc/passwd")):
+        if int(uid) in LOGIN_UIDS:
+            names.append(name)
+    if not names:
+        return []
+    pam_services = {Path(path).name for path in config_paths} | {package.name for package in servers}
+    if pam_services.intersection(names_in("/etc/pam.d")):
+        return names
+    words: set[str] = set()
+    for _, text in settings_texts(config_paths):
+        words.update(re.findall(r"[\w./-]+", text))
+    return [name for name in names if name in words]

@@ -1,0 +1,125 @@
+"""Two Debian 13 nodes with ten servers, their shared disks, and a client that is also their switch."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+from pathlib import Path
+from typing import Iterable
+
+import released
+from installed_lab import CleanSystem
+from shared_disk import begin_at
+from systemd_node import SystemdNode
+
+SERVERS = """
+postgresql-17 mariadb-server redis-server nginx php8.4-fpm apache2 postfix dovecot-core dovecot-imapd samba
+winbind mosquitto bind9 haproxy
+"""
+PACKAGES = f"""
+systemd-sysv dbus libpam-systemd iproute2 procps e2fsprogs openssh-server openssh-client curl netbase rsync
+python3-cryptography python3-psutil python3-lxml postgresql php-fpm smbclient mosquitto-clients bind9-dnsutils
+{SERVERS}
+"""
+REINSTALL = f"apt-get install -qq --no-install-recommends --reinstall {' '.join(SERVERS.split())}"
+DISK_BYTES = 512 << 20
+HOSTS = "127.0.0.1 localhost\n192.0.2.1 n1\n192.0.2.2 n2\n192.0.2.100 client\n"
+INSTALL = f"""
+dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb
+apt-get update -qq; {REINSTALL} --download-only
+mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
+echo "n1,n2 $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
+systemctl mask systemd-sysctl systemd-modules-load systemd-binfmt systemd-pstore console-getty
+systemctl mask apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer e2scrub_reap
+: >/etc/resolv.conf
+"""
+HARDWARE_UNIT = """\
+[Unit]
+DefaultDependencies=no
+Before=sysinit.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -e /etc/hardware
+"""
+HARDWARE = """\
+mount --make-rshared /
+chmod 755 /run /dev
+until ip link set eth0 up; do sleep 0.1; done
+ip address add 192.0.2.{number}/24 dev eth0
+mkdir -p /dev/disk/by-id
+"""
+
+
+class Server(SystemdNode):
+    """A node with a cable to the client's bridge, and its own loop device for each shared disk."""
+
+    wait_limit_s = 300.0  # its first boot starts all servers
+
+    def __init__(self, root: Path, switch: SystemdNode, disks: dict[str, str]) -> None:
+        super().__init__(CleanSystem(root), root.name, [Path(device).name for device in disks.values()])
+        self._switch = switch
+        self.disks = disks
+        links = "".join(f"ln -s {device} /dev/disk/by-id/scsi-{name}\n" for name, device in disks.items())
+        (root / "etc/hardware").write_text(HARDWARE.format(number=self.name[1:]) + links)
+        (root / "etc/systemd/system/hardware.service").write_text(HARDWARE_UNIT)
+        (root / "etc/systemd/system/sysinit.target.wants/hardware.service").symlink_to("../hardware.service")
+
+    def plug_in(self) -> None:
+        inside = ["nsenter", "--net", "--target", str(self._switch.pid), "ip", "link"]
+        peer = ["peer", "name", "eth0", "address", f"02:00:00:00:00:0{self.name[1:]}", "netns", str(self.pid)]
+        subprocess.run([*inside, "add", self.name, "type", "veth", *peer], check=True)
+        subprocess.run([*inside, "set", self.name, "master", "lan", "up"], check=True)
+
+    def set_disks(self, names: Iterable[str], are_connected: bool) -> None:
+        for name in names:
+            with Path(self.disks[name]).open("rb") as device:
+                begin_at(device.fileno(), 0 if are_connected else DISK_BYTES)
+
+    def cut_power(self) -> None:
+        """End the node so that it says nothing more, and its cached files never reach the shared disks."""
+        self._switch.run(f"ip link delete {self.name}")
+        self.set_disks(self.disks, are_connected=False)
+        self.__exit__()
+
+    def power_on(self) -> None:
+        self.set_disks(self.disks, are_connected=True)
+        self.__enter__()
+
+
+class StockSite(contextlib.ExitStack):
+    """The machines; they run from `boot` until the context is closed."""
+
+    def boot(self, workdir: Path, disk_names: Iterable[str]) -> None:
+        first = CleanSystem(workdir / "n1", "trixie", PACKAGES, "servers")
+        subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
+        first.run(INSTALL)
+        (first.root / "etc/hosts").write_text(HOSTS)
+        for name in ("n2", "client"):
+            subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)
+        (workdir / "client/etc/systemd/system/default.target").symlink_to("/lib/systemd/system/basic.target")
+        self.client = SystemdNode(CleanSystem(workdir / "client"), "client")
+        self._start(self.client)
+        self.client.run("ip link add lan address 02:00:00:00:01:00 type bridge; ip link set lan up")
+        self.client.run("ip address add 192.0.2.100/24 dev lan")
+        images = {name: workdir / f"{name}.img" for name in ("hb", *disk_names)}
+        for image in images.values():
+            image.touch()
+            os.truncate(image, DISK_BYTES)
+        self.nodes: list[Server] = []
+        for node in ("n1", "n2"):
+            disks = {name: self._attach(image) for name, image in images.items()}
+            self.nodes.append(Server(workdir / node, self.client, disks))
+            self._start(self.nodes[-1])
+
+    def _start(self, node: SystemdNode) -> None:
+        self.push(node)  # also if its boot fails
+        node.__enter__()
+
+    def _attach(self, image: Path) -> str:
+        """Return a new device. Nobody holds it open, so the kernel keeps no old blocks of it in its cache."""
+        device = subprocess.check_output(["losetup", "--find", "--show", image], text=True).strip()
+        self.callback(subprocess.run, ["losetup", "--detach", device], check=True)
+        return device
