@@ -40,6 +40,7 @@ nav:
       - Fencing: fencing.md
       - A replicated disk: replicated-disk.md
       - Applications: applications.md
+      - Ten stock applications: stock-applications.md
       - Docker: docker-engine.md
       - Disks: disks.md
       - Relations: relations.md

@@ -28,10 +28,12 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.settings import guess_config_paths, login_users, server_packages
 from opensvc_hb.linux.tracking.strangers import tcp_listeners
 from opensvc_hb.node.comparison_records import DescribedFact, Description, Differences, Endpoint
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
@@ -239,19 +241,6 @@ def _permission_facts(facts: Iterable[Fact]) -> Iterator[Fact]:
         yield from (Fact("permissions of", str(entry)) for entry in (path, *path.parents) if entry.name)
 
 
-def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> list[str]:
-    """Return the places in /etc that are named like a unit, or that the command line of a process names."""
-    paths = set()
-    for pid in pids:
-        for name in re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid))):
-            file = Path(name)
-            if file.is_file():
-                paths.add(str(file if len(file.parts) < 5 else file.parent))
-    unit_folders = [f"/etc/{unit.rpartition('.')[0]}" for unit in units]
-    paths.update(filter(os.path.isdir, unit_folders))
-    return sorted(paths)
-
-
 def _files_in(path: str) -> list[str]:
     """Return the first files of a tree, without backup copies and the keys that each node generates."""
     files = []
@@ -353,7 +342,13 @@ class NodeComparison:
         return "present" if fact_value is True else str(fact_value or "")[:200]
 
     def _config_facts(self, units: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
-        paths = read_paths(self.config, self.section, "config_paths") or guess_config_paths(units, pids)
+        paths = read_paths(self.config, self.section, "config_paths")
+        if not paths:
+            servers = server_packages(Packages(run), units, pids) if units else []
+            paths = tuple(guess_config_paths(units, pids, servers))
+        for user in login_users(list(filter(self._is_compared, paths))):
+            yield Fact("uid of", user)
+            yield Fact("groups of", user)
         for path in filter(self._is_compared, (file.rstrip("/") for file in paths)):
             files = _files_in(path)
             yield from (Fact("file", file) for file in files or [path])

@@ -64,6 +64,7 @@ class StrayWatch:
     runtime: str
     environment: Mapping[str, str]  # of the process that probes devices
     on_change: Callable[[str], None]  # gets the name of a service whose entry in `found` has changed
+    is_mounted_by_order: Callable[[str], bool] = lambda _svcname: False  # by `hbmgr mount` on this node
 
     def __post_init__(self) -> None:
         self.found: Mapping[str, StrayHoldings] = {}  # by the service's name; any thread may read it
@@ -112,7 +113,9 @@ class StrayWatch:
             declared = holdings_by_svcname.get(service.svcname, ())
             holdings = [holding for holding in declared if holding.kind in _WATCHED_KINDS]
             instance = state.instances.get(name)
-            if instance is not None and instance.verified and instance.state in PERMISSIVE:
+            is_stopped = instance is not None and instance.verified and instance.state in PERMISSIVE
+            is_frozen = name in (state.frozen_in_agent or ())
+            if instance and is_stopped and not (is_frozen and self.is_mounted_by_order(service.svcname)):
                 watched += (_Watched(name, service.svcname, instance.since, holding) for holding in holdings)
             else:
                 rightful.update(map(identity_of, holdings))

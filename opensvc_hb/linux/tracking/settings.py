@@ -90,7 +90,7 @@ def paths_in(text: str) -> list[str]:
     return list(dict.fromkeys(os.path.normpath(path.strip()) for path in paths))
 
 
-def login_users(servers: Sequence[Package], config_paths: Sequence[str]) -> list[str]:
+def login_users(config_paths: Sequence[str]) -> list[str]:
     """Return the people whom an application may let in: all if it uses PAM, else those whom it names."""
     names = []
     for name, uid in re.findall(r"(?m)^([^:\n]+):[^:\n]*:(\d+):", text_of("/etc/passwd")):
@@ -98,7 +98,7 @@ def login_users(servers: Sequence[Package], config_paths: Sequence[str]) -> list
             names.append(name)
     if not names:
         return []
-    pam_services = {Path(path).name for path in config_paths} | {package.name for package in servers}
+    pam_services = {Path(path).stem for path in config_paths}
     if pam_services.intersection(names_in("/etc/pam.d")):
         return names
     words: set[str] = set()

@@ -17,6 +17,7 @@ from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.started_flag import is_started
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -457,3 +458,24 @@ def test_start_command_defined_only_for_another_node_gives_clear_error(tmp_path,
     site.service("svc", f"{BASE}[app#1]\nstart@n2 = /bin/true\n{more}")
     assert EmbeddedAgent(site.root, site.node, site.loader).start("svc") == status
     assert said in "".join(site.said)
+
+
+@pytest.mark.parametrize(("action", "rids"), [("stopfs", ()), ("stopdisk", ()), ("restart", ("fs#1",))])
+def test_storage_does_not_stop_under_its_running_application_unless_forced(site, action, rids):
+    """The application would go on, and write to the node's own disk."""
+    site.service("svc", FAMILIES)
+    assert (do(site, "svc", "start"), len(site.journal)) == (0, 5)
+    assert (do(site, "svc", action, rids=rids), site.journal) == (1, [])
+    assert "container#1 still runs" in site.log[-1]
+    assert do(site, "svc", action, rids=rids, force=True) == 0
+
+
+def test_failed_repair_keeps_the_service_started_and_its_storage_up(site):
+    """The first container has run all the time."""
+    site.service("svc", FAMILIES)
+    do(site, "svc", "start")
+    do(site, "svc", "stop", rids=("fs#2",), force=True)
+    assert site.journal[-1] == "stop fs#2"
+    site.service("svc", FAMILIES + "[container#2]\ntype = fake\nfile = FILE:second\nfails = start\n")
+    assert (do(site, "svc", "start"), site.journal) == (1, ["start fs#2"])
+    assert is_started(site.root, "svc")

@@ -20,6 +20,7 @@ from opensvc_hb.drivers.resource.fs import _device
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.managers import systemd_unit
+from opensvc_hb.linux.tracking import settings
 from opensvc_hb.node.paths import Root
 
 DRIVER = """
@@ -273,10 +274,10 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
 def test_config_paths_are_guessed_from_unit_name_and_command_lines(monkeypatch):
     """`hbmgr add` proposes these paths."""
     argv = ["postgres", "-c", "config_file=/etc/postgresql/17/main/postgresql.conf", "-f", "/etc/shop.conf"]
-    monkeypatch.setattr(comparison, "command_line", lambda _pid: argv)
+    monkeypatch.setattr(settings, "command_line", lambda _pid: argv)
     monkeypatch.setattr(Path, "is_file", lambda _path: True)
     monkeypatch.setattr(os.path, "isdir", "/etc/nginx".__eq__)
-    found = comparison.guess_config_paths(["nginx.service", "other.service"], [1])
+    found = settings.guess_config_paths(["nginx.service", "other.service"], [1], [])
     assert found == ["/etc/nginx", "/etc/postgresql/17/main", "/etc/shop.conf"]
 
 

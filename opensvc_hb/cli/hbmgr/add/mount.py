@@ -17,8 +17,9 @@ from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.add.data_disk import DATA_LOCK
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
+from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import Parts, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts, Parts, Request, ask, order
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.installed_agent import choose_agent
@@ -54,6 +55,10 @@ class Maintenance:
     def mount_points(self) -> list[str]:
         file_systems = [member.resource for member in self.service.enabled if member.group == "fs"]
         return [str(resource.options["mnt"]) for resource in file_systems if "mnt" in resource.options]
+
+    def file_texts(self) -> dict[str, str]:
+        request = Request(self.name, may_exist=True)
+        return {node: ask(client, "look", request, NodeFacts).file for node, client in self.clients.items()}
 
     def require_free(self) -> None:
         if self.holder not in ("", self.node):
@@ -115,6 +120,9 @@ def unmount_disks(maintenance: Maintenance, procedure: Procedure) -> ExitCode:
     if not maintenance.holder:
         procedure.report(f"no node has the disks of {name} for maintenance: nothing to do")
         return ExitCode.DONE
+    if len({text.count(f"/{META_DIR}/") for text in maintenance.file_texts().values()}) > 1:
+        remedy = "repeat an interrupted hbmgr move-data, or make the files equal"
+        raise SetupRefused(f"the nodes' files of {name} mount different directories: {remedy}")
     check_stop(maintenance.root, [name])
     procedure.run_steps([maintenance.unmount_step()._replace(is_final=True), maintenance.release_step()])
     procedure.report(f"unmounted; the service starts with: hbmgr on {name}")

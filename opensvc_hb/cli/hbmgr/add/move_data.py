@@ -23,7 +23,7 @@ from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, measure, state_file
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, NodeFacts, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Request, ask, order
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source, parse_mounts, with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
@@ -95,10 +95,13 @@ class MoveData:
         maintenance = self._maintenance
         maintenance.require_free()
         status = query_service(maintenance.root, self._name)
-        target = status.get("wish")
-        was_interrupted = target is not None and (target["word"], target["reason"]) == ("off", REASON)
-        look = Request(self._name, may_exist=True)
-        texts = {node: ask(client, "look", look, NodeFacts).file for node, client in self._clients.items()}
+        target = status.get("wish") or {}
+        if target.get("word") == "held":
+            raise SetupRefused(
+                f"{self._name} is held: first type hbmgr on {self._name}, or hbmgr off {self._name}"
+            )
+        was_interrupted = target.get("word") == "off" and target.get("why") == REASON
+        texts = maintenance.file_texts()
         write_steps = self._write_steps(texts)
         if not write_steps and not was_interrupted and not (maintenance.holder and self._directories):
             self._procedure.report(f"these data are on the disk of {self._name}: nothing to do")

@@ -80,7 +80,7 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
         links = [ln for ln in files.links if ln.type.is_disk and _device_id(ln.device) == disk_facts.identity]
         if not links:
             raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
-        refusal_texts = [refusal for link in links if (refusal := _write_refusal(files, link))]
+        refusal_texts = list(filter(None, (_write_refusal(files, link) for link in links)))
         slot_extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
         node = links[0].node
         tag = files.keyring.cluster_tag

@@ -24,7 +24,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
-from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES, HoldingKind
+from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import read
 
@@ -46,6 +46,12 @@ def dialect(agent: InstalledAgent) -> str:
 
 def validation_errors(root: Root, agent: InstalledAgent, config: ResolvedConfig) -> Iterator[str]:
     """Yield what this agent cannot run, what is missing on this node, and what another service has."""
+    yield from _unsupported_lines(agent, config)
+    yield from _missing_programs(config)
+    yield from _shared_with_others(root, config)
+
+
+def _unsupported_lines(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[str]:
     remedy = "let a systemd unit run it, and give --unit"
     for section in config.file.sections:
         container_type = value_of(config, section, "type")
@@ -53,20 +59,29 @@ def validation_errors(root: Root, agent: InstalledAgent, config: ResolvedConfig)
             yield f"{agent.name} cannot run a {container_type} container: {remedy}"
         for keyword in (item for item in _EMBEDDED_KEYWORDS if config.file.own(section, item) is not None):
             yield f"{agent.name} does not know {section}.{keyword}: see docs/applications.md"
-    holdings = set(holdings_of(config))
-    mount_prefixes = tuple(f"{item.name}/" for item in holdings if item.kind is HoldingKind.MOUNT_POINT)
-    units = {script for script, is_unit in start_scripts(config) if is_unit}
+
+
+def _missing_programs(config: ResolvedConfig) -> Iterator[str]:
+    mount_prefixes = tuple(f"{path}/" for path in names_of(holdings_of(config), HoldingKind.MOUNT_POINT))
     for script, is_unit in start_scripts(config):
         if is_unit:
             Unit(script, run).require_loadable()
         elif not script.startswith(mount_prefixes) and program_problem(script):
             yield f"{script} {program_problem(script)}"
-    for svcname in (item for item in list_services(root) if item != config.svcname):
+
+
+def _shared_with_others(root: Root, config: ResolvedConfig) -> Iterator[str]:
+    holdings = set(holdings_of(config))
+    units = {script for script, is_unit in start_scripts(config) if is_unit}
+    for svcname in list_services(root):
+        if svcname == config.svcname:
+            continue
         with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
             other_config = ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, config.node)
-            shared_units = units & {unit for _, item in applications_of(other_config) for unit in item.units}
-            shared_units |= {item.name for item in holdings.intersection(holdings_of(other_config))}
-            yield from (f"{name} belongs to the service {svcname}" for name in sorted(shared_units))
+            shared = {holding.name for holding in holdings.intersection(holdings_of(other_config))}
+            for _, application in applications_of(other_config):
+                shared |= units.intersection(application.units)
+            yield from (f"{name} belongs to the service {svcname}" for name in sorted(shared))
 
 
 def start_scripts(config: ResolvedConfig) -> list[tuple[str, bool]]:

@@ -47,14 +47,9 @@ def joined_files(
             )
         for row in unicast_rows:
             rows.append(_on_free_port(row, rows))
-    for row in ((new_node, *row[1:]) for row in old_rows if row[0] == model_node):
-        if row[1] == "net":
-            rows.append(_on_free_port(row, rows))
-        elif row[1] in DISK_TYPES:
-            rows.append((*row[:3], str(_free_offset(row[2], rows)), row[4]))
-        elif row[1] == "etcd":
-            key_prefix = row[3].removesuffix(model_node) if row[3].endswith(model_node) else f"{row[3]}-"
-            rows.append((*row[:3], f"{key_prefix}{new_node}", row[4]))
+    for row in old_rows:
+        if row[0] == model_node:
+            rows += _rows_like(row, new_node, rows)
     lines = ["", f"# The paths to and from {new_node}."]
     for _, row_group in itertools.groupby(rows[len(old_rows) :], key=lambda row: row[1]):
         lines += align(list(row_group))
@@ -62,6 +57,19 @@ def joined_files(
         File(name, "\n".join([files[name].rstrip("\n"), *added_lines, ""]))
         for name, added_lines in (("nodes", [new_node]), ("monitor", lines))
     ]
+
+
+def _rows_like(model: MonitorRow, new_node: str, rows: Sequence[MonitorRow]) -> list[MonitorRow]:
+    """Return the new node's line for the group, disk or etcd of another node's line."""
+    model_node, link_type, device, place, timeout = model[:5]
+    if link_type == "net":
+        return [_on_free_port((new_node, *model[1:]), rows)]
+    if link_type in DISK_TYPES:
+        return [(new_node, link_type, device, str(_free_offset(device, rows)), timeout)]
+    if link_type == "etcd":
+        key_prefix = place.removesuffix(model_node) if place.endswith(model_node) else f"{place}-"
+        return [(new_node, link_type, device, f"{key_prefix}{new_node}", timeout)]
+    return []
 
 
 def _unicast_rows(

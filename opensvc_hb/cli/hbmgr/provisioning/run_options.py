@@ -23,7 +23,12 @@ _OPTION_TABLE = """
     PidsLimit=pids-limit OomScoreAdj=oom-score-adj Runtime=runtime VolumesFrom=volumes-from
 """
 _OPTIONS = dict(pair.split("=") for pair in _OPTION_TABLE.split())
-_DOCKER_DEFAULTS = {"NetworkMode": ["default", "bridge"], "IpcMode": ["private"], "Runtime": ["runc"]}
+_DOCKER_DEFAULTS: Mapping[str, Sequence[object]] = {
+    "NetworkMode": ["default", "bridge"],
+    "IpcMode": ["private"],
+    "Runtime": ["runc"],
+    "ShmSize": [64 << 20],
+}
 # Settings that need no option: docker fills them in, the cluster decides them, or we handle them separately.
 _SKIPPED_KEYS = re.compile(
     r"Attach.*|StdinOnce|Image|Cmd|Entrypoint|Tty|OpenStdin|ExposedPorts|ArgsEscaped|RestartPolicy|ConsoleSize"
@@ -40,56 +45,85 @@ class UnknownRunOptions(HbError):
 
 def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> dict[str, str]:
     config = container["Config"]
-    image_cfg = image.get("Config") or {}
+    image_config = image.get("Config") or {}
     name = container["Name"].lstrip("/")
-    image_tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
-    # Use the image id if the tag now names another image; otherwise a start would replace the container.
-    is_tagged = any(f"/{_with_tag(config['Image'])}".endswith(f"/{tag}") for tag in image_tags)
-    image_name = config["Image"] if is_tagged else image["Id"].rpartition(":")[2][:12]
+    image_name = _image_name(config["Image"], image)
     terminal_options = {"Tty": "tty", "OpenStdin": "interactive"}
     args = [f"--{option}=false" for key, option in terminal_options.items() if not config[key]]
-    command = [] if config["Cmd"] == image_cfg.get("Cmd") else config["Cmd"] or []
-    if config["Entrypoint"] != image_cfg.get("Entrypoint"):
+    command = [] if config["Cmd"] == image_config.get("Cmd") else config["Cmd"] or []
+    if config["Entrypoint"] != image_config.get("Entrypoint"):
         program, *command = (config["Entrypoint"] or [""]) + (config["Cmd"] or [])
         args.append(f"--entrypoint={program}")
-    networks = list(container["NetworkSettings"]["Networks"].values())
-    aliases = {name, container["Id"][:12]}
-    for network in networks:
-        args += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in aliases]
-        ipam_config = network.get("IPAMConfig") or {}
-        args += [f"--ip{'6' * ('6' in key)}={ip}" for key, ip in ipam_config.items() if ip]
-    settings = {**config, **container["HostConfig"], "SecondNetwork": networks[1:]}
-    if re.fullmatch("host|container:.*", settings["NetworkMode"]):  # the host name is inherited
-        settings["Hostname"] = ""
-    for key, value in settings.items():
-        is_usual = value in (image_cfg.get(key), container["Id"][:12], 64 << 20 if key == "ShmSize" else None)
-        if value and not (is_usual or value in _DOCKER_DEFAULTS.get(key, ()) or _SKIPPED_KEYS.fullmatch(key)):
-            try:
-                args += _run_options_for(key, value, image_cfg.get(key) or ())
-            except KeyError:
-                raise UnknownRunOptions(f"not all options of {name} are known ({key})", image_name) from None
+    args += _network_options(container)
+    for key, value in _unusual_settings(container, image_config).items():
+        try:
+            args += _run_options_for(key, value, image_config.get(key) or ())
+        except KeyError:
+            raise UnknownRunOptions(f"not all options of {name} are known ({key})", image_name) from None
     if "\n" in "".join((*args, *command)):
         raise UnknownRunOptions(f"the options of {name} have a line break", image_name)
     keywords = {"image": image_name, "run_args": shlex.join(args), "command": shlex.join(command)}
     return {"type": "docker", "container_name": name, **{key: text for key, text in keywords.items() if text}}
 
 
+def _image_name(given_name: str, image: Mapping[str, Any]) -> str:
+    """Return the image's id if its tag now names another image: a start would replace the container."""
+    tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
+    if any(f"/{_with_tag(given_name)}".endswith(f"/{tag}") for tag in tags):
+        return given_name
+    return str(image["Id"]).rpartition(":")[2][:12]
+
+
+def _network_options(container: Mapping[str, Any]) -> Iterator[str]:
+    own_names = {container["Name"].lstrip("/"), container["Id"][:12]}
+    for network in container["NetworkSettings"]["Networks"].values():
+        for alias in network.get("Aliases") or ():
+            if alias not in own_names:
+                yield f"--network-alias={alias}"
+        for key, address in (network.get("IPAMConfig") or {}).items():
+            if address:
+                yield f"--ip6={address}" if "6" in key else f"--ip={address}"
+
+
+def _unusual_settings(container: Mapping[str, Any], image_config: Mapping[str, Any]) -> dict[str, object]:
+    """Return the settings that come neither from the image nor from docker."""
+    networks = list(container["NetworkSettings"]["Networks"].values())
+    settings = {**container["Config"], **container["HostConfig"], "SecondNetwork": networks[1:]}
+    if re.fullmatch("host|container:.*", settings["NetworkMode"]):  # the host name is inherited
+        settings["Hostname"] = ""
+    unusual = {}
+    for key, value in settings.items():
+        usual_values = (image_config.get(key), container["Id"][:12], *_DOCKER_DEFAULTS.get(key, ()))
+        if value and value not in usual_values and not _SKIPPED_KEYS.fullmatch(key):
+            unusual[key] = value
+    return unusual
+
+
+def _publish_options(bindings_by_port: Mapping[str, Sequence[Mapping[str, str]]]) -> Iterator[str]:
+    for port, bindings in bindings_by_port.items():
+        for binding in bindings or ():
+            address = f"[{binding['HostIp']}]" if ":" in binding["HostIp"] else binding["HostIp"]
+            yield "--publish=" + f"{address}:{binding['HostPort']}:{port}".lstrip(":")
+
+
+def _mount_option(mount: Mapping[str, object]) -> str:
+    names = {"Type": "type", "Source": "source", "Target": "target", "ReadOnly": "readonly"}
+    return "--mount=" + ",".join(f"{names[field]}={value}" for field, value in mount.items() if value)
+
+
 def _run_options_for(key: str, value: Any, default: Any) -> Iterator[str]:
     """Yield the options for one setting of docker's; raises KeyError if there are none."""
     if key == "PortBindings":
-        for port, entry in ((port, entry) for port, bindings in value.items() for entry in bindings or ()):
-            address = f"[{entry['HostIp']}]" if ":" in entry["HostIp"] else entry["HostIp"]
-            yield f"--publish={address}:{entry['HostPort']}:{port}".replace("=:", "=").replace("=:", "=")
+        yield from _publish_options(value)
     elif key == "Mounts":
-        opt_names = {"Type": "type", "Source": "source", "Target": "target", "ReadOnly": "readonly"}
-        for mount in value:
-            yield "--mount=" + ",".join(f"{opt_names[field]}={val}" for field, val in mount.items() if val)
+        yield from map(_mount_option, value)
     elif key == "Volumes":
         yield from (f"--volume={path}" for path in value if path not in default)
     elif key == "Tmpfs":
         yield from (f"--tmpfs={path}:{options}".rstrip(":") for path, options in value.items())
     elif key == "LogConfig":
-        yield from [f"--log-driver={value['Type']}"] * (value["Type"] != "json-file")
+        if value["Type"] != "json-file":
+            yield f"--log-driver={value['Type']}"
         yield from (f"--log-opt={name}={val}" for name, val in (value["Config"] or {}).items())
     elif key == "Ulimits":
         yield from map("--ulimit={Name}={Soft}:{Hard}".format_map, value)

@@ -11,6 +11,7 @@ from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     PROGRAM_KINDS,
     ServiceSpec,
@@ -84,7 +85,8 @@ class Cluster:
                 return answer(request) if callable(answer) else answer
             said = json.loads(json.dumps(ask(request)))
             if request["do"] == "service look":
-                said = {**said, "addresses": NODES[name], **seen}
+                said = {**said, "addresses": NODES[name]}
+                said.update({key: value for key, value in seen.items() if not key.startswith("service ")})
             if request["do"] == "service judge":  # this machine has no eth5, and its own engines
                 lacking = ("interface eth", "shop", "/d ", "/other ", "keeps its volumes")
                 said["errors"] = [line for line in said["errors"] if not any(it in line for it in lacking)]
@@ -236,6 +238,8 @@ class Terminal(io.StringIO):
         (("--unit", "a", "--disk", "/dev/sdz"), {}, "--disk and --mount go together"),
         (("--disk", "/d", "--mount", "/m"), {"disk": {"problem": "does not exist"}}, "n2: /d does not exist"),
         (("--disk", "/d", "--mount", "/m"), {"disk": {**EXT4, "uuid": "1"}}, "is another disk on n2"),
+        (("--unit", "a", "--unit", "ssh"), {}, "ssh must run on each node"),
+        (("--disk", "/d", "--mount", "/var/www", "--mount", "/var/www/a"), {}, "name only /var/www"),
         (("--unit", "sshd"), {}, "sshd must run on each node"),
         (("--ip", "10.9.0.1"), {}, "10.9.0.1 is in no network of n1 (have 10.0.0.0/24 on eth0)"),
         (("--ip", "10.0.0.255"), {}, "10.0.0.255 stands for all of 10.0.0.0/24"),
@@ -270,7 +274,7 @@ def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
 
 def test_add_picks_interface_whose_network_contains_the_address():
     """A node that is not in it is named, with the networks that it has."""
-    looked = {node: {"addresses": held} for node, held in NODES.items()}
+    looked = {node: NodeFacts(held) for node, held in NODES.items()}
     assert interfaces_of("10.0.0.9/24", looked) == ("10.0.0.9", {"n1": "eth0", "n2": "eth5"})
     for wrong in ("10.0.0.2", "shop"):
         with pytest.raises(ValueError, match=r"10\.0\.0\.2 is n2's own|'shop' is no address"):
@@ -280,7 +284,7 @@ def test_add_picks_interface_whose_network_contains_the_address():
 def test_add_proposes_only_networks_shared_by_all_nodes():
     """An address elsewhere would be reached on one node only; docker's bridge is another on each."""
     bridge = ("docker0", "172.17.0.1", 16, False)
-    looked = {node: {"addresses": [*held, bridge]} for node, held in NODES.items()}
+    looked = {node: NodeFacts([*held, bridge]) for node, held in NODES.items()}
     assert shared_networks(looked) == "10.0.0.0/24"
 
 
@@ -291,3 +295,12 @@ def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, c
     assert capsys.readouterr().err == (
         "web: its files were not copied to the other nodes; to see why: svcmgr -s web syncnodes --force\n"
     )
+
+
+def test_each_unit_gets_its_own_section_in_the_given_order():
+    """Beside an installed agent they also stop in the reverse order."""
+    spec = ServiceSpec(("n1",), "TST", "unit", "a", further_units=["b"])
+    assert "[app#2]\nunit = b\nmonitor = true\n" in file_text(spec)
+    installed = file_text(spec._replace(dialect="2.1"))
+    assert "a.service\nstart = 10\nstop = 11\n" in installed
+    assert "b.service\nstart = 11\nstop = 10\n" in installed

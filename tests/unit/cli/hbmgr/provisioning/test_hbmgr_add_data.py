@@ -16,6 +16,7 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 IDLE = {"mounted": [], "in_use_by": ""}
@@ -69,7 +70,11 @@ class WithData(Cluster):
 
         def places(request):
             is_shown = self.running.exists() and str(volume) not in request["text"]
-            return {"places": [(str(volume), "volume rows")] * is_shown, "homes": [], "needs_bytes": 0}
+            return {
+                "places": [DataPlace(str(volume), "volume rows")] * is_shown,
+                "homes": [],
+                "needs_bytes": 0,
+            }
 
         fill(volume, {"n": "17"})
         self.seen["n1"]["service places"] = places
@@ -317,7 +322,7 @@ def test_mount_point_containing_space_is_written_in_quotes(cluster):
 def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monkeypatch, capsys):
     """A wrong answer is asked for again; a disk that one node alone sees is not offered."""
     blank = {**EXT4, "type": ""}
-    places = [(str(cluster.data), "db writes there")]
+    places = [DataPlace(str(cluster.data), "db writes there")]
     cluster.has_volume(tmp_path / "volumes/rows/_data")
     shown = cluster.seen["n1"]["service places"]
     for name in NODES:
@@ -339,6 +344,31 @@ def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monk
     assert ("  /d          1 GiB  empty\n" in asked, "/of-n1" in asked) == (True, False)
     assert (files_in(cluster.disk), cluster.is_started) == (ROWS, True)
     assert files_in(cluster.disk / f".hbmgr{tmp_path}/volumes/rows/_data") == {"n": "17"}
+
+
+def test_each_further_mount_option_moves_its_directory(cluster, tmp_path):
+    """The first one is the disk's mount point."""
+    fill(tmp_path / "more", {"n": "17"})
+    cluster.add_all("--mount", tmp_path / "more")
+    assert (files_in(cluster.disk), files_in(cluster.disk / f".hbmgr{tmp_path}/more")) == (ROWS, {"n": "17"})
+
+
+@pytest.mark.parametrize(("words", "left"), [((), ["likely", "doubtful"]), (("--move-data",), ["doubtful"])])
+def test_hint_that_stays_behind_is_a_warning(cluster, tmp_path, words, left):
+    """A guess refuses nothing, and one with a doubt moves only on request."""
+    doubts = {"likely": "", "doubtful": "others use it"}
+    hints = [{"place": DataPlace(f"{tmp_path}/{name}", name), "doubt": doubts[name]} for name in doubts]
+    cluster.seen["n1"]["service places"] = {"places": [], "hints": hints}
+    said = cluster.add_all(*words)[1]
+    assert [name for name in doubts if f"({name}) does not move with web" in said] == left
+
+
+def test_other_unit_that_uses_the_data_is_named_before_anything_stops(cluster):
+    """It may run on the spare node only."""
+    cluster.seen["n2"]["service contents"] = {"contents": {}, "users": {"aid.service": "writes to /srv/a"}}
+    with pytest.raises(SetupRefused, match=r"n2: aid\.service writes to /srv/a, .* add --unit aid\.service"):
+        cluster.add_all()
+    assert cluster.is_as_before()
 
 
 def removed(cluster):

@@ -1,0 +1,65 @@
+"""A service's file systems start in a possible order, and the loss of their disk is noticed."""
+
+import pytest
+
+from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.linux.storage.writable import is_disk_lost
+from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.node.paths import Root
+
+DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdx\nmnt = /var/data\n"
+
+
+def loader_with(folder, sections):
+    root = Root(folder)
+    root.etc.mkdir(parents=True)
+    (root.etc / "db.env").write_text(f"[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n{sections}")
+    return Loader(root, "n1")
+
+
+def test_bind_mount_follows_the_disk_with_its_source_whatever_their_names(tmp_path):
+    """What is mounted inside the bind mount follows that."""
+    bind = "[fs#2]\ntype = bind\ndev = /var/data/more\nmnt = /srv/a\n"
+    inner = "[fs#3]\ntype = ext4\ndev = /dev/sdy\nmnt = /srv/a/inner\n"
+    service = loader_with(tmp_path, inner + bind + DISK).service("db")
+    assert [member.rid for member in service.of_group("fs")] == ["fs#1", "fs#2", "fs#3"]
+
+
+@pytest.mark.parametrize(
+    ("of_disk", "of_application", "sections"),
+    [("", "monitor = true", ["fs#1"]), ("monitor = false", "monitor = true", []), ("", "", [])],
+)
+def test_disk_without_monitor_is_reported_if_its_application_has_one(
+    tmp_path, of_disk, of_application, sections
+):
+    """A file that says `monitor = false` has decided."""
+    loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
+    assert [section for section, _ in unmonitored_disks(loader.read_config("db"))] == sections
+
+
+@pytest.mark.parametrize(
+    ("files", "is_lost"),
+    [
+        ({}, False),
+        ({"size": "0"}, True),
+        ({"device/state": "blocked"}, False),
+        ({"dm/uuid": "LVM-1", "slaves/a/device/state": "transport-offline"}, True),
+        ({"dm/uuid": "LVM-1", "slaves/a/size": "0", "slaves/b/size": "8"}, False),
+        ({"dm/uuid": "mpath-1", "slaves/a/device/state": "offline"}, False),
+    ],
+)
+def test_disk_is_lost_only_if_the_kernel_says_so(tmp_path, files, is_lost):
+    """An application that only reads never makes its file system fail."""
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert is_disk_lost(tmp_path) is is_lost
+
+
+def test_busy_directory_does_not_displace_a_rare_write(tmp_path):
+    """The record is small."""
+    rare = recent_writes.Write("/srv/rare/a", "db")
+    busy = [recent_writes.Write(f"/srv/busy/{number}/a", "db") for number in range(300)]
+    recent_writes.add(str(tmp_path), "db", [rare, *busy])
+    assert recent_writes.read(str(tmp_path), "db") == [rare, *busy[-recent_writes.FILES_OF_A_FOLDER_MAX :]]

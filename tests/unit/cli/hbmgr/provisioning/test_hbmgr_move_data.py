@@ -1,0 +1,147 @@
+"""`hbmgr mount` gives a disk to one node only, and `move-data` never leaves a part of a copy in use."""
+
+import os
+
+import pytest
+from test_hbmgr_add import NODES
+from test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
+
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.cli.hbmgr.add import mount, move_data
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import service_steps
+from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
+from opensvc_hb.errors import HbError
+
+__all__ = ["cluster"]
+MORE = {"letter": "text"}
+
+
+class Running:
+    """The service of `cluster` runs on n1, and has further files in `more`; this object is its daemon."""
+
+    def __init__(self, cluster, monkeypatch):
+        cluster.add_all()
+        self.cluster = cluster
+        self.more = cluster.data.with_name("more")
+        self.copy = cluster.disk / f".hbmgr{self.more}"
+        fill(self.more, MORE)
+        self.target = {"word": "on", "why": ""}
+        for name in NODES:
+            cluster.seen[name].update({"service mount": {}, "service unmount": {}})
+        monkeypatch.setattr(service_steps, "query", self.query)
+        monkeypatch.setattr(move_data, "query", self.query)
+        monkeypatch.setattr(os.path, "ismount", lambda _path: True)
+
+    def query(self, _root, request, *_limit):
+        if request["request"] == "command":
+            self.target = {"word": request["verb"], "why": request["reason"]}
+        states = ("STARTED", "STOPPED") if self.target["word"] == "on" else ("FROZEN_STOP", "FROZEN_STOP")
+        instances = {node: {"state": state} for node, state in zip(NODES, states)}
+        return {
+            "status": {"services": {"web": {"service": "web", "wish": self.target, "instances": instances}}}
+        }
+
+    def type(self, command, *words, node="n1"):
+        options = make_parser().parse_args([command, "web", *map(str, words), "--format", "json"])
+        clients = {name: self.cluster.ask(name) for name in (node, *NODES)}
+        maintenance = mount.Maintenance(self.cluster.roots[node], "web", clients)
+        procedure = Procedure(options)
+        if command == "move-data":
+            move_data.MoveData(options, maintenance, procedure).execute()
+        else:
+            {"mount": mount.mount_disks, "unmount": mount.unmount_disks}[command](maintenance, procedure)
+        return procedure
+
+    def frozen_nodes(self):
+        return [node for node, root in self.cluster.roots.items() if frozen.is_frozen(root, "web")]
+
+    def expect(self, is_moved):
+        assert (self.target["word"], self.frozen_nodes()) == ("on", [])
+        assert (files_in(self.copy), files_in(self.more)) == ((MORE, {}) if is_moved else ({}, MORE))
+        for root in self.cluster.roots.values():
+            assert (root.etc / "web.env").read_text().count(f"mnt = {self.more}\n") == is_moved
+
+
+@pytest.fixture
+def running(cluster, monkeypatch):
+    return Running(cluster, monkeypatch)
+
+
+def test_directory_moves_to_the_disk_and_the_service_runs_again(running):
+    """The same command again changes nothing."""
+    running.type("move-data", running.more)
+    assert not running.type("move-data", running.more).changed
+    running.expect(is_moved=True)
+
+
+def test_interrupted_copy_is_undone(running, monkeypatch):
+    """The service runs on the node's own files again."""
+    cut_copy(running.cluster, monkeypatch, KeyboardInterrupt)
+    with pytest.raises(StepsFailed, match="all steps were undone"):
+        running.type("move-data", running.more)
+    running.expect(is_moved=False)
+
+
+@pytest.mark.parametrize("where", ["n1 service replace", "n2 service replace", "n1 service set aside"])
+def test_killed_command_keeps_the_service_from_starting_until_it_is_repeated(running, where):
+    """While the nodes' files differ, `unmount` does not end that either."""
+    node, step = where.split(" ", 1)
+
+    def kill(_request):
+        del running.cluster.seen[node][step]
+        raise Killed
+
+    running.cluster.seen[node][step] = kill
+    with pytest.raises(Killed):
+        running.type("move-data", running.more)
+    if node == "n2":
+        with pytest.raises(HbError, match="repeat an interrupted hbmgr move-data"):
+            running.type("unmount")
+    assert running.frozen_nodes() == ["n1", "n2"]
+    running.type("move-data", running.more)
+    running.expect(is_moved=True)
+
+
+def test_move_is_refused_before_the_stop(running):
+    """Other files on the spare node may be the right ones."""
+    running.cluster.on_n2 = DirStats(9, 900)
+    refusals = {
+        running.more: "say whose data",
+        running.more.parent: "contains a file system of web",
+        running.more / "letter": "is no directory",
+        "/var/lib": "belongs to the node",
+    }
+    for path, text in refusals.items():
+        with pytest.raises(HbError, match=text):
+            running.type("move-data", path)
+    with pytest.raises(HbError, match="web runs on n1"):
+        running.type("move-data", running.more, node="n2")
+    assert running.target["why"] == ""
+
+
+def test_only_one_node_mounts_and_only_while_the_service_is_off(running):
+    """Any node can end that, but a failed unmount releases nobody."""
+    with pytest.raises(HbError, match="STARTED on n1: first type hbmgr off web"):
+        running.type("mount")
+    running.target["word"] = "off"
+    running.type("mount", node="n2")
+    with pytest.raises(HbError, match="n2 has the disks of web"):
+        running.type("mount")
+    running.cluster.seen["n2"]["service unmount"] = True
+    with pytest.raises(StepsFailed):
+        running.type("unmount")
+    assert running.frozen_nodes() == ["n1", "n2"]
+    running.cluster.seen["n2"]["service unmount"] = {}
+    running.type("unmount")
+    assert running.frozen_nodes() == []
+
+
+def test_refused_mount_keeps_the_freeze_of_an_operator(running):
+    """The node that had agreed is released."""
+    running.target["word"] = "off"
+    frozen.freeze(running.cluster.roots["n2"], "web")
+    with pytest.raises(StepsFailed, match="somebody has frozen web"):
+        running.type("mount")
+    assert running.frozen_nodes() == ["n2"]
