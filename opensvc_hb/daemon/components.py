@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Optional, cast
 
+from opensvc_hb.agent.support.frozen import mounting_node
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
@@ -137,6 +138,7 @@ class Components:
             str(root.run),
             action_env,
             self._on_stray_holdings,
+            lambda svcname: mounting_node(root, svcname) == node,
         )
         # components that act
         board = self.board
