@@ -330,9 +330,11 @@ class _SvcmgrCommand:
         elif self.line.action == "freeze":
             frozen.freeze(self.loader.root, svcname)
         else:
-            mounting_node = frozen.mounting_node(self.loader.root, svcname)
+            from opensvc_hb.linux.tracking import mount_flag
+
+            mounting_node = mount_flag.mounting_node(self.loader.root, svcname)
             if mounting_node and not self.line.has("force"):
-                refusal = frozen.mounted_text(svcname, mounting_node)
+                refusal = mount_flag.mounted_text(svcname, mounting_node)
                 self.loader.log(svcname).error(f"{refusal}; only if {mounting_node} is powered off: --force")
                 return int(ExitCode.FAILED)
             frozen.thaw(self.loader.root, svcname)

@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 from typing import Optional, cast
 
-from opensvc_hb.agent.support.frozen import mounting_node
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
@@ -69,6 +68,7 @@ from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carrie
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
+from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.log_permissions import truncate_output_files

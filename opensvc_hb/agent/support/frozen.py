@@ -9,12 +9,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.node.atomic_file import replace_file, sync_directory
+from opensvc_hb.node.atomic_file import sync_directory
 from opensvc_hb.node.paths import Root
 
 REFUSAL_TEXT = "Abort action for frozen service"
-_MOUNTED_PREFIX = "mounted on "
 
 
 def service_flag(root: Root, svcname: str) -> Path:
@@ -35,21 +33,6 @@ def freeze(root: Root, svcname: str) -> None:
     root.var.mkdir(parents=True, exist_ok=True)
     service_flag(root, svcname).touch()
     sync_directory(root.var)
-
-
-def freeze_for_mount(root: Root, svcname: str, node: str) -> None:
-    """Freeze a service because `node` mounts its disks for maintenance."""
-    root.var.mkdir(parents=True, exist_ok=True)
-    replace_file(service_flag(root, svcname), f"{_MOUNTED_PREFIX}{node}\n".encode(), 0o644)
-
-
-def mounting_node(root: Root, svcname: str) -> str:
-    """Return the node that may have a service's disks mounted for maintenance; "" for none."""
-    return text_of(service_flag(root, svcname)).partition(_MOUNTED_PREFIX)[2]
-
-
-def mounted_text(svcname: str, node: str) -> str:
-    return f"{node} has the disks of {svcname} for maintenance: first type hbmgr unmount {svcname}"
 
 
 def thaw(root: Root, svcname: str) -> None:

@@ -134,6 +134,8 @@ class Story:
         (self.client.system.root / "root/update.key").write_text((files / "etc/bind/update.key").read_text())
         self.n1.run(f"echo text | sendmail {QUEUED_FOR}")
         self.store("before-add", DISKS, host="192.0.2.1")
+        # `add` proposes the node with more data, and the sizes of Samba's own files vary.
+        self.client.run("smbclient //n1/share -U bob%secret -c 'put /usr/bin/bash large'")
 
     def add(self) -> None:
         self.type([recipe.add for recipe in self.recipes.values()])

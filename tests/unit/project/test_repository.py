@@ -156,7 +156,7 @@ WALL_CLOCK = {
 }
 
 WHERE_PEOPLE_READ_IT = {
-    "opensvc_hb/cli/hbmgr/add/command.py": "the age of data, for the operator who chooses them",
+    "opensvc_hb/cli/hbmgr/add/transfer.py": "the age of data, for the operator who chooses them",
     "opensvc_hb/daemon/journal/format.py": "the time of an entry",
     "opensvc_hb/agent/support/log.py": "the time of a line",
     "opensvc_hb/daemon/watchers/silence_history.py": "the hour of a silence",

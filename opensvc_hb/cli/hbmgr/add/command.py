@@ -21,6 +21,7 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
+from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_value, as_list
@@ -33,8 +34,6 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DiskUse,
     Judgement,
     Request,
-    ask,
-    order,
 )
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
 from opensvc_hb.errors import ExitCode
@@ -254,7 +253,7 @@ class AddCommand:
         warnings = []
         for node, client in self._clients.items():
             request = replace(self._message, definition=self._plan.definition, starts=node == self._node)
-            judgement = ask(client, "judge", request, Judgement)
+            judgement = query_node(client, "judge", request, Judgement)
             errors += [f"{node}: {line}" for line in judgement.errors]
             warnings += [f"{node}: {line}" for line in judgement.warnings]
             if judgement.runs:
@@ -266,7 +265,7 @@ class AddCommand:
             for line in warnings:
                 self._run.report(line)
         if is_final_check and not errors:
-            errors += ask(self._clients[self._node], "probe", self._message, Judgement).errors
+            errors += query_node(self._clients[self._node], "probe", self._message, Judgement).errors
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
         return restarts
@@ -277,7 +276,7 @@ class AddCommand:
         mount_point = next(iter(plan.directories), "")
         mount_conflicts: list[str] = []
         for node in self._clients if plan.device else ():
-            disk_use = ask(self._clients[node], "data", self._message, DiskUse)
+            disk_use = query_node(self._clients[node], "data", self._message, DiskUse)
             if node == self._node and os.path.realpath(mount_point) in disk_use.mounted:
                 self._mounted = [mount_point, os.path.realpath(mount_point), *disk_use.further]
             mounts = [path for path in disk_use.mounted if node != self._node or path not in self._mounted]

@@ -11,17 +11,18 @@ from functools import partial
 from typing import Callable, Mapping
 
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.frozen import mounted_text
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.add.data_disk import DATA_LOCK
+from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts, Parts, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts, Parts, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import states_of
@@ -43,7 +44,7 @@ class Maintenance:
             raise SetupRefused(f"{name} does not run on {self.node}: type this command on one of its nodes")
         self.holder = ""  # the node that has the disks now
         for node, client in self.clients.items():
-            parts = ask(client, "parts", Request(name, limit_s=REPLY_TIMEOUT_S), Parts)
+            parts = query_node(client, "parts", Request(name, limit_s=REPLY_TIMEOUT_S), Parts)
             if parts.mounted_on is None:
                 raise SetupRefused(f"{node} has an older release of opensvc-hb: upgrade it first")
             self.holder = self.holder or parts.mounted_on
@@ -58,7 +59,9 @@ class Maintenance:
 
     def file_texts(self) -> dict[str, str]:
         request = Request(self.name, may_exist=True)
-        return {node: ask(client, "look", request, NodeFacts).file for node, client in self.clients.items()}
+        return {
+            node: query_node(client, "look", request, NodeFacts).file for node, client in self.clients.items()
+        }
 
     def require_free(self) -> None:
         if self.holder not in ("", self.node):

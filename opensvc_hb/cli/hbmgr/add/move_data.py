@@ -17,13 +17,14 @@ from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance, run_maintenance
+from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, measure, state_file
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source, parse_mounts, with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
@@ -140,7 +141,7 @@ class MoveData:
             if texts[node] == new_text:
                 continue
             request = Request(self._name, text=new_text, former_text=texts[node])
-            for error in ask(client, "judge change", request, Judgement).errors:
+            for error in query_node(client, "judge change", request, Judgement).errors:
                 raise SetupRefused(f"{node}: {error}\nnothing was written")
             write = partial(order, client, "replace", request)
             steps.append(Step(f"write the service's file on {node}", write, is_final=True))

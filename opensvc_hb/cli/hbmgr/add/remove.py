@@ -8,18 +8,17 @@ from typing import Iterator, Mapping
 
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.service.change import BadNameError
-from opensvc_hb.agent.support.frozen import mounted_text
 from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     Parts,
     Request,
-    ask,
-    order,
 )
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.paths import Root, root
 
 
@@ -35,7 +34,7 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
         raise BadNameError(name)
     try:
         request = Request(name, limit_s=REPLY_TIMEOUT_S)
-        replies = {node: ask(client, "parts", request, Parts) for node, client in clients.items()}
+        replies = {node: query_node(client, "parts", request, Parts) for node, client in clients.items()}
     except HbError as error:
         raise SetupRefused(f"{error}\nnothing was stopped or removed") from error
     by_node = {node: parts for node, parts in replies.items() if parts.exists}

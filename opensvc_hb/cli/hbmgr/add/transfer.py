@@ -9,11 +9,12 @@ from typing import Mapping, Sequence
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.data import Holders, content_text, total_content
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
+from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
-from opensvc_hb.cli.hbmgr.provisioning.service_messages import Contents, Request, ask, order
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import Contents, Request
 
 
 def new_suffix(service: str) -> str:
@@ -35,7 +36,7 @@ class Transfer:
         by_node = {}
         errors = []
         for node, client in self._clients.items():
-            reply = ask(client, "contents", request, Contents)
+            reply = query_node(client, "contents", request, Contents)
             by_node[node] = reply.contents
             for unit, usage in reply.users.items():
                 remedy = f"{unit_remedy.format(unit)}, or: systemctl disable --now {unit}"

@@ -13,6 +13,7 @@ from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.change import split_parameter
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, places_text
+from opensvc_hb.cli.hbmgr.add.node_calls import query_node
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused
@@ -20,7 +21,6 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DataReport,
     NodeFacts,
     Request,
-    ask,
 )
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     PROGRAM_KINDS,
@@ -93,7 +93,7 @@ class AddRequest:
             limit_s=REPLY_TIMEOUT_S,
         )
         self.node_facts = {
-            node: ask(client, "look", request, NodeFacts) for node, client in self._clients.items()
+            node: query_node(client, "look", request, NodeFacts) for node, client in self._clients.items()
         }
         agent_by_node = {node: facts.dialect or "embedded" for node, facts in self.node_facts.items()}
         if len(set(agent_by_node.values())) > 1:
@@ -124,6 +124,8 @@ class AddRequest:
             self._ask_for_companions()
         if asks_all:
             self._ask_for_disk(facts_with_disks)
+        elif is_interactive and self.disk and not self.mount:
+            self._show_places(likely_places(self._data_report()))
         if self.disk and not self.mount and is_interactive:
             self.mount = dialogue.choose_mount(self._proposed_mount())
         elif self.disk and not self.mount and options.move_data:
@@ -152,13 +154,16 @@ class AddRequest:
         if companions:
             self.discover()
 
+    def _show_places(self, places: Sequence[DataPlace]) -> None:
+        if places:
+            self._procedure.report(
+                places_text("\nThese places were found for its data; there may be more:", places)
+            )
+
     def _ask_for_disk(self, node_facts: Mapping[str, NodeFacts]) -> None:
         report = self._data_report()
         places = likely_places(report)
-        if places:
-            self._procedure.report(
-                places_text("\nData were found in these places; there may be more:", places)
-            )
+        self._show_places(places)
         if not self.disk:
             has_data = bool(report.places or report.homes) or not all(place.is_empty for place in places)
             self.disk = dialogue.choose_disk(self._options.service, node_facts, report.needs_bytes, has_data)
@@ -211,7 +216,7 @@ class AddRequest:
 
     def _data_report(self) -> DataReport:
         request = Request(self._options.service, text=self.render())
-        return ask(self._clients[self._own_node], "places", request, DataReport)
+        return query_node(self._clients[self._own_node], "places", request, DataReport)
 
     @property
     def existing_settings(self) -> tuple[dict[str, str], str]:
@@ -243,9 +248,10 @@ class AddRequest:
         if self.disk and self.mount:
             kind = facts.disk.type or "ext4"
             spec = spec._replace(disk=self.disk, fs_type=kind, mount=self.mount, extra_dirs=self.extra_dirs)
-        return self._apply_keywords(file_text(spec))
+        return self._apply_keywords(file_text(spec), lacks_disk=bool(self.disk) and not self.mount)
 
-    def _apply_keywords(self, config_text: str) -> str:
+    def _apply_keywords(self, config_text: str, lacks_disk: bool = False) -> str:
+        """Add the options' lines; those for a disk that has no section yet would make the file invalid."""
         kw_lines = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
         kw_lines += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
         kw_lines += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
@@ -254,5 +260,6 @@ class AddRequest:
             section, key = split_parameter(parameter)
             if not (equals_sign and section and key):
                 raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
-            config_text = set_value(config_text, section, key, value, may_add_section=True)
+            if not (lacks_disk and section.startswith("fs#")):
+                config_text = set_value(config_text, section, key, value, may_add_section=True)
         return config_text

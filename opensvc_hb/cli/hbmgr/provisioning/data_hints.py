@@ -156,23 +156,23 @@ class HintFinder:
             return
         if path in _SERVED_NODE_FOLDERS and names_in(self.top + path):
             yield DataHint(DataPlace(path, clue.reason, "the node needs it"), "the node needs it")
-        for folder in self._folders_around(path):
-            yield self._hint(folder, clue)
+        yield from self._hints_around(clue._replace(path=path))
 
-    def _folders_around(self, path: str) -> list[str]:
-        """Return the directories that must move so that a path does; the path need not exist yet."""
+    def _hints_around(self, clue: _Clue) -> Iterator[DataHint]:
+        """Yield the directories that must move so that a path does; the path need not exist yet."""
         taken = [*self.covered, *self.foreign]
-        folder = data_folder(f"{path}/file" if self._is_folder(path) else path, taken)
-        if is_node_folder(folder) or not self._is_folder(folder) or self._has_only_marks(folder):
-            return []
-        entries = self._entries_of([folder])
+        folder = data_folder(f"{clue.path}/file" if self._is_folder(clue.path) else clue.path, taken)
+        if is_node_folder(folder) or not self._is_folder(folder):
+            return
+        entries = list(filter(self._is_reachable, self._entries_of([folder])))
         if contains(folder, taken):
-            free = [entry for entry in entries if self._is_reachable(entry) and not contains(entry, taken)]
-            return list(filter(self._is_folder, free))
-        others = [entry for entry in entries if not self._has_only_marks(entry)]
-        if len(entries) > len(others) == 1 and self._is_folder(others[0]):
-            return others
-        return [folder]
+            beside = clue._replace(doubt=f"another part of {folder} is mounted or listed by itself")
+            for entry in filter(self._is_folder, entries):
+                yield from self._hints_around(beside._replace(path=entry))
+        elif not self._has_only_marks(folder):
+            others = [entry for entry in entries if not self._has_only_marks(entry)]
+            is_beside_marks = len(entries) > len(others) == 1 and self._is_folder(others[0])
+            yield self._hint(others[0] if is_beside_marks else folder, clue)
 
     def _has_only_marks(self, folder: str) -> bool:
         """Tell whether a tree in /var/lib has only root's empty files.

@@ -21,6 +21,7 @@ from opensvc_hb.cli.hbmgr.provisioning.application import NewService
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
 from opensvc_hb.client import DaemonDown
+from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
 
@@ -29,22 +30,22 @@ def claim(root: Root, node: str, request: Request) -> Done:
     """Freeze a service here for the node that is to mount it; refuse if this node uses the disks."""
     name = request.service
     with service_lock(root, name, LOCK_WAIT_S, "mount"):
-        holder = frozen.mounting_node(root, name)
+        holder = mount_flag.mounting_node(root, name)
         if holder not in ("", request.node):
-            raise StepFailed(frozen.mounted_text(name, holder))
+            raise StepFailed(mount_flag.mounted_text(name, holder))
         if not holder and frozen.service_flag(root, name).exists():
             raise StepFailed(f"somebody has frozen {name} here: svcmgr -s {name} thaw")
         if is_started(root, name):
             raise StepFailed(f"{name} was started here, and not stopped: svcmgr -s {name} --cluster stop")
         if node != request.node:
             _require_unused_storage(root, node, name)
-        frozen.freeze_for_mount(root, name, request.node)
+        mount_flag.freeze_for_mount(root, name, request.node)
     return Done()
 
 
 def release(root: Root, node: str, request: Request) -> Done:
     """Undo `claim`; the flag of an operator, or for another node, stays."""
-    if frozen.mounting_node(root, request.service) == request.node:
+    if mount_flag.mounting_node(root, request.service) == request.node:
         _require_unused_storage(root, node, request.service)
         frozen.thaw(root, request.service)
         _reload(root)  # the daemon must know it before the next `on`

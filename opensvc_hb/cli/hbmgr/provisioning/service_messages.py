@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import Callable, Mapping, Optional, TypeVar
+from typing import Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
-from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.linux.json_records import to_json_value
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 
-Reply = TypeVar("Reply")
 Commands = tuple[tuple[str, ...], ...]
 
 
@@ -159,17 +157,3 @@ class Done:
 
 def encoded(record: object) -> dict[str, object]:
     return dict(json.loads(json.dumps(record, default=to_json_value)))
-
-
-def ask(client: Client, step: str, request: Request, reply_type: Callable[..., Reply]) -> Reply:
-    """Have a node do a step; raises SetupRefused."""
-    reply = client({"do": f"service {step}", **encoded(request)})
-    try:
-        return read_record(reply_type, encoded(reply))
-    except ValueError as error:
-        problem = f"a node's answer to '{step}' cannot be read ({error})"
-        raise SetupRefused(f"{problem}: install the same release on all nodes") from None
-
-
-def order(client: Client, step: str, request: Request) -> Done:
-    return ask(client, step, request, Done)

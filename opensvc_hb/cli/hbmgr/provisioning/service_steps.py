@@ -26,7 +26,6 @@ from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_unused_name
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.relations import relation_errors
-from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory, maintenance
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
@@ -53,7 +52,7 @@ from opensvc_hb.linux.managers.libvirt_files import disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
-from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.linux.tracking import mount_flag, recent_writes
 from opensvc_hb.linux.tracking.belongings import TIE_ADVICE
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.undeclared_work import UNDECLARED
@@ -293,7 +292,7 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
         mounts=tuple(mount_commands(root, node, name)),
         units=tuple(units),
         drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
-        mounted_on=frozen.mounting_node(root, name),
+        mounted_on=mount_flag.mounting_node(root, name),
     )
 
 

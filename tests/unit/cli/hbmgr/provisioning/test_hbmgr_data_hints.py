@@ -59,11 +59,11 @@ def test_paths_in_settings_are_hints_whatever_the_format(found, line, hints):
 
 
 def test_no_hint_contains_a_mount_point_and_that_of_another_service_is_named(found):
-    """Only the directories beside them can move."""
+    """The directories beside them may be another instance's."""
     files = dict.fromkeys(("var/www/ours/a", "var/www/theirs/a", "var/www/rest/a"), "1")
     texts = {"web.conf": "/var/www /var/www/ours /var/www/theirs"}
     hints = found(files, ["/var/www/ours"], {"/var/www/theirs": "shop"}, texts=texts)
-    assert hints == {"/var/www/rest": True, "/var/www/theirs": False}
+    assert hints == {"/var/www/rest": False, "/var/www/theirs": False}
 
 
 def test_directory_of_a_user_is_in_doubt_if_another_unit_has_that_user(found):
