@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import sys
+from typing import Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, send_order, service_names
+from opensvc_hb.cli.hbmgr.asking import DaemonRefused, WrongInvocation, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.orders import order_progress, require_safe_stop, warn_of_downtime
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.paths import Root
 
 _STOP_VERBS = ("off", "stop", "freeze-stop")
@@ -26,6 +28,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         message["to"] = options.to.strip()
     if options.command in ("switch", "giveback") or (options.command in _STOP_VERBS and sys.stdin.isatty()):
         require_safe_stop(options, node_root, services)
+    if options.command == "on":
+        _require_unmounted(node_root, services or ())
     if options.command in ("stop", "freeze-stop"):
         warn_of_downtime(options, node_root, services)
     with order_progress(options, node_root, services):
@@ -35,6 +39,14 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
 
         persist_forced_state(node_root, options.command, services)
     return exit_code
+
+
+def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
+    """Name the remedy after `hbmgr mount`; the daemon only knows that the service is frozen."""
+    for name in services:
+        node = mount_flag.mounting_node(node_root, name)
+        if node:
+            raise DaemonRefused({"code": ExitCode.REFUSED, "error": mount_flag.mounted_text(name, node)})
 
 
 def _verb(*, has_force: bool = True, has_destination: bool = False) -> Command:

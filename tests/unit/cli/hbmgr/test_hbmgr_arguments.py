@@ -213,7 +213,7 @@ def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_wi
 
 
 def test_option_with_two_different_values_is_refused_in_one_line(root):
-    """The first unit must not be dropped without a word."""
-    result = hbmgr(root, "add", "files", "--unit", "smbd", "--unit", "winbind")
+    """The first disk must not be dropped without a word."""
+    result = hbmgr(root, "add", "files", "--disk", "/a", "--disk", "/b")
     assert result.returncode == 2
-    assert result.stderr == "hbmgr add: --unit is given twice, as 'smbd' and as 'winbind': give one of them\n"
+    assert result.stderr == "hbmgr add: --disk is given twice, as '/a' and as '/b': give one of them\n"
