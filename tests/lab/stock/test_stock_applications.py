@@ -156,10 +156,12 @@ class Story:
     def mount_on_the_spare_node(self) -> None:
         """No command gives the disk to a second node, and neither does a new daemon."""
         self.n2.run("hbmgr off redis && hbmgr mount redis && hbmgr mount redis", LIMIT_S)
-        for command in ("hbmgr mount redis", "hbmgr remove redis", "svcmgr -s redis thaw"):
+        for command in ("hbmgr mount redis", "hbmgr on redis", "hbmgr remove redis", "svcmgr -s redis thaw"):
             assert "hbmgr unmount redis" in self.n1.run(f"! {command} 2>&1", LIMIT_S)
+        self.n1.status("hbmgr on --all", LIMIT_S)  # this order reaches the daemons
+        self.n1.run("! mountpoint /var/lib/redis")
+        self.n1.status("hbmgr off redis", LIMIT_S)
         self.n2.run("systemctl restart opensvc-hb", LIMIT_S)
-        self.n1.run("! hbmgr on redis", LIMIT_S)
         self.n1.run("! mountpoint /var/lib/redis")
         self.n2.run("mountpoint /var/lib/redis && ! systemctl is-active redis-server")
         self.n1.run("hbmgr unmount redis && hbmgr unmount redis && hbmgr on redis", LIMIT_S)
@@ -197,6 +199,7 @@ class Story:
         self.expect_data_on(self.n2, DISKS)
         self.expect_unprotected(self.n2)
         self.n1.set_disks(DISKS, are_connected=True)
+        self.n1.run(f"hbmgr unfreeze {','.join(DISKS)}", LIMIT_S)  # as the alarms say
         self.move_all(self.n2)
         self.expect_protected()
 
