@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+from itertools import chain
 from typing import Sequence
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
@@ -32,10 +33,14 @@ def check_stop(
     compared.
     """
     adapter = NodeAdapter(root, node_name())
-    problems = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
-    comparison = compare_nodes(root) if obstacles and svcnames else {}
-    problems += [f"{name}: {text}" for name, _node, text in comparison.get("errors", ()) if name in svcnames]
-    mount_point = shell_in(holding for name in svcnames for holding in adapter.holdings(name))
+    problems: list[str] = []
+    doubtful: list[str] = []
+    if obstacles and svcnames:
+        for name in svcnames:
+            problems += [f"{name}: {why}" for why in adapter.stop_obstacles(name)]
+        errors, doubtful = _compare_services(root, svcnames)
+        problems += errors
+    mount_point = shell_in(chain.from_iterable(map(adapter.holdings, svcnames)))
     shell_warning = f"your shell stands in {mount_point}, and the stop would end it"
     if mount_point and not (by_daemon and sys.stdin.isatty()):
         problems.append(f"{shell_warning}: cd / first")
@@ -45,6 +50,13 @@ def check_stop(
         print(f"{shell_warning}: press Ctrl-C within {SHELL_WARNING_S:g} s, and cd / first", file=sys.stderr)
         time.sleep(SHELL_WARNING_S)
     os.chdir("/")  # the working directory would keep a file system busy
-    if comparison.get("running"):  # the daemon runs, but the comparison has not ended
-        return list(svcnames)
-    return [name for name, node, _text in comparison.get("warnings", ()) if node and name in svcnames]
+    return doubtful
+
+
+def _compare_services(root: Root, svcnames: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return why a start on another node would fail, and the services whose start there is in doubt."""
+    comparison = compare_nodes(root)
+    errors = [f"{name}: {text}" for name, _node, text in comparison.get("errors", ()) if name in svcnames]
+    if not comparison.get("ok"):  # the comparison was refused, or has not ended
+        return errors, list(svcnames)
+    return errors, [name for name, node, _text in comparison["warnings"] if node and name in svcnames]

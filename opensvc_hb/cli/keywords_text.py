@@ -10,7 +10,7 @@ import inspect
 import json
 import textwrap
 from dataclasses import dataclass, is_dataclass
-from typing import Any, Sequence
+from typing import Sequence
 
 from opensvc_hb.agent.config import sections
 from opensvc_hb.agent.config.keywords import Keyword, Names, boolean, value_kind_of
@@ -46,7 +46,7 @@ def all_tables(driver_finder: DriverFinder) -> tuple[list[Table], list[str]]:
         Table("[check#N]", ("check",), "What every node checks: docs/placement.md.", sections.CHECK_KEYWORDS),
     ]
     problems: list[str] = []
-    drivers_by_keywords: dict[tuple[Any, ...], list[type[Resource]]] = {}
+    drivers_by_keywords: dict[tuple[object, ...], list[type[Resource]]] = {}
     for driver in driver_finder.all():
         if isinstance(driver, NoDriver):
             problems.append(driver.reason)
@@ -135,26 +135,25 @@ def _wrap_keyword(name: str, text: str, columns: int) -> list[str]:
     return textwrap.wrap(f"{head}{text}", columns, subsequent_indent=" " * len(head), break_on_hyphens=False)
 
 
-def keywords_document(keyword_tables: Sequence[Table]) -> dict[str, Any]:
+def keywords_document(keyword_tables: Sequence[Table]) -> dict[str, object]:
     """Return the tables as a JSON object, keyed by section header."""
+    document: dict[str, object] = {}
+    for table in keyword_tables:
+        keywords = [_keyword_document(keyword) for keyword in table.keywords]
+        document[table.head] = {"names": list(table.names), "text": table.text, "keywords": keywords}
+    return document
+
+
+def _keyword_document(keyword: Keyword) -> dict[str, object]:
+    value_kind = value_kind_of(keyword)
     return {
-        table.head: {
-            "names": list(table.names),
-            "text": table.text,
-            "keywords": [
-                {
-                    "name": keyword.name,
-                    "text": keyword.text,
-                    "aliases": list(keyword.aliases),
-                    "required": keyword.required,
-                    "scopable": keyword.scopable,
-                    "default": default_text(keyword) or None,
-                    "candidates": list(keyword.candidates) if keyword.candidates else None,
-                    "since": keyword.since or None,
-                    "kind": value_kind.name.lower() if (value_kind := value_kind_of(keyword)) else None,
-                }
-                for keyword in table.keywords
-            ],
-        }
-        for table in keyword_tables
+        "name": keyword.name,
+        "text": keyword.text,
+        "aliases": list(keyword.aliases),
+        "required": keyword.required,
+        "scopable": keyword.scopable,
+        "default": default_text(keyword) or None,
+        "candidates": list(keyword.candidates) if keyword.candidates else None,
+        "since": keyword.since or None,
+        "kind": value_kind.name.lower() if value_kind else None,
     }

@@ -7,7 +7,7 @@ done, or the node is off.
 
 from __future__ import annotations
 
-from typing import Callable, Mapping
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.service.loader import Loader
@@ -30,6 +30,9 @@ def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str
             log.error(refusal)
             return int(ExitCode.FAILED)
         silent_peers = silent_nodes(loader, service)
+        if silent_peers is None and service.fences:
+            log.info("stonith bypassed: no daemon answers, so it is unknown whether a node is silent")
+            return int(ExitCode.DONE)
         if not silent_peers or not service.fences:
             reason = "no node of it is silent" if service.fences else "its file has no [stonith#N]"
             log.info(f"stonith bypassed: {reason}")
@@ -54,8 +57,10 @@ def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str
     return {STONITH_ACTION: run_stonith}
 
 
-def silent_nodes(loader: Loader, service: Service) -> list[str]:
-    """Return the service's nodes that the heartbeat considers dead; none if it does not answer."""
-    status: NodeStatus = loader.ask_daemon({"request": "status"}).get("status", {})
+def silent_nodes(loader: Loader, service: Service) -> Optional[list[str]]:
+    """Return the service's nodes that the heartbeat does not hear; None if the daemon does not answer."""
+    status: Optional[NodeStatus] = loader.ask_daemon({"request": "status"}).get("status")
+    if status is None:
+        return None
     silent_peers = [node for node, peer in status.get("peers", {}).items() if peer["liveness"] == "unknown"]
     return [node for node in service.nodes if node in silent_peers]

@@ -12,7 +12,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
+from typing import TYPE_CHECKING, Callable, Mapping, NoReturn, Optional, Sequence
 
 from opensvc_hb.agent.config import names as service_names
 from opensvc_hb.agent.config.names import Invocation, NoSuchServiceError, parse_command_name, service_file
@@ -134,7 +134,7 @@ class _SvcmgrCommand:
         self.loader = loader
         self.line = line
         self.cluster = cluster
-        self.documents: dict[str, Any] = {}  # each service's JSON output, printed together at the end
+        self.documents: dict[str, object] = {}  # each service's JSON output, printed together at the end
         self.handlers: Mapping[str, Callable[[str], int]] = {
             "status": lambda svcname: int(self._evaluate_status(svcname).totals.overall),
             "print_status": self._print_status,

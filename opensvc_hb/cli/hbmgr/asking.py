@@ -71,7 +71,7 @@ def has_package(root: Root) -> bool:
     return any((root.top / lib / "systemd/system/opensvc-hb.service").exists() for lib in ("usr/lib", "lib"))
 
 
-def stale_daemon_text(root: Root, status: Mapping[str, Any]) -> str:
+def stale_daemon_text(root: Root, status: NodeStatus) -> str:
     """Return a line with the remedy if the daemon runs another version than this command; else ""."""
     running_version = status.get("version", "an older version")
     if running_version == __version__:
@@ -81,7 +81,7 @@ def stale_daemon_text(root: Root, status: Mapping[str, Any]) -> str:
     return f"{__version__} is installed, but the daemon runs {running_version}: {remedy}"
 
 
-def require_current_daemon(root: Root, status: Mapping[str, Any]) -> None:
+def require_current_daemon(root: Root, status: NodeStatus) -> None:
     """Refuse a planned move while the daemon's files are replaced, because its stops may then fail."""
     stale_text = stale_daemon_text(root, status)
     if stale_text:

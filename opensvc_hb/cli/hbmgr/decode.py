@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import datetime
 from pathlib import Path
-from typing import Any, Optional, Union
+from typing import Any, Iterator, Optional, Union
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file
 from opensvc_hb.cli.hbmgr.asking import print_result
@@ -211,31 +211,39 @@ def decoded_text(decoded_fields: dict[str, Any]) -> str:
 
 
 def _field_lines(decoded_fields: dict[str, Any]) -> list[str]:
-    lines = []
+    lines: list[str] = []
     for name, value in decoded_fields.items():
-        if name == "services" and isinstance(value, dict):
-            lines += [f"service {service:<32} {state}" for service, state in value.items()]
-        elif name == "hearings":
-            lines += [
-                f"hears {ack['node']} on {ack['links']} links, incarnation {ack['incarnation']}, "
-                f"sequence {ack['sequence']}{', has taken its lease' if ack['lease_taken'] else ''}"
-                for ack in value
-            ]
-        elif name == "lease":
-            lines.append(_lease_line(value))
-        elif name == "hostid":
-            lines.append(f"hostid 0x{value:08x}")
-        elif name == "elapsed":
-            time_utc = datetime.datetime.fromtimestamp(value, datetime.timezone.utc)
-            lines.append(f"elapsed {value} ({time_utc:%Y-%m-%d %H:%M:%S} UTC)")
-        elif name == "native":
-            lines += ["native", *(f"  {line}" for line in _field_lines(value))]
-        elif name == "slots":
-            for slot in value:
-                lines += ["slot", *(f"  {line}" for line in _field_lines(slot))]
-        elif value not in (None, ""):
-            lines.append(f"{name} {value}")
+        lines += _lines_of_field(name, value)
     return lines
+
+
+def _lines_of_field(name: str, value: Any) -> Iterator[str]:
+    if name == "services" and isinstance(value, dict):
+        for service, state in value.items():
+            yield f"service {service:<32} {state}"
+    elif name == "hearings":
+        for heard in value:
+            beat = f"incarnation {heard['incarnation']}, sequence {heard['sequence']}"
+            lease = ", has taken its lease" if heard["lease_taken"] else ""
+            yield f"hears {heard['node']} on {heard['links']} links, {beat}{lease}"
+    elif name == "lease":
+        yield _lease_line(value)
+    elif name == "hostid":
+        yield f"hostid 0x{value:08x}"
+    elif name == "elapsed":
+        time_utc = datetime.datetime.fromtimestamp(value, datetime.timezone.utc)
+        yield f"elapsed {value} ({time_utc:%Y-%m-%d %H:%M:%S} UTC)"
+    elif name == "native":
+        yield from _indented("native", _field_lines(value))
+    elif name == "slots":
+        for slot in value:
+            yield from _indented("slot", _field_lines(slot))
+    elif value not in (None, ""):
+        yield f"{name} {value}"
+
+
+def _indented(heading: str, lines: list[str]) -> list[str]:
+    return [heading, *(f"  {line}" for line in lines)]
 
 
 def _run_decode(options: argparse.Namespace, node_root: Root) -> ExitCode:

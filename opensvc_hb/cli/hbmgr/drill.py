@@ -17,7 +17,13 @@ from opensvc_hb.agent.adapters.comparison import FIRST_RANDOM_PORT
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query, require_current_daemon
+from opensvc_hb.cli.hbmgr.asking import (
+    COMMAND_LIMIT_S,
+    WrongInvocation,
+    query,
+    query_status,
+    require_current_daemon,
+)
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
@@ -52,7 +58,7 @@ def drill(options: argparse.Namespace, root: Root) -> ExitCode:
             for name in filter(None, options.service.split(",")):
                 run_drill(name, options.yes, root, procedure)
             return ExitCode.DONE
-        for name, service in query(root, {"request": "status"})["status"]["services"].items():
+        for name, service in query_status(root)["services"].items():
             if service["nodes"][1:] and "STARTED" in _instance_states(root, name).values():
                 run_drill(name, options.yes, root, procedure)
             else:
@@ -89,7 +95,7 @@ def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> No
 def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> ExitCode:
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
-    status: NodeStatus = query(root, {"request": "status"})["status"]
+    status = query_status(root)
     require_current_daemon(root, status)
     source = _running_node(status, name)
     trip = query(root, {"request": "round-trip", "service": name, "from": source})
@@ -97,16 +103,9 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     if not peer:
         raise SetupRefused(f"no other node can take {name}, so nothing was moved: {trip['why_not']}")
     members = [member for member in trip["group"] if member in status["services"]]
-    deadline = time.monotonic() + VERSION_LIMIT_S
-    for node in (node for node in (source, peer) if node in status["peers"]):
-        # An old peer reports no version. The daemon knows that only one timeout after it first hears it.
-        while status["peers"][node]["version"] is None and not status["peers"][node]["runs_openha"]:
-            if time.monotonic() >= deadline:
-                raise SetupRefused(f"{node} has not reported its version, so nothing was moved; try again")
-            time.sleep(0.2)
-            status = query(root, {"request": "status"})["status"]
-        if status["peers"][node]["version"] == "":  # it would ignore the request to move the service
-            raise SetupRefused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
+    for node in (source, peer):
+        if node in status["peers"]:
+            _require_recent_peer(root, status, node)
     ports: list[Sequence[str]] = []
     for member in members:
         ports += _check_target(root, status["node"], peer, status["services"][member]["service"], proc)
@@ -141,17 +140,38 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     except StepsFailed as error:
         error.args = (f"{error}\n{name} is {_states_text(_instance_states(root, name))}",)
         raise
+    proc.result.update(nodes=[source, peer, source])
+    _report_outages(root, name, drill_began_s, proc)
+    return ExitCode.DONE
+
+
+def _require_recent_peer(root: Root, status: NodeStatus, node: str) -> None:
+    """Refuse the drill if a peer is so old that it would ignore the request to move the service."""
+    deadline = time.monotonic() + VERSION_LIMIT_S
+    peer = status["peers"][node]
+    # An old peer reports no version. The daemon knows that only one timeout after it first hears it.
+    while peer["version"] is None and not peer["runs_openha"]:
+        if time.monotonic() >= deadline:
+            raise SetupRefused(f"{node} has not reported its version, so nothing was moved; try again")
+        time.sleep(0.2)
+        peer = query_status(root)["peers"][node]
+    if peer["version"] == "":
+        raise SetupRefused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
+
+
+def _report_outages(root: Root, name: str, drill_began_s: float, procedure: Procedure) -> None:
+    """Report how long the service was away in this drill, and in the last ones."""
     flush_journal(root)
     outages = drill_outages(root, name)
     moves = [outage for outage in outages if outage.begin.at_s >= drill_began_s - 1]
-    proc.result.update(nodes=[source, peer, source], away_s=[round(m.away_s(time.time()), 3) for m in moves])
+    procedure.result.update(away_s=[round(move.away_s(time.time()), 3) for move in moves])
     earlier_moves = [outage for outage in outages if outage not in moves and outage.source != outage.target]
-    lines = [*map(_outage_line, moves), "before:" if earlier_moves else "this was the first drill"]
+    lines = [_outage_line(move) for move in moves]
+    lines.append("before:" if earlier_moves else "this was the first drill")
     for outage in earlier_moves[-2 * DRILLS_SHOWN :]:
         start_time = datetime.fromtimestamp(outage.begin.at_s).astimezone()
         lines.append(f"  {start_time:%Y-%m-%d %H:%M}  {_outage_line(outage)}")
-    proc.report("\n".join(lines))
-    return ExitCode.DONE
+    procedure.report("\n".join(lines))
 
 
 def _check_target(root: Root, own_node: str, target: str, svcname: str, proc: Procedure) -> Ports:
@@ -192,7 +212,7 @@ def _is_under_way(root: Root, name: str) -> bool:
 
 
 def _instance_states(root: Root, name: str) -> dict[str, str]:
-    return states_of(service_status(query(root, {"request": "status"})["status"], name))
+    return states_of(service_status(query_status(root), name))
 
 
 def _states_text(states: Mapping[str, str]) -> str:
@@ -222,8 +242,9 @@ def last_moves(root: Root, services: Mapping[str, Service]) -> list[str]:
     histories = local_histories(root.log / "hb.journal")
     last_move_s: dict[str, float] = {}
     for name in set(movable_names) & set(histories):
-        move_times = [o.begin.at_s for o in histories[name].outages if o.target not in ("", o.source)]
-        last_move_s.update({name: max(move_times)} if move_times else {})
+        moves = [outage for outage in histories[name].outages if outage.target not in ("", outage.source)]
+        if moves:
+            last_move_s[name] = max(move.begin.at_s for move in moves)
     lines = []
     if last_move_s:
         oldest = sorted(last_move_s, key=lambda name: last_move_s[name])[:NAMES_SHOWN]

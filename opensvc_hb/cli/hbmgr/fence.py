@@ -10,7 +10,7 @@ import json
 import sys
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Callable, Optional, Sequence, TypedDict
 
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
@@ -65,25 +65,37 @@ def _list_devices(options: argparse.Namespace, root: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def known_devices(devices: Sequence[Device], own_node: str, status: NodeStatus) -> list[dict[str, Any]]:
+class NodeDevices(TypedDict):
+    """A node's fence devices and their last answer, as `fence list` prints them."""
+
+    node: str
+    devices: list[str]
+    ok: Optional[bool]  # None if the devices were not asked yet
+    text: str
+    asked_s_ago: Optional[float]
+    is_own: bool  # only the other nodes use this node's devices
+
+
+def known_devices(devices: Sequence[Device], own_node: str, status: NodeStatus) -> list[NodeDevices]:
     """Return each node's fence devices and their last test result; this node comes last."""
-    # `own_node` is this node; only the other nodes use its fence devices.
-    nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own_node})
-    fence_answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
-    return [
-        {
-            "node": node,
-            "devices": [dev.name for dev in sorted(devices, key=lambda dev: dev.level) if dev.node == node],
-            "ok": fence_answers.get(node, {}).get("ok"),
-            "text": fence_answers.get(node, {}).get("text", ""),
-            "asked_s_ago": fence_answers.get(node, {}).get("asked_s_ago"),
-            "is_own": node == own_node,
-        }
-        for node in sorted(nodes, key=lambda node: node == own_node)
-    ]
+    peers = {*status.get("peers", ()), *(device.node for device in devices)} - {own_node}
+    by_level = sorted(devices, key=lambda device: device.level)
+    entries = []
+    for node in (*sorted(peers), own_node):
+        answer = status.get("fences", {}).get(node)
+        entry = NodeDevices(
+            node=node,
+            devices=[device.name for device in by_level if device.node == node],
+            ok=answer["ok"] if answer else None,
+            text=answer["text"] if answer else "",
+            asked_s_ago=answer["asked_s_ago"] if answer else None,
+            is_own=node == own_node,
+        )
+        entries.append(entry)
+    return entries
 
 
-def device_lines(node_entries: Sequence[Mapping[str, Any]]) -> list[str]:
+def device_lines(node_entries: Sequence[NodeDevices]) -> list[str]:
     """Return a line for each node: its fence devices and the result of their last test."""
     lines = []
     for node_entry in node_entries:
@@ -93,7 +105,7 @@ def device_lines(node_entries: Sequence[Mapping[str, Any]]) -> list[str]:
             state_text = "no device powers it off: docs/fencing.md"
         elif node_entry["is_own"]:
             state_text = f"{device_names}: asked by the other node"
-        elif node_entry["ok"] is None:
+        elif node_entry["asked_s_ago"] is None:
             state_text = f"{device_names}: not asked yet: hbmgr fence test {node}"
         else:
             state_text = f"{node_entry['text']}, {duration_text(node_entry['asked_s_ago'])} ago"

@@ -6,9 +6,9 @@ commands run nothing, so they have to change that flag.
 
 from __future__ import annotations
 
-from typing import Any, Optional, Sequence
+from typing import Optional, Sequence
 
-from opensvc_hb.client import request
+from opensvc_hb.cli.hbmgr.asking import query_daemon
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 
@@ -27,10 +27,7 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
     from opensvc_hb.agent.adapters.script_services import declare_states, find_script_service
     from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 
-    def query_once(message: dict[str, Any]) -> dict[str, Any]:
-        return request(str(root.socket), message, lock_path=str(root.lock))
-
-    for name, instance in query_once({"request": "instances"}).get("instances", {}).items():
+    for name, instance in query_daemon(root, {"request": "instances"}).get("instances", {}).items():
         svcname = str(instance["service"])
         if services is not None and name not in services and svcname not in services:
             continue
@@ -39,7 +36,7 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
         try:
             # Hold the service's lock, because the daemon may restart the service at once and change the flag.
             with service_lock(root, svcname, 0.0):
-                state = str(query_once({"request": "instance", "service": name}).get("state"))
+                state = str(query_daemon(root, {"request": "instance", "service": name}).get("state"))
                 declare_states(root, {svcname: state})
         except LockHeldError:
             continue  # an action is running, and will set the flag correctly itself

@@ -19,7 +19,7 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, has_package, query
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, has_package, query_status
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
@@ -67,7 +67,9 @@ class Installation:
         self._choice = choose_agent(root)
         self.wanted = dict(self._wanted_files(pip_record))
         if self._choice.agent and self._choice.driver is not Driver.EMBEDDED:  # ours would hide its commands
-            self.wanted = {p: c for p, c in self.wanted.items() if not _EMBEDDED_AGENT_FILE.match(p.name)}
+            for path in list(self.wanted):
+                if _EMBEDDED_AGENT_FILE.match(path.name):
+                    del self.wanted[path]
         lines = [self._record_line(path, self.wanted[path]) for path in sorted(self.wanted)]
         # The digest of pip's record changes with any module, so each upgrade restarts the daemon.
         self._record = "\n".join([f"# {hashlib.sha256(pip_record.read_bytes()).hexdigest()}", *lines])
@@ -177,7 +179,10 @@ def outdated_installation(root: Root) -> Iterator[str]:
         yield f"the installation with pip hides that of the packages; to keep only the packages: {remedy}"
     with contextlib.suppress(InstallRefused):
         is_installed = (root.top / UNITS / DAEMON).exists() or (root.top / RECORD).exists()
-        if is_installed and (installation := Installation(root)).is_due:
+        if not is_installed:
+            return
+        installation = Installation(root)
+        if installation.is_due:
             paths = installation.outdated
             detail = f"{paths[0]} is out of date" if paths else "the daemon may run the old program"
             yield f"the installation with pip is not complete, {detail}: hbmgr install"
@@ -189,7 +194,8 @@ def incomplete_units(root: Root) -> Iterator[str]:
         path = root.top / UNITS / shipped.name
         lines = text_of(path).replace("/usr/local/bin/", "/usr/bin/").splitlines()
         settings = re.findall(r"^(?!Description|Documentation)\w+=.*", text_of(shipped), re.MULTILINE)
-        if lines and (missing := "; ".join(setting for setting in settings if setting not in lines)):
+        missing = "; ".join(setting for setting in settings if setting not in lines)
+        if lines and missing:
             command = "systemctl daemon-reload" if has_package(root) else "hbmgr install"
             yield f"{path} lacks {missing}. Move your lines to a drop-in, remove the file, then: {command}"
 
@@ -197,12 +203,14 @@ def incomplete_units(root: Root) -> Iterator[str]:
 def _leave_steps(root: Root) -> Iterator[Step]:
     """Yield the step that hands the services over; without it a peer would start those that run here."""
     if is_locked(str(root.lock)):
-        lost_services = downtime_warnings(query(root, {"request": "status"})["status"], "leave", None)
+        lost_services = downtime_warnings(query_status(root), "leave", None)
         if lost_services:
             remedy = "nothing was removed; to accept that: hbmgr leave"
             raise InstallRefused("\n".join([*lost_services, remedy]))
         yield _tool_step("hbmgr leave")
-    elif running := ", ".join(started_services(root)):
+        return
+    running = ", ".join(started_services(root))
+    if running:
         remedy = f"to hand over, run systemctl start {DAEMON} and try again. If the daemon cannot start, "
         remedy += "run svcmgr -s SERVICE stop --cluster; the takeover may then take a minute"
         raise InstallRefused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from typing import Any
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
-from opensvc_hb.cli.hbmgr.asking import print_result, query
+from opensvc_hb.cli.hbmgr.asking import print_result, query_status
+from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import NodeStatus
 
 
 class KeyRefused(HbError):
@@ -21,8 +21,6 @@ class KeyRefused(HbError):
 
 def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
     """Make a key, or take the next step of its rotation."""
-    from opensvc_hb.links.wire import keyring as keys
-
     path = root.hb / "key"
     if options.rotate:
         old_keyring = keys.read(path)
@@ -42,15 +40,12 @@ def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def _refuse_if_node_lags(root: Root, path: Path, keyring: Any) -> None:
+def _refuse_if_node_lags(root: Root, path: Path, keyring: keys.Keyring) -> None:
     """Refuse a step of a rotation if a node is known to have missed the previous one."""
     # A node that missed a step could no longer exchange heartbeats with the others. Each node lists its keys
     # in its heartbeats; an older release reveals only the key that it encrypts with.
-    from opensvc_hb.client import DaemonDown
-    from opensvc_hb.links.wire.keyring import RotationStage
-
     try:
-        status: NodeStatus = query(root, {"request": "status"})["status"]
+        status = query_status(root)
     except DaemonDown:
         return  # no daemon runs, so no heartbeat uses the key now
     if status["key_ids"] != list(keyring.key_ids):
@@ -63,7 +58,7 @@ def _refuse_if_node_lags(root: Root, path: Path, keyring: Any) -> None:
             )
     peer_key_ids = {name: peer.get("opens_key_ids") for name, peer in status["peers"].items()}
     late = {name for name, key_ids in peer_key_ids.items() if key_ids not in (None, list(keyring.key_ids))}
-    if keyring.rotation is RotationStage.NEW_SEALS:
+    if keyring.rotation is keys.RotationStage.NEW_SEALS:
         links = [link for link in status["links"] if peer_key_ids.get(link["node"]) is None]
         late |= {link["node"] for link in links if link["key_id"] not in (None, keyring.sealing_key.id)}
     if late:

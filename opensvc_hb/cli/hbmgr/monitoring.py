@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.asking import print_result, query
+from opensvc_hb.cli.hbmgr.asking import print_result, query_status
 from opensvc_hb.client import DaemonForbidden
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.model.states import ActionVerb
@@ -29,7 +29,7 @@ def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
     """Answer as a plugin of Nagios and Icinga; the worst reason comes first."""
     level = "unknown"
     try:
-        status = query(root, {"request": "status"}, DAEMON_REPLY_LIMIT_S)["status"]
+        status = query_status(root, DAEMON_REPLY_LIMIT_S)
         level = verdict_of(status)["level"]
         plugin_state, reasons = _health_of(status)
     except HbError as error:

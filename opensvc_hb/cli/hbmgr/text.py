@@ -67,7 +67,8 @@ def status_text(
     lines += [*alarms, *note_lines(document)]
     links = document["links"]
     peers = document["peers"]
-    links_up = all(link["status"] == "UP" for link in links) and all(p["hears_us"] for p in peers.values())
+    all_hear_us = all(peer["hears_us"] for peer in peers.values())
+    links_up = all_hear_us and all(link["status"] == "UP" for link in links)
     if shows_all or alarms or not links_up:
         lines += ["", *node_lines(document)]
         lines += ["", "links", *links_lines(document, colours), "", *services_lines(document, colours, zone)]
@@ -238,8 +239,10 @@ def services_lines(
     document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, details: Verbosity = "all"
 ) -> list[str]:
     """Return the table of services, with details below each service."""
-    # Sort the nodes, so that the columns are in the same order on every node.
-    nodes = sorted({n for svc in document["services"].values() for n in svc["nodes"]})
+    all_nodes: set[str] = set()
+    for service in document["services"].values():
+        all_nodes.update(service["nodes"])
+    nodes = sorted(all_nodes)  # so that the columns are in the same order on every node
     if not nodes:
         return ["services  none with [hb#N] type = OpenHA names this node"]
     width = max([len(name) for name in document["services"]] + [8])
@@ -248,21 +251,32 @@ def services_lines(
     is_too_wide = len(header_line) + width + 2 > MAX_COLS
     lines = ["services" if is_too_wide else f"{'services':<{width}}  {header_line}".rstrip()]
     for name, service in document["services"].items():
+        head = f"{name:<{width}}  "
         if is_too_wide:
-            states = {node: service["instances"].get(node, {}).get("state", "") for node in _nodes(service)}
-            rows = wrap_lines(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
-            lines += [line.replace("\0", " ") for line in rows]
+            lines += _state_list(head, service)
         else:
-            cells = []
-            for node in nodes:
-                state_text = service["instances"].get(node, {}).get("state", "")
-                padding = "" if node == nodes[-1] else " " * (width_by_node[node] - len(state_text))
-                cells.append(_colourize(state_text, _STATE_COLOURS.get(state_text, ""), colours) + padding)
-            lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
+            lines.append(f"{head}{_state_columns(service, width_by_node, colours)}".rstrip())
         if details != "none":
             for text in detail_texts(document["node"], service, zone, details == "all"):
                 lines += wrap_lines("    ", 4, text)
     return lines
+
+
+def _state_list(head: str, service: st.ServiceStatus) -> list[str]:
+    """Return a service's nodes and states as wrapped text."""
+    states = st.states_of(service)
+    pairs = [f"{node}\0{states.get(node, '')}" for node in _nodes(service)]  # no line breaks at a NUL
+    return [line.replace("\0", " ") for line in wrap_lines(head, len(head), ", ".join(pairs))]
+
+
+def _state_columns(service: st.ServiceStatus, width_by_node: dict[str, int], colours: bool) -> str:
+    states = st.states_of(service)
+    cells = []
+    for node, width in width_by_node.items():
+        state = states.get(node, "")
+        padding = " " * (width - len(state))  # a format's width would count the colour codes
+        cells.append(_colourize(state, _STATE_COLOURS.get(state, ""), colours) + padding)
+    return "  ".join(cells)
 
 
 def _nodes(service: st.ServiceStatus) -> list[str]:
@@ -288,7 +302,8 @@ def detail_texts(
     own_instance = service["instances"][node]
     rules = (service["rule"] if shows_all or not st.runs_on(service) else None, service.get("placement"))
     details = [f"{rule['id']} {rule['sentence']}".strip() for rule in rules if rule]
-    if shows_all and (origin := own_instance.get("origin")):
+    origin = own_instance.get("origin")
+    if shows_all and origin:
         details.insert(0, _origin_text(origin, zone))
     if shows_all and len(service.get("readiness", ())) > 1:  # a single spare node is obvious
         details.append(_successors_text(service))

@@ -118,6 +118,7 @@ def test_user_shell_in_mount_point_is_not_killed_without_warning(
         ({"ok": True, "warnings": [("web", "", "its data would stay behind")]}, []),
         ({"ok": True, "unknown": [("web", "n2", "n2 was not compared")]}, ["web"]),
         ({"ok": False, "running": True, "error": "no answer in time"}, ["db", "web"]),
+        ({"ok": False, "code": 2, "error": "unknown request 'compare'"}, ["db", "web"]),
     ],
 )
 def test_service_that_was_not_compared_is_switched_before_the_node_leaves(

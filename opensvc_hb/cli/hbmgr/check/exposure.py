@@ -21,9 +21,11 @@ _SECRET_FILE_OPTION = re.compile(r"(identity|passw|secret|key|token).*_file$")
 
 def permission_warnings(root: Root, settings: Settings, lines: Sequence[ServiceLine]) -> list[str]:
     """Return all programs and secrets that others can change or read, one line each, with the remedy."""
-    warning_lines = [
-        f"{source}: {text}" for source, path in _programs(root, settings) if (text := writable_warning(path))
-    ]
+    warning_lines = []
+    for source, path in _programs(root, settings):
+        text = writable_warning(path)
+        if text:
+            warning_lines.append(f"{source}: {text}")
     warning_lines += filter(None, map(writable_warning, _config_files(root)))
     warning_lines += replaceable_scripts(root, lines)
     for source, path in _secret_files(settings):
@@ -35,8 +37,13 @@ def permission_warnings(root: Root, settings: Settings, lines: Sequence[ServiceL
 
 def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> list[str]:
     """Report the scripts in the services file that a user other than root can replace."""
-    warnings = ((line, writable_warning(path)) for line in lines for path in (line.script, line.check_script))
-    return [f"{services_path(root)}:{line.line}: {line.name}: {text}" for line, text in warnings if text]
+    warnings = []
+    for line in lines:
+        for path in (line.script, line.check_script):
+            text = writable_warning(path)
+            if text:
+                warnings.append(f"{services_path(root)}:{line.line}: {line.name}: {text}")
+    return warnings
 
 
 def _programs(root: Root, settings: Settings) -> Iterator[tuple[str, str]]:

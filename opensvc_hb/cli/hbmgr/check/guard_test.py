@@ -14,7 +14,7 @@ import sys
 import textwrap
 import time
 from functools import partial
-from typing import Any, Iterator
+from typing import Iterator
 
 from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
@@ -89,7 +89,7 @@ def _format_seconds(seconds: float) -> str:
     return f"{seconds:.2f}" if seconds < 1 else f"{seconds:.1f}"
 
 
-def as_json(guard: GuardStep, guard_result: GuardResult, took_s: float) -> dict[str, Any]:
+def as_json(guard: GuardStep, guard_result: GuardResult, took_s: float) -> dict[str, object]:
     return {
         "guard": guard.kind,
         "name": guard.name,

@@ -8,7 +8,14 @@ import os
 import sys
 from typing import ContextManager, Optional
 
-from opensvc_hb.cli.hbmgr.asking import print_text, query, query_daemon, require_current_daemon
+from opensvc_hb.cli.hbmgr.asking import (
+    DaemonRefused,
+    print_text,
+    query_daemon,
+    query_status,
+    require_current_daemon,
+)
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
 
 
@@ -19,10 +26,17 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
     if options.force:
         return []
     is_planned_move = options.command in ("switch", "giveback", "standby")
-    if is_planned_move and (status := query_daemon(node_root, {"request": "status"}).get("status")):
-        require_current_daemon(node_root, status)
-    instances = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
-    svcnames = [svc["service"] for svc in instances.values() if svc["state"] in ("STARTED", "FROZEN_START")]
+    if is_planned_move:
+        status = query_daemon(node_root, {"request": "status"}).get("status")
+        if status:
+            require_current_daemon(node_root, status)
+    answer = query_daemon(node_root, {"request": "instances", "services": names})
+    if answer.get("code") == ExitCode.TIMED_OUT:  # the daemon is starting, and would queue an unchecked order
+        raise DaemonRefused({**answer, "error": f"nothing was stopped: {answer['error']}; try again"})
+    svcnames = []
+    for instance in answer.get("instances", {}).values():
+        if instance["state"] in ("STARTED", "FROZEN_START"):
+            svcnames.append(instance["service"])
     return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
@@ -34,7 +48,7 @@ def order_progress(
         return contextlib.nullcontext()
     from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
-    return show_progress(lambda: query(root, {"request": "status"})["status"], services, os.environ)
+    return show_progress(lambda: query_status(root), services, os.environ)
 
 
 def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:

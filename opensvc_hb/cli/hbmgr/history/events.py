@@ -8,10 +8,10 @@ import json
 import sys
 from datetime import datetime, timezone
 from pathlib import Path
-from typing import TYPE_CHECKING, Sequence
+from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value, as_count
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query, query_daemon
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query_daemon, query_status
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
 from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
@@ -57,20 +57,38 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
         entries = [entry for entry in entries if entry.service in names]
         if not entries and follower is None:
             raise NoJournalEntry(f"{options.service}: no entry for such a service in {path}")
+    entries = _selected(entries, options, since_time)
+    as_json = options.format == "json"
+    if follower is not None:
+        _print(entries, as_json)
+        _follow(follower, names, as_json)
+    elif as_json:
+        print_json([entry.as_json() for entry in entries])
+    else:
+        _print(entries, as_json=False)
+    return ExitCode.DONE
+
+
+def _selected(
+    entries: list[JournalRecord], options: argparse.Namespace, since_time: Optional[datetime]
+) -> list[JournalRecord]:
+    """Apply --since and --last. The periodic entries of kind `alive` are shown only as JSON."""
+    count = SHOWN_COUNT
     if since_time is not None:
         entries = [entry for entry in entries if _is_entry_since(entry, since_time)]
+        count = 0
+    if options.last is not None:
+        count = options.last
     if options.format != "json":
         entries = [entry for entry in entries if entry.kind != "alive"]
-    entry_count = options.last if options.last is not None else 0 if since_time is not None else SHOWN_COUNT
-    entries = entries[-entry_count:] if entry_count > 0 else entries
-    if follower is None:
-        print_json([e.as_json() for e in entries]) if options.format == "json" else _print(entries, False)
-        return ExitCode.DONE
-    _print(entries, options.format == "json")
+    return entries[-count:] if count else entries
+
+
+def _follow(follower: JournalFollower, names: Optional[Sequence[str]], as_json: bool) -> None:
+    """Print each new entry of these services, or of all, until Ctrl-C."""
     with contextlib.suppress(KeyboardInterrupt):
-        for new_entries in follower.entries():
-            _print([e for e in new_entries if names is None or e.service in names], options.format == "json")
-    return ExitCode.DONE
+        for entries in follower.entries():
+            _print([entry for entry in entries if names is None or entry.service in names], as_json)
 
 
 def _wants_moves(options: argparse.Namespace) -> bool:
@@ -129,7 +147,7 @@ def _explain_move(options: argparse.Namespace, root: Root) -> ExitCode:
     if not options.service:
         raise WrongInvocation("events --explain: name the service: hbmgr events SVC --explain")
     try:
-        status = query(root, {"request": "status"})["status"]
+        status = query_status(root)
     except HbError:
         status = None  # no daemon answers; the journal alone is enough
     flush_journal(root)

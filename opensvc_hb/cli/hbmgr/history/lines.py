@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import textwrap
 from datetime import datetime, timezone, tzinfo
-from typing import NamedTuple, Optional
+from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.cli.hbmgr.text import MAX_COLS, duration_text
 from opensvc_hb.core.reporting.history import History, Moment, Outage
@@ -31,7 +31,8 @@ def local_moment(at_s: float, time_zone: Optional[tzinfo] = None) -> datetime:
 
 def clock_text(when: Moment, time_zone: Optional[tzinfo] = None) -> str:
     """Format a time; if it is not known exactly, format it as `between A and B`."""
-    earliest, latest = (local_moment(at_s, time_zone) for at_s in when[1:])
+    earliest = local_moment(when.earliest_s, time_zone)
+    latest = local_moment(when.latest_s, time_zone)
     if when.is_exact:
         return f"{earliest:%Y-%m-%d %H:%M:%S}"
     time_format = "%H:%M:%S" if earliest.date() == latest.date() else "%Y-%m-%d %H:%M:%S"
@@ -55,37 +56,48 @@ def away_text(outage: Outage, now_s: float) -> str:
 
 def history_lines(history: History, count: int, tz: Optional[tzinfo] = None) -> list[str]:
     """Return the last lines of a service's history, within 80 columns."""
-    rows = [
-        _Row(at_s, node, "beside", "it was up on another node, too") for at_s, node in history.split_brains
-    ]
+    rows = sorted(_history_rows(history, tz), key=lambda row: row.at_s)[-count:]
+    route_width = max((len(row.route) for row in rows), default=0)
+    away_width = max((len(row.away) for row in rows), default=0)
+    lines = []
+    for row in rows:
+        moment = local_moment(row.at_s, tz)
+        head = f"{moment:%Y-%m-%d %H:%M:%S}  {row.route:<{route_width}}  {row.away:>{away_width}}  "
+        free_width = MAX_COLS - len(head)
+        if row.is_unabridged or free_width < _MIN_TEXT_WIDTH:
+            lines += textwrap.wrap(sanitize(head + row.text), MAX_COLS, subsequent_indent=" " * 23) or [head]
+        else:
+            text = textwrap.shorten(sanitize(row.text), free_width, placeholder=" ...")
+            lines.append(f"{head}{text}".rstrip())
+    return lines
+
+
+def _history_rows(history: History, tz: Optional[tzinfo]) -> Iterator[_Row]:
+    for at_s, node in history.split_brains:
+        yield _Row(at_s, node, "beside", "it was up on another node, too")
     if history.runs:
         first_run = history.runs[0]
         how = f"started (rule {first_run.start.rule})" if first_run.start.rule else "started"
         saw_start = first_run.begin.earliest_s == first_run.begin.latest_s
-        rows.append(_Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already"))
+        yield _Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already")
     for outage in history.outages:
-        rows += [_Row(fail.at_s, fail.node, fail.state, fail.why, True) for fail in outage.failures]
-        text = cause_text(outage, tz)
-        nodes = dict.fromkeys((outage.source, outage.target))
-        if outage.end is not None:
-            away = away_text(outage, 0.0)
-            is_uncut = not outage.begin.is_exact
-            rows.append(
-                _Row(outage.end.latest_s, " -> ".join(nodes), f"{away} away" if away else "", text, is_uncut)
-            )
-        elif not outage.failures:
-            outage_word = "down" if outage.resource else "away" if outage.cause.is_node_loss else "stopped"
-            rows.append(_Row(outage.begin.at_s, outage.source, outage_word, text, True))
-    rows = sorted(rows, key=lambda line: line.at_s)[-count:]
-    route_width, away_width = (
-        max(map(len, column), default=0) for column in ([r.route for r in rows], [r.away for r in rows])
-    )
-    lines = []
-    for at_s, route, away, text, is_uncut in rows:
-        head = f"{local_moment(at_s, tz):%Y-%m-%d %H:%M:%S}  {route:<{route_width}}  {away:>{away_width}}  "
-        free_width = MAX_COLS - len(head)
-        if is_uncut or free_width < _MIN_TEXT_WIDTH:
-            lines += textwrap.wrap(sanitize(head + text), MAX_COLS, subsequent_indent=" " * 23) or [head]
+        yield from _outage_rows(outage, tz)
+
+
+def _outage_rows(outage: Outage, tz: Optional[tzinfo]) -> Iterator[_Row]:
+    for failure in outage.failures:
+        yield _Row(failure.at_s, failure.node, failure.state, failure.why, is_unabridged=True)
+    text = cause_text(outage, tz)
+    if outage.end is not None:
+        route = outage.source if outage.source == outage.target else f"{outage.source} -> {outage.target}"
+        duration = away_text(outage, 0.0)
+        away = f"{duration} away" if duration else ""
+        yield _Row(outage.end.latest_s, route, away, text, is_unabridged=not outage.begin.is_exact)
+    elif not outage.failures:
+        if outage.resource:
+            word = "down"
+        elif outage.cause.is_node_loss:
+            word = "away"
         else:
-            lines.append(f"{head}{textwrap.shorten(sanitize(text), free_width, placeholder=' ...')}".rstrip())
-    return lines
+            word = "stopped"
+        yield _Row(outage.begin.at_s, outage.source, word, text, is_unabridged=True)

@@ -7,7 +7,7 @@ reads the journals and prints the result.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, Iterable, NamedTuple, Optional, Sequence
+from typing import Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import readable_record
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
@@ -60,7 +60,7 @@ class Story(NamedTuple):
         start = self.outage.start
         return (cause.why, cause.rule) if cause.why and not cause.is_node_loss else (start.why, start.rule)
 
-    def as_json(self) -> dict[str, Any]:
+    def as_json(self) -> dict[str, object]:
         """Return the document that `--format json` prints; times are seconds since 1970."""
         outage = self.outage
         (reason, rule) = self.why
@@ -115,17 +115,22 @@ class _StoryBuilder:
         self._outage_end_s = end.at_s
         self._start_s = outage.start.at_s or end.at_s
         self._later_records = [timed_record for timed_record in timeline if timed_record.at_s > end.latest_s]
-        self._records = [m for m in timeline if self._down_at_s - _CAUSE_WITHIN_S <= m.at_s <= end.latest_s]
-        holds = (m for m in timeline if m.record.kind == "hold" and m.at_s < self._down_at_s)
-        self._holds = [m for m in holds if (m.record.service, m.record.rule) == (service, outage.cause.rule)]
+        earliest_cause_s = self._down_at_s - _CAUSE_WITHIN_S
+        self._records = [entry for entry in timeline if earliest_cause_s <= entry.at_s <= end.latest_s]
+        self._holds = []
+        for entry in timeline:
+            is_earlier_hold = entry.record.kind == "hold" and entry.at_s < self._down_at_s
+            if is_earlier_hold and entry.record.service == service and entry.record.rule == outage.cause.rule:
+                self._holds.append(entry)
         self._journal_nodes = {timed_record.record.node for timed_record in timeline}
 
     def steps(self) -> list[TimelineStep]:
         """Return the steps of the move in order, followed by the return of a lost node, if any."""
         source_node = self._outage.source
         node_lost = self._outage.cause.is_node_loss
-        records = sorted([*self._holds[-1:], *filter(self._is_relevant, self._records)], key=lambda m: m.at_s)
-        steps = [TimelineStep(m.at_s, m.record.node, self._step_text(m)) for m in records]
+        records = [*self._holds[-1:], *filter(self._is_relevant, self._records)]
+        records.sort(key=lambda entry: entry.at_s)
+        steps = [TimelineStep(entry.at_s, entry.record.node, self._step_text(entry)) for entry in records]
         if node_lost and self._outage.begin.is_exact:
             steps.insert(0, TimelineStep(self._down_at_s, self._outage.target, f"last beat of {source_node}"))
         for timed_record in self._later_records if node_lost else ():
@@ -158,34 +163,48 @@ class _StoryBuilder:
 
     def parts(self) -> list[MovePhase]:
         """Return the parts of the move, each with its duration."""
-        outage = self._outage
-        begin_s = self._down_at_s
-        during = [m for m in self._records if m.at_s >= begin_s]
-        peer_entries = (m for m in during if m.record.facts.node == outage.source and m.record.kind == "peer")
-        silent_at_s = next((m.at_s for m in peer_entries if m.record.facts.after == SILENT), None)
-        phases: list[MovePhase] = []
-        if outage.is_takeover and silent_at_s is not None:
-            phases.append(MovePhase(silent_at_s - begin_s, f"until {outage.source} was believed dead"))
-            records = [m.record for m in during if silent_at_s <= m.at_s <= self._start_s]
-            is_fenced = any(record.kind == "fence" for record in records)
-            phase_text = f"{outage.source} had to be off" if is_fenced else "the lease"
-            phase_text += ", and starts that failed" if outage.failures else ""
-            phases.append(MovePhase(self._start_s - silent_at_s, f"until it could be started: {phase_text}"))
-        else:
-            phases.append(MovePhase(self._start_s - begin_s, "until its start"))
-        svc_records = [m for m in during if m.record.service == self._service]
-        waits = (m for m in svc_records if m.record.node == outage.target and m.record.rule in RULE_SENTENCES)
-        first_wait = next((m for m in waits if m.at_s <= self._start_s), None)
-        if first_wait:
-            reason = first_wait.record.reason.partition(":")[0]
-            phases.append(MovePhase(self._start_s - first_wait.at_s, f"of that: {reason}"))
-        for record in (m.record for m in svc_records):
-            facts = record.facts
-            if record.kind == "action" and facts.seconds is not None:
-                phase_text = f"the {facts.part} action on {record.node}, {facts.after}"
-                phases.append(MovePhase(facts.seconds, phase_text))
-        phases.append(MovePhase(self._outage_end_s - begin_s, "in all" if outage.end else "so far"))
+        during = [entry for entry in self._records if entry.at_s >= self._down_at_s]
+        of_service = [entry for entry in during if entry.record.service == self._service]
+        phases = [*self._phases_until_start(during), *self._relation_wait(of_service)]
+        for entry in of_service:
+            facts = entry.record.facts
+            if entry.record.kind == "action" and facts.seconds is not None:
+                text = f"the {facts.part} action on {entry.record.node}, {facts.after}"
+                phases.append(MovePhase(facts.seconds, text))
+        total_s = self._outage_end_s - self._down_at_s
+        phases.append(MovePhase(total_s, "in all" if self._outage.end else "so far"))
         return [MovePhase(round(max(0.0, phase.took_s), 1), phase.text) for phase in phases]
+
+    def _phases_until_start(self, entries: Sequence[TimedRecord]) -> list[MovePhase]:
+        """Return the time until the start; for a takeover, split into the timeout and the proof."""
+        outage = self._outage
+        silent_at_s = self._found_silent_at_s(entries)
+        if not outage.is_takeover or silent_at_s is None:
+            return [MovePhase(self._start_s - self._down_at_s, "until its start")]
+        kinds = {entry.record.kind for entry in entries if silent_at_s <= entry.at_s <= self._start_s}
+        reason = f"{outage.source} had to be off" if "fence" in kinds else "the lease"
+        if outage.failures:
+            reason += ", and starts that failed"
+        return [
+            MovePhase(silent_at_s - self._down_at_s, f"until {outage.source} was believed dead"),
+            MovePhase(self._start_s - silent_at_s, f"until it could be started: {reason}"),
+        ]
+
+    def _found_silent_at_s(self, entries: Sequence[TimedRecord]) -> Optional[float]:
+        for entry in entries:
+            facts = entry.record.facts
+            if entry.record.kind == "peer" and facts.node == self._outage.source and facts.after == SILENT:
+                return entry.at_s
+        return None
+
+    def _relation_wait(self, entries: Sequence[TimedRecord]) -> list[MovePhase]:
+        """Return the time for which the start waited for another service, if it did."""
+        for entry in entries:
+            is_wait = entry.record.node == self._outage.target and entry.record.rule in RULE_SENTENCES
+            if is_wait and entry.at_s <= self._start_s:
+                reason = entry.record.reason.partition(":")[0]
+                return [MovePhase(self._start_s - entry.at_s, f"of that: {reason}")]
+        return []
 
 
 def _record_text(record: JournalRecord) -> str:

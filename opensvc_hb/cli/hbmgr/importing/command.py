@@ -212,12 +212,7 @@ def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
     # Raises NothingImported if there is no record. Raises ImportRefused if a peer is not heard, because this
     # node would start its STOPPED services at once.
     states = _read_saved_states(root)
-    deadline = time.monotonic() + CHECKED_WITHIN_S
-    status: NodeStatus
-    while (status := ask_daemon({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
-        if time.monotonic() >= deadline:
-            raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")
-        time.sleep(DAEMON_POLL_S)
+    status = _verified_status(ask_daemon)
     silent = [node for node, peer in status["peers"].items() if peer["liveness"] not in ("alive", "one-way")]
     if silent:
         raise ImportRefused(
@@ -240,12 +235,26 @@ def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
             change_text = f"was {state} in OpenHA, and is {actual_state} now"
             skip_reasons.append(f"{name}: {change_text}: look, then hbmgr unfreeze {name}")
     reason = "imported from OpenHA, where it was not frozen"
-    if to_thaw and (refusal := give_order(ask_daemon, "unfreeze", to_thaw, reason)):
-        raise ImportRefused(refusal)
+    if to_thaw:
+        refusal = give_order(ask_daemon, "unfreeze", to_thaw, reason)
+        if refusal:
+            raise ImportRefused(refusal)
     thawed_names = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
     if to_thaw or thawed_names:  # forget these, so that a rerun cannot undo an operator's later freeze
         _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed_names)})
     return UnfreezeResult(tuple(to_thaw), tuple(skip_reasons))
+
+
+def _verified_status(ask_daemon: QueryDaemon) -> NodeStatus:
+    """Wait until the daemon has checked what runs here, and return its status."""
+    deadline = time.monotonic() + CHECKED_WITHIN_S
+    while True:
+        status: Optional[NodeStatus] = ask_daemon({"request": "status"}).get("status")
+        if status is not None and status["phase"] != Phase.VERIFYING.value:
+            return status
+        if time.monotonic() >= deadline:
+            raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")
+        time.sleep(DAEMON_POLL_S)
 
 
 def is_imported(root: Root) -> bool:

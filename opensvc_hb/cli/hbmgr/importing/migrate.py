@@ -198,7 +198,10 @@ def stop_daemon(root: Root) -> None:
 
 def _unfreeze_services(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
     """Wait until the peer is heard, then unfreeze the services that were not frozen in OpenHA."""
-    nodes = (name for service in plan.services if service.is_ours for name in service.line.nodes)
+    nodes: list[str] = []
+    for service in plan.services:
+        if service.is_ours:
+            nodes += service.line.nodes
     peer_names = [name for name in dict.fromkeys(nodes) if name != migration.node]
     if not wait_until(lambda: all(_is_heard(migration.status(), name) for name in peer_names), PEER_WAIT_S):
         return (
@@ -208,20 +211,26 @@ def _unfreeze_services(migration: Migration, plan: ImportPlan) -> tuple[str, ...
     unfreeze_result = unfreeze_imported(migration.root, migration.query)
     migration.report(f"unfrozen: {', '.join(unfreeze_result.unfrozen) or 'nothing'}")
     status = migration.status()
-    peer_steps = [
-        migration.peer_unfreeze_step(status, name, service.line.name)
-        for service in plan.services
-        if service.runs
-        for name in service.line.nodes
-        if name != migration.node
-        and status["services"][service.line.name]["instances"][name]["state"] == "FROZEN_STOP"
-    ]
-    manual_steps = [*unfreeze_result.skipped, *peer_steps]
+    manual_steps = [*unfreeze_result.skipped, *_peer_unfreeze_steps(migration, plan, status)]
     openha_peers = [name for name in peer_names if status["peers"][name]["runs_openha"]]
     manual_steps += [f"on {name}: hbmgr migrate {migration.source.directory}" for name in openha_peers]
     if not openha_peers:
         manual_steps.append("both nodes run opensvc-hb: set protocol = native, see docs/migration.md")
     return tuple(manual_steps)
+
+
+def _peer_unfreeze_steps(migration: Migration, plan: ImportPlan, status: NodeStatus) -> list[str]:
+    """Return a step for each peer on which a service that runs here is frozen."""
+    steps = []
+    for service in plan.services:
+        if not service.runs:
+            continue
+        name = service.line.name
+        peers = [node for node in service.line.nodes if node != migration.node]
+        for peer in peers:
+            if status["services"][name]["instances"][peer]["state"] == "FROZEN_STOP":
+                steps.append(migration.peer_unfreeze_step(status, peer, name))
+    return steps
 
 
 def _is_heard(status: NodeStatus, node: str) -> bool:

@@ -40,15 +40,7 @@ OPENHA_STATE_NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2,
 def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     """Migrate this node from our daemon back to OpenHA; return the remaining manual steps, in order."""
     # Raises MigrationRefused if nothing was changed, MigrateFailed if our daemon keeps running.
-    settings = read_settings(job.root.hb, under_root=job.root.top != Path("/"))
-    if settings.protocol is Protocol.NATIVE:
-        raise MigrationRefused(
-            "protocol = native: OpenHA would not be understood, and each node would take the other for dead. "
-            "First hbmgr hold SVC for each service, then on both nodes set protocol = both in hb.conf, "
-            "hbmgr reload --force"
-        )
-    if not directories_of_programs(job.source, job.root) or not job.source.init.exists():
-        raise MigrationRefused(f"OpenHA is not installed here ({job.source.init}): install its package first")
+    _require_usable_openha(job)
     if not is_locked(str(job.root.lock)):
         openha_processes = job.programs()
         if MONITOR in (name for _, name in openha_processes):
@@ -65,24 +57,13 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     }
     _refuse_if_unsafe(job, status, local_states)
     running_names = [name for name, state in local_states.items() if state in UP]
-    for name in running_names:
-        refusal = give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA")
-        if refusal:
-            raise MigrationRefused(refusal)
-    migrate.stop_daemon(job.root)
-    if is_locked(str(job.root.lock)):
-        raise MigrateFailed("our daemon does not end: see its log, then again")
-    job.report("opensvc-hb has ended; the services run on")
+    _end_our_daemon(job, running_names)
     in_openha = _services_in_openha(job, status)
     try:
         for name in in_openha.intersection(local_states):
             _write_state(job, name, State.STARTED if name in running_names else State.FROZEN_STOP)
         old_mtimes = {name: _peer_mtime(job, status, name) for name in in_openha}
-        enable_openha(job.root, directories_of_programs(job.source, job.root))
-        start_openha(job.root, job.source.init)
-        if not wait_until(lambda: MONITOR in (name for _, name in job.programs()), OPENHA_MONITOR_LIMIT_S):
-            restart_command = f"{job.source.init} restart"
-            raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{restart_command}': see syslog")
+        _run_openha(job)
     except (HbError, OSError) as error:
         _restore_our_daemon(job)
         heading = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
@@ -93,6 +74,38 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     stopped_names = [name for name, state in local_states.items() if state == "STOPPED" and name in in_openha]
     steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running_names]
     return (*steps, *_unfreeze_services(job, status, stopped_names, old_mtimes))
+
+
+def _require_usable_openha(job: Migration) -> None:
+    settings = read_settings(job.root.hb, under_root=job.root.top != Path("/"))
+    if settings.protocol is Protocol.NATIVE:
+        raise MigrationRefused(
+            "protocol = native: OpenHA would not be understood, and each node would take the other for dead. "
+            "First hbmgr hold SVC for each service, then on both nodes set protocol = both in hb.conf, "
+            "hbmgr reload --force"
+        )
+    if not directories_of_programs(job.source, job.root) or not job.source.init.exists():
+        raise MigrationRefused(f"OpenHA is not installed here ({job.source.init}): install its package first")
+
+
+def _end_our_daemon(job: Migration, running_names: list[str]) -> None:
+    """Freeze the running services, so that they outlive our daemon, and end it."""
+    for name in running_names:
+        refusal = give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA")
+        if refusal:
+            raise MigrationRefused(refusal)
+    migrate.stop_daemon(job.root)
+    if is_locked(str(job.root.lock)):
+        raise MigrateFailed("our daemon does not end: see its log, then again")
+    job.report("opensvc-hb has ended; the services run on")
+
+
+def _run_openha(job: Migration) -> None:
+    """Start OpenHA, and wait until its monitor runs."""
+    enable_openha(job.root, directories_of_programs(job.source, job.root))
+    start_openha(job.root, job.source.init)
+    if not wait_until(lambda: MONITOR in (name for _, name in job.programs()), OPENHA_MONITOR_LIMIT_S):
+        raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{job.source.init} restart': see syslog")
 
 
 def _restore_our_daemon(migration: Migration) -> None:

@@ -136,12 +136,7 @@ def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]
     node = draft.node
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
         temp_dir = Path(folder)
-        (temp_dir / "conf.d").mkdir()
-        for name, data_bytes in file_bytes.items():
-            if data_bytes is not None:
-                (temp_dir / name).write_bytes(data_bytes)
-        for extra_file in sorted((root.hb / "conf.d").glob("*.conf")):
-            (temp_dir / "conf.d" / extra_file.name).write_bytes(read_or_report(extra_file, draft) or b"")
+        _write_trial_files(draft, file_bytes, temp_dir)
         openha_paths = {"nodes": openha.nodes, "monitor": openha.monitor, "services": openha.services}
         source_paths = {str(temp_dir / name): str(path) for name, path in openha_paths.items()}
 
@@ -168,17 +163,34 @@ def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]
         if settings is not None and settings.protocol is not Protocol.BOTH:
             message = "is not both after all: remove it there, and import again"
             draft.error(root.hb / "conf.d", 0, "protocol", message)
-    if len(service_lines) > SERVICES_MAX:
-        message = (
-            f"{len(service_lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
-        )
+    _validate_services(draft, service_lines, nodes)
+    return service_lines
+
+
+def _write_trial_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]], folder: Path) -> None:
+    """Fill a folder with the planned files, and with the node's present conf.d."""
+    (folder / "conf.d").mkdir()
+    for name, content in file_bytes.items():
+        if content is not None:
+            (folder / name).write_bytes(content)
+    for extra_file in sorted((draft.root.hb / "conf.d").glob("*.conf")):
+        (folder / "conf.d" / extra_file.name).write_bytes(read_or_report(extra_file, draft) or b"")
+
+
+def _validate_services(
+    draft: ImportDraft, lines: Sequence[ServiceLine], nodes: Optional[Sequence[str]]
+) -> None:
+    openha = draft.source
+    if len(lines) > SERVICES_MAX:
+        message = f"{len(lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
         draft.error(openha.services, 0, "", message)
-    for line in service_lines:
-        unknown_nodes = [name for name in line.nodes if nodes is not None and name not in nodes]
-        if unknown_nodes and node in line.nodes:
+    if nodes is None:
+        return  # the nodes file has its own error
+    for line in lines:
+        unknown_nodes = [name for name in line.nodes if name not in nodes]
+        if unknown_nodes and draft.node in line.nodes:
             message = f"{', '.join(unknown_nodes)} is not in {openha.nodes}: add it there"
             draft.error(openha.services, line.line, "primary, secondary", message)
-    return service_lines
 
 
 def _note_tunables(openha: OpenHaSetup, import_draft: ImportDraft) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Optional
+from typing import Optional
 
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, PlannedFile
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
@@ -41,7 +41,9 @@ def _preview_lines(file: PlannedFile) -> list[str]:
     return [line for line in lines if not (line.strip()[:1] in ("", "#") and line.strip() in old_lines)]
 
 
-def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool) -> dict[str, Any]:
+def plan_document(
+    plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool
+) -> dict[str, object]:
     """Return what an import would do, or did, as JSON."""
     openha = plan.source
     return {

@@ -7,7 +7,7 @@ import sys
 from datetime import datetime
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query_status
 from opensvc_hb.cli.hbmgr.history.events import NoJournalEntry, flush_journal, parse_since_option
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
@@ -28,7 +28,7 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
     since_time = parse_since_option("report", options.since, now)
     status: NodeStatus = {}
     try:
-        status = query(root, {"request": "status"})["status"]
+        status = query_status(root)
     except HbError as error:
         if not options.journal:
             print(f"hbmgr: report: from the journals only: {error}", file=sys.stderr)

@@ -5,7 +5,7 @@ Pure: journals in, facts out. `core.reporting.history` knows what became of the 
 
 from __future__ import annotations
 
-from typing import Any, Mapping, NamedTuple, Optional, Sequence
+from typing import Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import cause_text
 from opensvc_hb.core.model.config import Link
@@ -53,7 +53,7 @@ class Report(NamedTuple):
         outages = last_outages({history.service: history for history in self.services}, None)
         return [event for event in group_by_event(outages) if not event[0][1].cause.is_planned]
 
-    def as_json(self) -> dict[str, Any]:
+    def as_json(self) -> dict[str, object]:
         """Return the document that `--format json` prints."""
         return {
             "begin": self.begin_s,
@@ -133,7 +133,7 @@ def _clip_history(history: History, begin_s: float, now_s: float, running_node: 
     )
 
 
-def _outage_as_json(outage: Outage) -> dict[str, Any]:
+def _outage_as_json(outage: Outage) -> dict[str, object]:
     return {
         "begin_s": outage.begin.at_s,
         "begin_between": outage.begin[1:],
@@ -153,14 +153,13 @@ class _SilenceFinder:
     def __init__(self, links: Sequence[Link], begin_s: float) -> None:
         self._report_begin_s = begin_s
         nodes = list(dict.fromkeys(link.node for link in links))
-        self._longest_by_path = {
-            (link.id, node): PathSilence(
-                link.id, f"{link.type.value} {link.device}", link.node, node, link.timeout_s
-            )
-            for link in links
-            for node in nodes
-            if node != link.node
-        }
+        self._longest_by_path: dict[tuple[str, str], PathSilence] = {}
+        for link in links:
+            medium = f"{link.type.value} {link.device}"
+            for node in nodes:
+                if node != link.node:
+                    silence = PathSilence(link.id, medium, link.node, node, link.timeout_s)
+                    self._longest_by_path[link.id, node] = silence
         self._silent_since_s: dict[tuple[str, str], float] = {}
 
     def silences(self, timed_records: Sequence[TimedRecord], now_s: float) -> list[PathSilence]:

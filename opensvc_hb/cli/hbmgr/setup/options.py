@@ -69,11 +69,16 @@ def cluster_spec(
 
 def conflict(options: argparse.Namespace, local_facts: Mapping[str, Any], files: Mapping[str, str]) -> str:
     """Return the option that an existing cluster's files contradict; "" for none."""
-    rows = parse_rows(files["monitor"])
-    slot_devices = {row[2] for row in rows if row[1] not in NETWORK_TYPES}
-    own_addresses = {address[1] for address in local_facts["addresses"]}
-    nics = {row[2] for row in rows if row[1] == "net" or (row[1] == "unicast" and row[3] in own_addresses)}
-    timeouts = {row[-1] for row in rows}
+    own_addresses = {cluster_plan.Address(*fields).address for fields in local_facts["addresses"]}
+    slot_devices = set()
+    nics = set()
+    timeouts = set()
+    for _node, link_type, device, address, *_port, timeout in parse_rows(files["monitor"]):
+        timeouts.add(timeout)
+        if link_type not in NETWORK_TYPES:
+            slot_devices.add(device)
+        elif link_type == "net" or address in own_addresses:
+            nics.add(device)
     conflict_by_flag = {
         "--disk": options.disk and options.disk not in slot_devices,
         "--etcd": options.etcd and options.etcd not in slot_devices,
@@ -98,22 +103,28 @@ def fence_names(node: str) -> tuple[str, str]:
 def fence_files(options: argparse.Namespace, new: Mapping[str, Any], model: Mapping[str, Any]) -> list[File]:
     """Return the files by which a cluster that powers its nodes off can do so with a new node."""
     node = new["node"]
-    names = fence_names(new["node"])
-    if names[1] in new["files"] or not _has_fences(model["files"]):
+    names = fence_names(node)
+    password_file, section_file = names
+    if section_file in new["files"] or not _has_fences(model["files"]):
         return [File(name, new["files"][name], new["modes"][name]) for name in names if name in new["files"]]
     if not options.card:
         raise WrongInvocation(
             f"setup: this cluster powers a silent node off: give --card {node}=ADDRESS --card-user USER "
-            f"--card-password-file FILE, or write [fence#{node}] into {new['folder']}/{names[1]} on {node}"
+            f"--card-password-file FILE, or write [fence#{node}] into "
+            f"{new['folder']}/{section_file} on {node}"
         )
     extra_files: dict[str, File] = {}
     bmc_config = _bmc_config(options, {node}, extra_files)
-    text = cluster_plan.fence_sections(bmc_config._replace(password_file=names[0]), model["folder"])
-    return [extra_files[bmc_config.password_file]._replace(name=names[0]), File(names[1], text.lstrip())]
+    text = cluster_plan.fence_sections(bmc_config._replace(password_file=password_file), model["folder"])
+    password = extra_files[bmc_config.password_file]._replace(name=password_file)
+    return [password, File(section_file, text.lstrip())]
 
 
 _BMC_PASSWORD_FILE = "card.password"  # noqa: S105 - a file
-_CA_FILE, _ETCD_USER, _ETCD_PASSWORD_FILE = "vote.pem", "opensvc", "opensvc.password"  # see docs/witness.md
+# The names that docs/witness.md uses.
+_CA_FILE = "vote.pem"
+_ETCD_USER = "opensvc"
+_ETCD_PASSWORD_FILE = "opensvc.password"  # noqa: S105 - a file
 
 
 def _parse_disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:

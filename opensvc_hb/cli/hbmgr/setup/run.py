@@ -16,7 +16,7 @@ from typing import Any, Callable, Mapping, Sequence
 
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_repeated, add_value, as_seconds
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query_status
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Address, File, significant_lines
@@ -28,7 +28,6 @@ from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.node.status_types import NodeStatus
 
 LINK_POLL_S = 0.5
 LINKS_UP_SLACK_S = 10.0  # new links get the heartbeat timeout plus this much to come up
@@ -74,7 +73,9 @@ class Setup:
 
     def set_up(self, host: str, interactive: bool) -> ExitCode:
         """Find out what is missing on each node, show it, and set it up."""
-        own, peer = (self._discover(client, interactive) for client in (self._local, self._connect(host)))
+        peer_client = self._connect(host)
+        own = self._discover(self._local, interactive)
+        peer = self._discover(peer_client, interactive)
         if own == peer:
             raise SetupRefused(f"{host} says that it is {own}, as this node is: each needs a name of its own")
         is_new_cluster = not any("monitor" in self._node_files(node) for node in (own, peer))
@@ -143,24 +144,15 @@ class Setup:
         if source not in members:
             raise SetupRefused(f"{source} is not in its own {facts['folder']}/nodes: nothing was changed")
         is_unconfigured = dest not in self._nodes(dest)
-        # Find the node that joins. If that node already has its files, an earlier setup was interrupted.
-        new = "" if dest in members else dest
-        if not is_unconfigured and source not in self._facts[dest].get("knows", members):
-            new = source
+        new = self._joining_node(source, dest)
         self._require_match(dest, source, files, may_lack=is_unconfigured or new == source)
-        flag = conflict(self._options, self._facts[own_node], facts["files"])
-        if flag:
-            raise SetupRefused(
-                f"{source} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
-                "option out, or see docs/planned-work.md"
-            )
+        self._require_matching_options(own_node, source)
         if new or is_unconfigured:
             self._discover_other_nodes(members, new)
         if new == dest:
             self._validate_files({source: []})
-            addrs = {node: [Address(*f) for f in info["addresses"]] for node, info in self._facts.items()}
-            fences = fence_files(self._options, self._facts[new], facts)
-            files.update((f.name, f) for f in (*fences, *joined_files(facts["files"], source, new, addrs)))
+            for file in self._files_with_new_node(source, new):
+                files[file.name] = file
         absent = {dest: self._missing_files(dest, list(files.values()))} if is_unconfigured else {}
         changed_files = [files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files]
         nodes_to_update = [node for node in reversed(self._facts) if new and node != new]
@@ -177,6 +169,31 @@ class Setup:
             self._next_hint = f"To let {new} run a service, add it to nodes in its file: docs/more-nodes.md"
         self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"))
         return steps
+
+    def _joining_node(self, source: str, destination: str) -> str:
+        """Return the node that joins the cluster; "" if both are members."""
+        members = self._nodes(source)
+        is_configured = destination in self._nodes(destination)
+        if is_configured and source not in self._facts[destination].get("knows", members):
+            return source  # it has its files already, because an earlier setup was interrupted
+        return "" if destination in members else destination
+
+    def _require_matching_options(self, own_node: str, source: str) -> None:
+        flag = conflict(self._options, self._facts[own_node], self._facts[source]["files"])
+        if flag:
+            raise SetupRefused(
+                f"{source} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
+                "option out, or see docs/planned-work.md"
+            )
+
+    def _files_with_new_node(self, source: str, new: str) -> list[File]:
+        """Return the files that a new node adds to the cluster, or changes."""
+        addresses = {node: self._addresses(node) for node in self._facts}
+        fences = fence_files(self._options, self._facts[new], self._facts[source])
+        return [*fences, *joined_files(self._facts[source]["files"], source, new, addresses)]
+
+    def _addresses(self, node: str) -> list[Address]:
+        return [Address(*fields) for fields in self._facts[node]["addresses"]]
 
     def _config_rank(self, node: str) -> tuple[bool, int, int]:
         """Return a value that is higher for the node whose files are to be copied."""
@@ -318,7 +335,7 @@ class Setup:
         """Wait until the links of two nodes are up; report those that are not."""
         deadline = boottime() + self._options.timeout + LINKS_UP_SLACK_S
         down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
-        addrs = {address[1] for node in (own_node, peer) for address in self._facts[node]["addresses"]}
+        addrs = {entry.address for entry in self._addresses(own_node) + self._addresses(peer)}
         links = [
             link
             for link in read_monitor(self._root.hb / "monitor", cluster_nodes(self._root))
@@ -326,10 +343,11 @@ class Setup:
         ]
         while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):
-                status: NodeStatus = query(self._root, {"request": "status"})["status"]
+                status = query_status(self._root)
                 up = {link["id"] for link in status["links"] if link["status"] == "UP"}
                 advice = "is a firewall in between? See hbmgr links"
-                down_texts = [f"{x.node} is not heard by {x.id}: {advice}" for x in links if x.id not in up]
+                down_links = [link for link in links if link.id not in up]
+                down_texts = [f"{link.node} is not heard by {link.id}: {advice}" for link in down_links]
             time.sleep(LINK_POLL_S if down_texts else 0.0)
         for line in down_texts:
             self._report(line)

@@ -12,8 +12,8 @@ from opensvc_hb.cli.hbmgr.asking import (
     WrongInvocation,
     print_json,
     print_result,
-    query,
     query_daemon,
+    query_status,
     service_names,
     stale_daemon_text,
 )
@@ -52,7 +52,7 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def _query_status(root: Root, requested_names: Optional[Sequence[str]]) -> NodeStatus:
-    status: NodeStatus = query(root, {"request": "status"})["status"]
+    status = query_status(root)
     if requested_names is not None:
         status = _filter_services(status, requested_names)
     return status
@@ -108,7 +108,7 @@ def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> Node
 def show_links(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.text import links_text
 
-    status: NodeStatus = query(root, {"request": "status"})["status"]
+    status = query_status(root)
     print_result(options, status["links"], links_text(status["links"], use_colours()))
     return ExitCode.DONE
 
@@ -123,7 +123,7 @@ def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
         print(json.dumps({"metrics": text}) + "\n" if options.format == "json" else text, end="", flush=True)
 
     try:
-        show_text(metrics_text(query(root, {"request": "status"})["status"], wall_clock_s()))
+        show_text(metrics_text(query_status(root), wall_clock_s()))
     except DaemonDown:
         show_text(daemon_down_metrics())
         raise

@@ -12,10 +12,10 @@ import ssl
 import time
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
-from typing import Optional, cast
+from typing import Optional
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_value
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query_daemon, query_status
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
 from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
@@ -25,7 +25,6 @@ from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.node.status_types import NodeStatus
 
 PASSWORD_LENGTH_MAX = 1000
 JOURNAL_TAIL_BYTES = 4 << 20  # only this much of each journal's end is read, so that the page loads quickly
@@ -70,8 +69,8 @@ def build_pages(root: Root) -> dict[str, Page]:
         "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
         "/page.css": Page(lambda: style, 0.0, "text/css"),
         "/page.js": Page(lambda: js_text, 0.0, "text/javascript"),
-        "/report": Page(lambda: page_of_this_node(root, _get_status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
-        "/status.json": Page(lambda: json.dumps(_get_status(root)), STATUS_CACHE_S, "application/json"),
+        "/report": Page(lambda: page_of_this_node(root, query_status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
+        "/status.json": Page(lambda: json.dumps(query_status(root)), STATUS_CACHE_S, "application/json"),
         "/metrics": Page(lambda: _metrics_text(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
     }
 
@@ -131,13 +130,9 @@ def _drop_root() -> None:
     os.setuid(user.pw_uid)
 
 
-def _get_status(root: Root) -> NodeStatus:
-    return cast(NodeStatus, query(root, {"request": "status"})["status"])
-
-
 def _status_html(root: Root) -> str:
     try:
-        status = _get_status(root)
+        status = query_status(root)
         resource_statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
     except HbError as error:
         nodes: list[str] = []
@@ -150,7 +145,7 @@ def _status_html(root: Root) -> str:
 
 def _metrics_text(root: Root) -> str:
     try:
-        return metrics_text(_get_status(root), time.time())
+        return metrics_text(query_status(root), time.time())
     except HbError:
         return daemon_down_metrics()
 

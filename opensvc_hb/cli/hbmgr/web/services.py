@@ -76,23 +76,13 @@ def service_row(
     service = document["services"][name]
     condition = condition_of(document, name)
     resources = last_status["status"]["resources"] if last_status else {}
-    addresses = [
-        resource["label"].partition("@")[0] for rid, resource in resources.items() if rid.startswith("ip#")
-    ]
+    ip_labels = [resource["label"] for rid, resource in resources.items() if rid.startswith("ip#")]
+    addresses = [label.partition("@")[0] for label in ip_labels]
     remark = condition or _service_remark(service)
     if condition and history.outages and history.outages[-1].end is None:
         remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
     since_on = {run.node: f"since {moment_text(run.begin, now_s)}" for run in history.runs if run.end is None}
-    cells_html = ""
-    for node in nodes:
-        state = states_of(service).get(node, "")
-        label, css_class = _STATE_CELLS.get(state, (state.lower().replace("_", " "), "warn" if state else ""))
-        since_text = since_on.get(node, "") if node in runs_on(service) else ""
-        css_class = "bad" if is_problem(condition) and node in runs_on(service) else css_class
-        readiness = service.get("readiness", {}).get(node)
-        if readiness is not None and state == "STOPPED":
-            label, css_class = _READINESS_CELLS[readiness["answer"]]
-        cells_html += f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small></span>'
+    cells_html = "".join(_node_cell(service, node, condition, since_on.get(node, "")) for node in nodes)
     details = [*_readiness_texts(service), *detail_texts(document["node"], service)]
     details_html = "".join(f"<p>{escape(text)}</p>" for text in details)
     return (
@@ -101,6 +91,23 @@ def service_row(
         f'<span class="remark">{escape(remark)}</span></small></span>{cells_html}</summary>'
         f'<div class="more">{details_html}{_resource_table(document["node"], last_status)}</div></details>'
     )
+
+
+def _node_cell(service: ServiceStatus, node: str, condition: str, since_text: str) -> str:
+    state = states_of(service).get(node, "")
+    readiness = service.get("readiness", {}).get(node)
+    if readiness is not None and state == "STOPPED":
+        label, css_class = _READINESS_CELLS[readiness["answer"]]
+    elif state in _STATE_CELLS:
+        label, css_class = _STATE_CELLS[state]
+    else:
+        label = state.lower().replace("_", " ")
+        css_class = "warn" if state else ""
+    if node not in runs_on(service):
+        since_text = ""
+    elif is_problem(condition):
+        css_class = "bad"
+    return f'<span class="cell {css_class}">{escape(label)} <small>{since_text}</small></span>'
 
 
 def _readiness_texts(service: ServiceStatus) -> list[str]:

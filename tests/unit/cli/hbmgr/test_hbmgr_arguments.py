@@ -87,6 +87,17 @@ def test_service_named_twice_on_command_line_is_sent_to_daemon_once(root):
     assert seen == [["web", "db"]]
 
 
+@pytest.mark.parametrize("words", [("leave",), ("standby",), ("switch", "web")], ids=str)
+def test_planned_move_is_not_ordered_while_the_daemon_cannot_say_what_runs(root, words):
+    """An unknown list of services is not an empty one: their stops could not be checked."""
+    inbox = SimpleQueue()
+    with daemon(root, RequestHandler(inbox, Sources(lambda: None, None, None, None, None, None)).handle):
+        ended = hbmgr(root, *words)
+    assert ended.stderr == "hbmgr: nothing was stopped: the daemon is starting; try again\n"
+    assert ended.returncode == 8
+    assert inbox.empty()
+
+
 def test_unwritable_output_gives_one_line_error(root):
     """A full disk under a redirection gives no traceback."""
     with Path("/dev/full").open("w") as full:

@@ -44,7 +44,7 @@ def test_health_command_shows_the_verdict_and_the_worst_finding_first(
     document, code, line, monkeypatch, capsys
 ):
     """An older daemon has no verdict, so it is never OK."""
-    monkeypatch.setattr(monitoring, "query", lambda *_: {"status": document})
+    monkeypatch.setattr(monitoring, "query_status", lambda *_: document)
     assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
 
 
@@ -70,7 +70,7 @@ def test_health_is_critical_for_hung_daemon_and_unknown_when_permission_is_denie
     def fail(*_):
         raise error
 
-    monkeypatch.setattr(monitoring, "query", fail)
+    monkeypatch.setattr(monitoring, "query_status", fail)
     assert run(["health"]) == code
 
 

@@ -58,6 +58,7 @@ def browser():
 def site(tmp_path, monkeypatch, browser):
     site = Site(tmp_path)
     monkeypatch.setattr(command, "query", site.query)
+    monkeypatch.setattr("opensvc_hb.cli.hbmgr.asking.query", site.query)
     monkeypatch.setattr(command, "query_daemon", site.query)
     monkeypatch.setattr(command, "local_histories", lambda *_: site.cluster.histories("n1"))
     yield site
