@@ -125,8 +125,9 @@ class _ConfigActions:
         has_changed = file_change.change_file(self.loader, svcname, edit_text, self.dry_run)
         if has_changed and not self.dry_run:
             self._note_unknown_services(svcname)
-        for change_text in change_texts if self.dry_run else ():
-            self.loader.log(svcname).info(change_text)
+        if self.dry_run:
+            for change_text in change_texts:
+                self.loader.log(svcname).info(change_text)
 
     def _note_unknown_services(self, svcname: str) -> None:
         for notice in unknown_service_notices(self.loader, self.loader.read_config(svcname)):

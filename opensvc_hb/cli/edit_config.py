@@ -54,13 +54,13 @@ def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
     """Edit the file of one service."""
     # Raises HbError: there is no such service, the file cannot be read or replaced, or no editor is named.
     original_file = change.read_text(loader, svcname)
-    editor_cmd = editor_argv(os.environ)
+    editor_command = editor_argv(os.environ)
     if dry_run:
-        loader.log(svcname).info(f"exec {shlex.join([*editor_cmd, str(original_file.path)])}, on a copy")
+        loader.log(svcname).info(f"exec {shlex.join([*editor_command, str(original_file.path)])}, on a copy")
         return int(ExitCode.DONE)
     copy_path = _make_copy(loader, svcname, original_file)
     try:
-        return _edit_until_valid(loader, svcname, original_file, copy_path, editor_cmd)
+        return _edit_until_valid(loader, svcname, original_file, copy_path, editor_command)
     except BaseException:
         _abort_edit(copy_path, original_file.text)
         raise

@@ -16,7 +16,7 @@ def fold_table(table_text: str, screen_width: int) -> str:
     starts = [i for i, char in enumerate(dash_line) if char == "-" and (i == 0 or dash_line[i - 1] == " ")]
     if len(starts) < 3:
         return table_text
-    name_col = slice(starts[0], starts[1])
+    name_column = slice(starts[0], starts[1])
     spans: list[tuple[int, int]] = []
     fold_start = starts[1]
     for column_start, column_end in zip(starts[1:], [*starts[2:], max(map(len, lines))]):
@@ -24,7 +24,8 @@ def fold_table(table_text: str, screen_width: int) -> str:
             spans.append((fold_start, column_start))
             fold_start = column_start
     spans.append((fold_start, max(map(len, lines))))
-    table_blocks = [
-        "\n".join((line[name_col].ljust(starts[1]) + line[b:e]).rstrip() for line in lines) for b, e in spans
-    ]
+    table_blocks = []
+    for begin, end in spans:
+        rows = [line[name_column].ljust(starts[1]) + line[begin:end] for line in lines]
+        table_blocks.append("\n".join(row.rstrip() for row in rows))
     return "\n\n".join(table_blocks) + "\n"

@@ -59,7 +59,9 @@ def all_tables(driver_finder: DriverFinder) -> tuple[list[Table], list[str]]:
 
 def _driver_table(drivers: Sequence[type[Resource]]) -> Table:
     families = drivers[0].sections
-    type_names = [name for driver in drivers for name in driver.types]
+    type_names: list[str] = []
+    for driver in drivers:
+        type_names.extend(driver.types)
     headers = ", ".join(f"[{family}#N]" for family in families)
     header = f"{headers} type = {' or '.join(type_names)}" if type_names else headers
     type_keyword = selecting_keyword(drivers[0])

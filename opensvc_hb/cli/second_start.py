@@ -84,15 +84,16 @@ def risk_without_daemon(loader: Loader, svcname: str) -> str:
     from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest_state
 
     root = loader.root
-    svc = find_script_service(root, svcname) or read_declaration(loader.read_config(svcname))
-    peer_nodes = [] if svc is None else [node for node in svc.nodes if node != loader.node]
-    if svc is None or not peer_nodes or not (root.hb / "monitor").exists() or running_daemons():
+    service = find_script_service(root, svcname) or read_declaration(loader.read_config(svcname))
+    peer_nodes = [] if service is None else [node for node in service.nodes if node != loader.node]
+    if service is None or not peer_nodes or not (root.hb / "monitor").exists() or running_daemons():
         return ""
-    stored_state = read_newest_state(root.var / STORE_NAME, root.run / STORE_NAME).instances.get(svc.name)
+    stored_state = read_newest_state(root.var / STORE_NAME, root.run / STORE_NAME).instances.get(service.name)
     if stored_state is not None and stored_state.state is State.FROZEN_START and stored_state.lease_exempt:
         return ""
     who = " or ".join(peer_nodes)
     return (
         f"no daemon answers here: {who} may run it, or take it over, and it would run twice: systemctl start "
-        f"opensvc-hb, then hbmgr on {svc.name}; only if nobody runs it, and no daemon there would: --force"
+        f"opensvc-hb, then hbmgr on {service.name}; "
+        "only if nobody runs it, and no daemon there would: --force"
     )

@@ -191,8 +191,9 @@ class _SvcmgrCommand:
             scripted = ScriptService(self.loader.root, script_entry, self.loader.log(svcname))
             result = scripted.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_start)
             return min(result, int(ExitCode.FAILED))
-        load_svc = self.loader.running if self.line.action in ("stop", "shutdown") else self.loader.service
-        service = load_svc(svcname, self.cluster, self.line.has("force"))
+        is_stop = self.line.action in ("stop", "shutdown")
+        load_service = self.loader.running if is_stop else self.loader.service
+        service = load_service(svcname, self.cluster, self.line.has("force"))
         if service.of_group("hb") and not self.line.has("dry-run"):
             service_names.make_heartbeat_command(self.loader.root, svcname)
         if self._start_conflicts(service):

@@ -162,7 +162,10 @@ def split_names(text: str) -> tuple[str, ...]:
 def read_command_line(arguments: Sequence[str], option_specs: Sequence[OptionSpec] = OPTIONS) -> CommandLine:
     """Read arguments (without the command's own name)."""
     # Raises UsageError for an unknown option, or a missing or unexpected value.
-    by_spelling = {spelling: spec for spec in option_specs for spelling in spec.spellings}
+    by_spelling = {}
+    for option in option_specs:
+        for spelling in option.spellings:
+            by_spelling[spelling] = option
     options: dict[str, str] = {}
     option_values: list[tuple[str, str]] = []
     positionals: list[str] = []

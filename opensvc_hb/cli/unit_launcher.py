@@ -29,7 +29,9 @@ from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 
-START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # generous, because the agent enforces its own timeouts
+# These two are generous, because the agent enforces its own timeouts.
+START_LIMIT_S = 600.0
+STOP_LIMIT_S = 540.0
 READY_LIMIT_S = 60.0  # how long a start restarts the containers that exit
 EXIT_UP = 0
 EXIT_DOWN = 1

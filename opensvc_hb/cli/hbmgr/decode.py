@@ -122,8 +122,9 @@ def _find_slots(raw_bytes: bytes, key_path: Path, keyring: Optional[Keyring]) ->
 
 
 def _decode_own_format(captured: bytes, key_path: Path, keyring: Optional[Keyring]) -> DecodeResult:
-    slot_buf = captured[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if captured.startswith(SLOT_MAGIC) else captured
-    disk_slot = decode_slot(slot_buf, None)  # etcd stores a slot without its trailing zeros
+    has_slot_magic = captured.startswith(SLOT_MAGIC)
+    slot_buffer = captured[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if has_slot_magic else captured
+    disk_slot = decode_slot(slot_buffer, None)  # etcd stores a slot without its trailing zeros
     if isinstance(disk_slot, SlotBeat):
         captured = disk_slot.datagram
     clear_header = read_clear_header(captured)

@@ -40,8 +40,9 @@ UNKNOWN_DISK_LIMIT_S = 10.0
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
     drbd_resource = os.environ.get("DRBD_RESOURCE", "")
     if not drbd_resource and options.handler == "split-brain":
-        recovery_cmds = query(root, {"request": "replica"})["ways_out"]
-        print("\n".join(recovery_cmds) or "no disk of a service here has two copies that are apart for good")
+        recovery_commands = query(root, {"request": "replica"})["ways_out"]
+        recovery_text = "\n".join(recovery_commands)
+        print(recovery_text or "no disk of a service here has two copies that are apart for good")
         return ExitCode.DONE
     if not drbd_resource:
         raise WrongInvocation("replica: DRBD calls this, with the name of its resource in DRBD_RESOURCE")

@@ -92,7 +92,7 @@ def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> No
         procedure.report(f"ports that stay with other programs on {left}, or change at each start: {numbers}")
 
 
-def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> ExitCode:
+def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -> ExitCode:
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
     status = query_status(root)
@@ -108,14 +108,14 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
             _require_recent_peer(root, status, node)
     ports: list[Sequence[str]] = []
     for member in members:
-        ports += _check_target(root, status["node"], peer, status["services"][member]["service"], proc)
+        ports += _check_target(root, status["node"], peer, status["services"][member]["service"], procedure)
     if trip["group"][1:]:
-        proc.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
+        procedure.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
 
     def switch_to(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
         query(root, message, COMMAND_LIMIT_S)
-        _await_ports(ports, node, peer if node == source else source, proc)
+        _await_ports(ports, node, peer if node == source else source, procedure)
 
     def move_back() -> None:
         # Wait for the interrupted move to end, because the daemon carries on with it.
@@ -128,7 +128,7 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
         Step(f"move {name} from {source} to {peer}", lambda: switch_to(peer), move_back),
         Step(f"move it back to {source}", lambda: switch_to(source)),
     ]
-    proc.show_plan(steps)
+    procedure.show_plan(steps)
     if not is_confirmed:
         if not sys.stdin.isatty():
             raise WrongInvocation(f"drill: {name} is away for a moment, twice: --yes if that may be now")
@@ -136,12 +136,12 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
             return ExitCode.DONE
     drill_began_s = time.time()
     try:
-        proc.run_steps(steps)
+        procedure.run_steps(steps)
     except StepsFailed as error:
         error.args = (f"{error}\n{name} is {_states_text(_instance_states(root, name))}",)
         raise
-    proc.result.update(nodes=[source, peer, source])
-    _report_outages(root, name, drill_began_s, proc)
+    procedure.result.update(nodes=[source, peer, source])
+    _report_outages(root, name, drill_began_s, procedure)
     return ExitCode.DONE
 
 
@@ -174,7 +174,7 @@ def _report_outages(root: Root, name: str, drill_began_s: float, procedure: Proc
     procedure.report("\n".join(lines))
 
 
-def _check_target(root: Root, own_node: str, target: str, svcname: str, proc: Procedure) -> Ports:
+def _check_target(root: Root, own_node: str, target: str, svcname: str, procedure: Procedure) -> Ports:
     """Refuse a drill whose stop or start would fail; return the ports that answer."""
     check_stop(root, [svcname])
     comparison = compare_nodes(root)
@@ -183,15 +183,16 @@ def _check_target(root: Root, own_node: str, target: str, svcname: str, proc: Pr
     try:
         errors += client({"do": "service obstacles", "service": svcname})["errors"]
     except SetupRefused as refusal:
-        proc.report(f"{target} was not asked what a start there would lack, see hbmgr check there: {refusal}")
+        note = f"{target} was not asked what a start there would lack, see hbmgr check there: {refusal}"
+        procedure.report(note)
     if errors:
         raise SetupRefused(f"{target} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
     for name, _node, text in comparison["warnings"]:
         if name == svcname or "ports" not in comparison:
-            proc.report(f"warning: {name}: {text}")
+            procedure.report(f"warning: {name}: {text}")
     ports = [port for port in comparison.get("ports", {}).get(svcname, ()) if _answers(*port)]
     port_numbers = " ".join(number for number, _address in ports)
-    proc.report(f"TCP ports that must answer after each move: {port_numbers or 'none known'}")
+    procedure.report(f"TCP ports that must answer after each move: {port_numbers or 'none known'}")
     return ports
 
 

@@ -117,8 +117,9 @@ def device_lines(node_entries: Sequence[NodeDevices]) -> list[str]:
 def _help_text(agent_info: Description) -> str:
     """Return the help text of a fence agent's options, the required ones first."""
     lines = [f"{agent_info.name}: {agent_info.text}".rstrip(": "), ""]
-    options = [opt for opt in agent_info.parameters.values() if not opt.is_old and opt.name not in RESERVED]
-    for parameter in sorted(options, key=lambda opt: (not opt.is_required, opt.name)):
+    parameters = agent_info.parameters.values()
+    options = [option for option in parameters if not option.is_old and option.name not in RESERVED]
+    for parameter in sorted(options, key=lambda option: (not option.is_required, option.name)):
         parameter_notes = ["needed"] if parameter.is_required else []
         parameter_notes += ["one of " + ", ".join(parameter.choices)] if parameter.choices else []
         parameter_notes += [f"default {parameter.default}"] if parameter.default else []
@@ -148,18 +149,19 @@ def _configured_devices(root: Root) -> Sequence[Device]:
 def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:
     all_devices = _configured_devices(root)
     node = options.name.lower()
-    devs: Sequence[Device] = [device for device in all_devices if device.node == node]
-    if not devs:
+    devices: Sequence[Device] = [device for device in all_devices if device.node == node]
+    if not devices:
         nodes = ", ".join(sorted({device.node for device in all_devices})) or "none"
         raise NoFenceDevice(f"{node}: no [fence#N] section of {root.hb}/hb.conf powers it off (have {nodes})")
-    power_info = perform("check", devs)
+    power_info = perform("check", devices)
     fence_log = FenceLog(root.var)
     heard_at = partial(last_heard_at, root, node)
     if options.off:
-        power_info = _power_off(with_limits(devs, power_info.needs_s), fence_log, heard_at, power_info.is_on)
+        limited_devices = with_limits(devices, power_info.needs_s)
+        power_info = _power_off(limited_devices, fence_log, heard_at, power_info.is_on)
     else:
-        fence_log.record(devs, power_info, partial(is_still_heard, heard_at))
-    false_reports = fence_log.false_reports(devs)
+        fence_log.record(devices, power_info, partial(is_still_heard, heard_at))
+    false_reports = fence_log.false_reports(devices)
     if false_reports:
         power_info = replace(power_info, is_off=False, is_known=False, detail=false_reports)
     if options.format == "json":
@@ -168,7 +170,7 @@ def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:
     else:
         print(f"{node}: {power_info.detail}")
         if options.off and power_info.is_off:
-            _print_within_advice(devs, fence_log)
+            _print_within_advice(devices, fence_log)
     return ExitCode.DONE if (power_info.is_off if options.off else power_info.is_known) else ExitCode.FAILED
 
 

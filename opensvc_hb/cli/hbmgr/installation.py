@@ -117,7 +117,9 @@ class Installation:
         present_units = " ".join(unit for unit in (DAEMON, WEB, TIMER) if (units / unit).exists())
         if present_units and has_systemd(root):
             yield _tool_step(f"systemctl stop {present_units}")
-        later_files = [path for pattern in _LATER_FILES for path in units.glob(pattern)]
+        later_files: list[Path] = []
+        for pattern in _LATER_FILES:
+            later_files.extend(units.glob(pattern))
         yield from _file_steps(root, dict.fromkeys([*later_files, *self._replaceable, root.top / RECORD]))
 
     def _wanted_files(self, pip_record: Path) -> Iterator[tuple[Path, Content]]:
@@ -243,7 +245,9 @@ def _read(path: Path) -> Content:
 
 
 def _write(root: Root, contents: Mapping[Path, Content]) -> None:
-    for path, content in ((path, content) for path, content in contents.items() if _read(path) != content):
+    for path, content in contents.items():
+        if _read(path) == content:
+            continue
         path.parent.mkdir(parents=True, exist_ok=True)
         if isinstance(content, bytes):
             replace_file(path, content, 0o755 if content.startswith(b"#!") else 0o644)

@@ -114,7 +114,9 @@ class Procedure:
 def _handle_signals(handler: Callable[..., object]) -> Iterator[None]:
     """Handle the signals that would end the command; one that is ignored, as under nohup, stays so."""
     old_handlers = {signum: signal.getsignal(signum) for signum in _ABORT_SIGNALS}
-    for signum in (signum for signum in _ABORT_SIGNALS if old_handlers[signum] is not signal.SIG_IGN):
+    for signum in _ABORT_SIGNALS:
+        if old_handlers[signum] is signal.SIG_IGN:
+            continue
         signal.signal(signum, handler)
     try:
         yield

@@ -102,8 +102,8 @@ def simulated_text(run: dict[str, Any]) -> str:
     if bug["saved"]:
         lines.append(f"saved as a conversation: {bug['saved']}")
     nodes_option = f" --nodes {run['nodes']}" if run["nodes"] > 2 else ""
-    cmd = f"hbmgr simulate --faults {run['faults']} --seed {run['seed']} --steps {run['steps']}{nodes_option}"
-    lines.append(f"the same again: {cmd}")
+    command = f"hbmgr simulate --faults {run['faults']} --seed {run['seed']} --steps {run['steps']}"
+    lines.append(f"the same again: {command}{nodes_option}")
     return "\n".join([*lines, ""])
 
 

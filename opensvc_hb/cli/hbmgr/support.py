@@ -31,7 +31,8 @@ from opensvc_hb.node.log_permissions import read_file_tail
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.ini import read_tolerant
 
-FILE_BYTES_MAX, ANSWER_BYTES_MAX = 5 << 20, 256 << 20  # a longer file is cut to its end
+FILE_BYTES_MAX = 5 << 20  # a longer file is cut to its end
+ANSWER_BYTES_MAX = 256 << 20
 COMMAND_LIMIT_S = 30.0
 NODE_LIMIT_S = 600.0
 _OWN_COMMANDS = ("--version", "status --all", "status --format json", "links", "check --all", "agent")

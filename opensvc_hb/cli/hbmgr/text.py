@@ -318,7 +318,8 @@ def detail_texts(
         for resource in service.get("monitored", ())
         if resource["rule"]["id"] != RESOURCE_UP_RULE
     ]
-    details += [rel["text"] for rel in service.get("relations", ()) if shows_all or not rel["holds"]]
+    relations = service.get("relations", ())
+    details += [relation["text"] for relation in relations if shows_all or not relation["holds"]]
     action = own_instance.get("action")
     if action:
         details.append(_action_text(action))

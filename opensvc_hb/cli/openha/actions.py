@@ -220,20 +220,21 @@ class ActionRunner:
         self.console.print_error(f"{error_text}{hint}")
         return EXIT_FAILED
 
-    def _report_start_failure(self, action: Action, svc: ServiceView) -> int:
+    def _report_start_failure(self, action: Action, service: ServiceView) -> int:
         console = self.console
-        text = script_result(svc.detail)
-        check_failed = bool(svc.check_script) and svc.check_script != svc.script and svc.check_script in text
-        if svc.check_script and not check_failed:
-            console.info(f"Check script for service {svc.name} OK")
+        text = script_result(service.detail)
+        has_own_check = bool(service.check_script) and service.check_script != service.script
+        check_failed = has_own_check and service.check_script in text
+        if service.check_script and not check_failed:
+            console.info(f"Check script for service {service.name} OK")
         if text:
             console.error(text)
         if check_failed:
-            console.error(f"Service {svc.name} check script failed. State is now START_FAILED")
+            console.error(f"Service {service.name} check script failed. State is now START_FAILED")
         else:
-            console.error(f"failed to start {svc.name}. State is now start-failed")
+            console.error(f"failed to start {service.name}. State is now start-failed")
         if action is Action.FREEZE_START:
-            console.show(f"Warning: error in starting service {svc.name}")
+            console.show(f"Warning: error in starting service {service.name}")
         return EXIT_FAILED
 
     def _report_rollback(self, action: Action, target: ServiceSnapshot, current_view: ServiceView) -> int:

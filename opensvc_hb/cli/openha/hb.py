@@ -46,7 +46,8 @@ class HbCommand(Command):
         link = LinkArgs(**{_FIELD_BY_FLAG[name]: value for name, value in options if name in _FIELD_BY_FLAG})
         if mode_flags[0] == "-s":
             return self._show_links()
-        verb, past_tense = ("add", "added") if mode_flags[0] == "-a" else ("remove", "removed")
+        verb = "add" if mode_flags[0] == "-a" else "remove"
+        past_tense = "added" if verb == "add" else "removed"
         failure_text = f"heartbeat {verb} failed."
         try:
             if verb == "add":

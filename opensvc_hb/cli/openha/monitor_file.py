@@ -118,12 +118,13 @@ def _link_columns(args: LinkArgs, nodes: Sequence[str], machine: Machine) -> tup
     if node not in nodes:
         raise LinkRefused("node", f"Node {args.node} not found in EZ_NODES configuration file.")
     kind = _parse_type(args.type)
-    addr_cols = _slot_columns(kind, args, machine) if kind.is_slot else _network_columns(kind, args, machine)
+    read_columns = _slot_columns if kind.is_slot else _network_columns
+    address_columns = read_columns(kind, args, machine)
     timeout = args.timeout or ""
     if not timeout.isdigit() or not TIMEOUT_MIN_S <= int(timeout) <= TIMEOUT_MAX_S:
         message = f"BAD timeout value. Must be between {TIMEOUT_MIN_S} and {TIMEOUT_MAX_S} seconds."
         raise LinkRefused("timeout", message)
-    return (node, kind.value, *addr_cols, timeout)
+    return (node, kind.value, *address_columns, timeout)
 
 
 def _parse_type(text: Optional[str]) -> LinkType:

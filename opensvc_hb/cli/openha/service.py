@@ -41,7 +41,8 @@ class ServiceCommand(Command):
     add: Callable[..., None] = services_file.add_service  # adds a line to the services file
 
     def run(self, argv: Sequence[str]) -> int:
-        option, option_args = (argv[0], argv[1:]) if argv else ("", ())
+        option = argv[0] if argv else ""
+        option_args = argv[1:]
         if option == "-s" and (not option_args or list(option_args) == ["-c"]):
             return self._show(columns=bool(option_args))
         if option == "-i" and len(option_args) == 1:

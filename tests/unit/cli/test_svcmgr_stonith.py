@@ -88,7 +88,9 @@ def command(site):
 def test_stonith_powers_off_node_only_if_it_sends_no_heartbeats(site, command):
     """Neither one that is heard, nor one of which a daemon that is not there could tell."""
     asked = site.top / "asked"
-    assert run(site, "--cluster")[0] == 0
+    code, said = run(site, "--cluster")
+    assert code == 0
+    assert "it is unknown whether a node is silent" in said[-1]
     silent(site, "alive")
     assert run(site, "--cluster")[0] == 0
     assert not asked.exists()

@@ -109,11 +109,12 @@ class _ConfigChecker:
         hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
         self._notes += [*self._warnings, *self._caveats]
         links = len(cluster_files.links) if cluster_files else 0
-        svc_count = len(declarations.services)
+        service_count = len(declarations.services)
+        plural = "" if service_count == 1 else "s"
         return CheckFindings(
             errors=tuple(self._errors),
             notes=tuple(self._notes),
-            summary=f"{self._node} with {links} links and {svc_count} service{'' if svc_count == 1 else 's'}",
+            summary=f"{self._node} with {links} links and {service_count} service{plural}",
             obstacles=tuple(self._obstacles),
             forecast=self._failure_forecast,
             services={declaration.name: declaration.svcname for declaration in declarations.services},
@@ -152,7 +153,8 @@ class _ConfigChecker:
         if not self._check_machine:
             return
         self._notes += machine_pause_notes(config)
-        self._notes += slow_stops(self._root, config, {svc.svcname: svc.holds for svc in services})
+        holdings = {service.svcname: service.holds for service in services}
+        self._notes += slow_stops(self._root, config, holdings)
         self._notes += timeout_notes(self._root, config)
         self._notes += last_moves(self._root, config.services)
         watchdog_device = watchdog_device_in_use(files.settings)
@@ -192,9 +194,9 @@ class _ConfigChecker:
         fence_devices = (*settings.fences, *(devices_of(self._node, (), services) if is_embedded else ()))
         remote = first_level_devices([fence for fence in fence_devices if fence.node != self._node])
         for fence in fence_devices:
-            errs = config_errors(fence)
-            self._obstacles += [line for line in errs if line not in self._errors]
-            test = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errs else None
+            errors = config_errors(fence)
+            self._obstacles += [line for line in errors if line not in self._errors]
+            test = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errors else None
             if test is not None and test.text:
                 report_lines = self._obstacles if test.is_bad else self._notes
                 report_lines.append(f"{fence.location}: {fence.section}: {test.text}")
@@ -219,7 +221,8 @@ class _ConfigChecker:
         self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
         self._obstacles += [warn.line for warn in openha_warnings(self._root, running_daemons(), has_daemon)]
-        for name in (path.stem for path in self._root.var.glob("hb/adding/*.plan")):
+        for plan_path in self._root.var.glob("hb/adding/*.plan"):
+            name = plan_path.stem
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
 
     def _add_daemon_findings(self) -> None:
@@ -275,7 +278,9 @@ def relation_warnings(config: Config) -> Iterator[str]:
     """Yield a warning for each relation that keeps a service down if a node dies."""
     for name, relations in config.relations.of.items():
         nodes = set(config.services[name].nodes)
-        for kind, other, pin in (relation for relation in relations if relation.other in config.services):
+        for kind, other, pin in relations:
+            if other not in config.services:
+                continue
             other_nodes = {pin} if pin else set(config.services[other].nodes)
             if kind is RelationKind.APART and len(nodes) == 2 and other_nodes & nodes:
                 yield f"{name}: it stays down if only the node of {other} is left: see soft_anti_affinity"
@@ -285,11 +290,12 @@ def relation_warnings(config: Config) -> Iterator[str]:
                 yield f"{name}: it stays down if {min(other_nodes)} dies, because it needs {other} there"
 
 
-def unfenced_nodes(root: Root, settings: Settings, cfg: Config) -> list[str]:
+def unfenced_nodes(root: Root, settings: Settings, config: Config) -> list[str]:
     """Report nodes without a fence device in hb.conf, if others have one and no other guard exists."""
     fenced_nodes = {fence.node for fence in settings.fences}
-    unfenced = " and ".join(node for node in cfg.nodes if node not in fenced_nodes)
-    if not fenced_nodes or not unfenced or cfg.lease_links or any(s.fences for s in cfg.services.values()):
+    unfenced = " and ".join(node for node in config.nodes if node not in fenced_nodes)
+    has_service_fences = any(service.fences for service in config.services.values())
+    if not fenced_nodes or not unfenced or config.lease_links or has_service_fences:
         return []
     covered = " and ".join(sorted(fenced_nodes))
     return [f"{root.hb}/hb.conf: no [fence#N] switches {unfenced} off, only {covered}: each node needs one"]
@@ -318,8 +324,11 @@ def stop_obstacle_warnings(root: Root, node: str, services: Sequence[Declaration
     from opensvc_hb.agent.adapters.script_services import find_script_service
 
     adapter = NodeAdapter(root, node)
-    for svc in (svc for svc in services if find_script_service(root, svc.svcname) is None):
-        yield from (f"{svc.svcname}: it cannot move: {it}" for it in adapter.stop_obstacles(svc.svcname, 2.0))
+    for service in services:
+        if find_script_service(root, service.svcname) is not None:
+            continue
+        obstacles = adapter.stop_obstacles(service.svcname, 2.0)
+        yield from (f"{service.svcname}: it cannot move: {obstacle}" for obstacle in obstacles)
 
 
 def local_declarations(root: Root, node: str) -> Declarations:

@@ -78,10 +78,10 @@ def check_lease(
     return LeaseCheck(True, f"the slots of all nodes were read; {ages}")
 
 
-def _slot_problem(cfg: Config, keyring: Keyring, disk_access: Access, link: Link, is_ours: bool) -> str:
+def _slot_problem(config: Config, keyring: Keyring, disk_access: Access, link: Link, is_ours: bool) -> str:
     """Return why a slot cannot serve as a lease, "" if it can; raises OSError if it is unreachable."""
     make_carrier = {**CARRIERS, **etcd_carriers(disk_access)}[link.type]
-    link_io = make_carrier(link, keyring.cluster_tag, carrier_format(link, cfg.protocol, cfg.links))
+    link_io = make_carrier(link, keyring.cluster_tag, carrier_format(link, config.protocol, config.links))
     assert isinstance(link_io, SlotCarrier), "a lease is in a slot"
     try:
         link_io.open(LinkRole.LISTENER)
@@ -91,7 +91,8 @@ def _slot_problem(cfg: Config, keyring: Keyring, disk_access: Access, link: Link
     finally:
         link_io.close()
     if is_ours and link.type.is_disk:
-        reason = write_veto_reason(link, cfg.links, cfg.node, cfg.protocol) or _read_only_text(link.device)
+        veto = write_veto_reason(link, config.links, config.node, config.protocol)
+        reason = veto or _read_only_text(link.device)
         if reason:
             raise OSError(reason)
     slot_watch = SlotWatch(LeaseSeal(keyring, link.node, link_tag(link.id)), keyring.cluster_tag, floor=0)

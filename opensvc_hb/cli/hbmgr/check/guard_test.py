@@ -36,12 +36,12 @@ GuardTestRun = tuple[GuardStep, GuardResult, float]
 
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
     requested_names = None if options.services is None else service_names(options)
-    ctx = read_context(root, node_name(), requested_names)
+    context = read_context(root, node_name(), requested_names)
     is_json = options.format == "json"
-    if not is_json and ctx.heading:
-        print_text(ctx.heading, sys.stdout)
+    if not is_json and context.heading:
+        print_text(context.heading, sys.stdout)
     checks: list[GuardTestRun] = []
-    for guard in guard_steps(ctx):
+    for guard in guard_steps(context):
         with _show_progress(guard, not is_json):
             check_began_at = time.monotonic()
             outcome = guard.check()
@@ -49,9 +49,10 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
             checks.append((guard, outcome, took_s))
         if not is_json:  # a device may take a minute, so print each result at once
             print(sanitize("\n".join(result_lines(*checks[-1], line_width(sys.stdout)))), flush=True)
-    all_pass = ctx.is_guarded and all(outcome.verdict is not GuardVerdict.FAILS for _, outcome, _ in checks)
+    none_fails = all(outcome.verdict is not GuardVerdict.FAILS for _, outcome, _ in checks)
+    all_pass = context.is_guarded and none_fails
     if is_json:
-        document = {"ok": all_pass, "node": ctx.node, "text": ctx.heading}
+        document = {"ok": all_pass, "node": context.node, "text": context.heading}
         print_json({**document, "guards": [as_json(*test_run) for test_run in checks]})
     return ExitCode.DONE if all_pass else ExitCode.FAILED
 

@@ -18,9 +18,10 @@ _FIRST_DEVICE_NAMES = ("/dev/watchdog", "/dev/watchdog0")  # two names of one de
 Holder = tuple[int, str]  # pid and name of a process
 
 
-def process_using(dev: str) -> Optional[Holder]:
+def process_using(device: str) -> Optional[Holder]:
     """Return the process that has a device open; None if no such process is visible to this user."""
-    device_paths = _FIRST_DEVICE_NAMES if dev in _FIRST_DEVICE_NAMES else (dev, os.path.realpath(dev))
+    is_first_device = device in _FIRST_DEVICE_NAMES
+    device_paths = _FIRST_DEVICE_NAMES if is_first_device else (device, os.path.realpath(device))
     for process in list_processes().values():
         if any(name in device_paths for _, name in open_files(process.pid)):
             is_guardian = ARGV_TAG.encode() in bytes_of(f"/proc/{process.pid}/cmdline")

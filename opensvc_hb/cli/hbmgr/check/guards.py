@@ -114,7 +114,9 @@ def read_context(root: Root, node: str, requested_names: Optional[Sequence[str]]
     config = compose_config(node, files, local_declarations(root, node).services)
     services = [service for service in config.services.values() if len(service.nodes) > 1]
     if requested_names is not None:
-        all_names = {name for service in config.services.values() for name in (service.name, service.svcname)}
+        all_names: set[str] = set()
+        for service in config.services.values():
+            all_names.update((service.name, service.svcname))
         unknown_names = [name for name in requested_names if name not in all_names]
         if unknown_names:
             known_names = ", ".join(sorted(config.services)) or "none"
@@ -129,27 +131,31 @@ def guard_steps(context: GuardContext) -> list[GuardStep]:
     if len(context.config.nodes) < 2:
         return []
     step_builders = (_daemon_steps, _lease_steps, _device_steps, _script_steps, _disk_steps, _watchdog_steps)
-    return [step for make_steps in step_builders for step in make_steps(context)]
+    steps: list[GuardStep] = []
+    for make_steps in step_builders:
+        steps += make_steps(context)
+    return steps
 
 
 def _failed_result(text: str, *next_steps: str, took_s: Optional[float] = None) -> GuardResult:
     return GuardResult(GuardVerdict.FAILS, text, next_steps, took_s)
 
 
-def _unconfigured_step(ctx: GuardContext, kind: str, name: str, hint: str) -> list[GuardStep]:
+def _unconfigured_step(context: GuardContext, kind: str, name: str, hint: str) -> list[GuardStep]:
     """Return the step of a guard that is missing; if all are missing, the heading says so once."""
-    return [GuardStep(kind, name, partial(GuardResult, GuardVerdict.ABSENT, hint))] if ctx.is_guarded else []
+    step = GuardStep(kind, name, partial(GuardResult, GuardVerdict.ABSENT, hint))
+    return [step] if context.is_guarded else []
 
 
-def _watchdog_steps(ctx: GuardContext) -> list[GuardStep]:
-    device = watchdog_device_in_use(ctx.files.settings)
-    timeout_s = ctx.config.longest_timeout_s
+def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
+    device = watchdog_device_in_use(context.files.settings)
+    timeout_s = context.config.longest_timeout_s
     if not device:
-        return _unconfigured_step(ctx, "watchdog", "watchdog", "see watchdog in docs/lease.md")
+        return _unconfigured_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
     def run_check() -> GuardResult:
-        runs_services = ctx.runs_shared_service
-        has_passed, text, next_steps = check_watchdog(device, timeout_s, ctx.root, runs_here=runs_services)
+        runs_here = context.runs_shared_service
+        has_passed, text, next_steps = check_watchdog(device, timeout_s, context.root, runs_here=runs_here)
         return GuardResult(GuardVerdict.PASSES if has_passed else GuardVerdict.FAILS, text, next_steps)
 
     return [GuardStep("watchdog", "watchdog", run_check)]
@@ -203,17 +209,19 @@ def _run_with_timeout(limit_s: float, run_check: Callable[[], LeaseCheck]) -> Gu
 # -- devices that power the other node off -------------------------------------------------------
 
 
-def _device_steps(ctx: GuardContext) -> list[GuardStep]:
+def _device_steps(context: GuardContext) -> list[GuardStep]:
     """Return a test step for each fence device of the other nodes, by node and fencing level."""
-    services = ctx.config.services.values()
-    devices = devices_of(ctx.node, ctx.files.settings.fences, services)
+    services = context.config.services.values()
+    devices = devices_of(context.node, context.files.settings.fences, services)
     if not devices:
-        return _unconfigured_step(ctx, "device", "device that powers off", "see [fence#N] in docs/fencing.md")
+        hint = "see [fence#N] in docs/fencing.md"
+        return _unconfigured_step(context, "device", "device that powers off", hint)
     first_level = first_level_devices(devices)
-    return [
-        GuardStep("device", dev.name, partial(_check_device, ctx, dev, dev in first_level), _limit_s(dev))
-        for dev in sorted(devices, key=lambda dev: (dev.node, dev.level))
-    ]
+    steps = []
+    for device in sorted(devices, key=lambda device: (device.node, device.level)):
+        check = partial(_check_device, context, device, device in first_level)
+        steps.append(GuardStep("device", device.name, check, _limit_s(device)))
+    return steps
 
 
 def _limit_s(device: Device) -> float:
@@ -221,7 +229,7 @@ def _limit_s(device: Device) -> float:
     return 0.0 if device.command else device.within_s
 
 
-def _check_device(ctx: GuardContext, device: Device, is_1st_level: bool) -> GuardResult:
+def _check_device(context: GuardContext, device: Device, is_first_level: bool) -> GuardResult:
     """Ask a device whether its node is on, as `hbmgr fence test` does."""
     power_info = perform("check", [device])
     took_s = power_info.took_s
@@ -233,12 +241,14 @@ def _check_device(ctx: GuardContext, device: Device, is_1st_level: bool) -> Guar
     if not power_info.is_known:
         location = device.location if device.line else f"[stonith#N] in the file of {device.path}"
         return _failed_result(text, f"see {location}", f"hbmgr fence test {node}", took_s=took_s)
-    fence_log = FenceLog(ctx.root.var)
-    fence_log.record([device], power_info, partial(is_still_heard, partial(last_heard_at, ctx.root, node)))
+    fence_log = FenceLog(context.root.var)
+    read_heard_at = partial(last_heard_at, context.root, node)
+    fence_log.record([device], power_info, partial(is_still_heard, read_heard_at))
     if fence_log.fault(device):
         return _failed_result(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
     text = "the command is there" if device.command else text
-    test_warning = fence_log.warning(device, ctx.config) if is_1st_level else DeviceWarning("", is_bad=False)
+    no_warning = DeviceWarning("", is_bad=False)
+    test_warning = fence_log.warning(device, context.config) if is_first_level else no_warning
     if test_warning.is_bad:
         return _failed_result(test_warning.text, took_s=took_s)
     # We suggest no command here, because an operator might run it and power the node off.

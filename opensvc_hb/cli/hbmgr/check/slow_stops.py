@@ -26,9 +26,12 @@ _TIME_SHARE = ABORT_SHARE - STOP_SHARE  # the fraction of the timeout left for a
 def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holding]]) -> list[str]:
     """Return a line for each running service whose stop is so slow that this node would be reset."""
     # A service that was never stopped here is omitted, because its stop time is unknown.
-    svcs = [service for service in config.services.values() if is_started(root, service.svcname)]
-    up_rids = running_resources(str(root.run)) if svcs else {}
-    unseen = {s.name: _hidden_work(holdings.get(s.svcname, ()), up_rids.get(s.svcname, set())) for s in svcs}
+    services = [service for service in config.services.values() if is_started(root, service.svcname)]
+    up_rids = running_resources(str(root.run)) if services else {}
+    unseen = {}
+    for service in services:
+        svcname = service.svcname
+        unseen[service.name] = _hidden_work(holdings.get(svcname, ()), up_rids.get(svcname, set()))
     longest_stop_s = longest_stops(root) if any(unseen.values()) else {}
     stop_limit_s = _TIME_SHARE * config.longest_timeout_s
     return [

@@ -55,7 +55,10 @@ def _service_verdicts(findings: CheckFindings, problems: Sequence[str]) -> dict[
     """Return for each service the guards that protect it, or a note that it must be fixed."""
     if findings.forecast is None:
         return {}
-    verdicts = {name: group.protection for group in findings.forecast.guards for name in group.services}
+    verdicts = {}
+    for group in findings.forecast.guards:
+        for name in group.services:
+            verdicts[name] = group.protection
     for line in problems:
         service_name = line.partition(":")[0]
         path = PurePath(service_name)

@@ -54,8 +54,8 @@ def _run_migrate(options: argparse.Namespace, root: Root) -> ExitCode:
     try:
         steps = migrate_to_openha(migration) if options.back else migrate_from_openha(migration)
     except KeyboardInterrupt:
-        cmd = f"{migration.command}{' --back' if options.back else ''}"
-        raise MigrateFailed(f"interrupted: the services run on. To go on where this was: {cmd}") from None
+        command = f"{migration.command}{' --back' if options.back else ''}"
+        raise MigrateFailed(f"interrupted: the services run on. To go on where this was: {command}") from None
     if is_json:
         print_json({"ok": True, "done": finished_steps, "next": list(steps)})
     else:

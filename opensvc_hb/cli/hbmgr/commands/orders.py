@@ -59,5 +59,6 @@ def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Opt
     from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
 
     status = query_daemon(node_root, {"request": "status"}).get("status")
-    for line in downtime_warnings(status, options.command, services) if status else ():
-        print_text(line, sys.stderr)
+    if status:
+        for line in downtime_warnings(status, options.command, services):
+            print_text(line, sys.stderr)

@@ -102,7 +102,10 @@ def _print_moves(journal: Path, names: Sequence[str]) -> bool:
     from opensvc_hb.cli.hbmgr.history.origin import local_histories
 
     by_name = local_histories(journal)
-    lines = [line for name in names if name in by_name for line in history_lines(by_name[name], SHOWN_COUNT)]
+    lines = []
+    for name in names:
+        if name in by_name:
+            lines.extend(history_lines(by_name[name], SHOWN_COUNT))
     if lines:
         print(*lines, "", f"the last one, step by step: hbmgr events {names[0]} --explain", sep="\n")
         print(f"all that was decided: hbmgr events {names[0]} --all")

@@ -47,14 +47,16 @@ def read_journals(
         entries[-1].node: entries for entries in (*peer_logs, *map(read_entries, other_journals)) if entries
     }
     missing_journals: list[str] = []
-    for node, peer in status["peers"].items() if status is not None and not other_journals else ():
-        if peer["liveness"] not in ("alive", "one-way"):
-            missing_journals.append(f"{node} is not heard: its last entries join the story when it is back")
-        elif node not in entries_by_node:
-            missing_journals.append(
-                f"{node} has not sent its journal: upgrade opensvc-hb there, or copy "
-                "/var/log/opensvc/hb.journal from there and name the copy: --journal FILE"
-            )
+    if status is not None and not other_journals:
+        for node, peer in status["peers"].items():
+            if peer["liveness"] not in ("alive", "one-way"):
+                note = f"{node} is not heard: its last entries join the story when it is back"
+                missing_journals.append(note)
+            elif node not in entries_by_node:
+                missing_journals.append(
+                    f"{node} has not sent its journal: upgrade opensvc-hb there, or copy "
+                    "/var/log/opensvc/hb.journal from there and name the copy: --journal FILE"
+                )
     return Journals([own_entries, *entries_by_node.values()], missing_journals)
 
 

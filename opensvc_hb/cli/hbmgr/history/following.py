@@ -61,7 +61,8 @@ class JournalFollower:
                 return records
             if self._journal_file is not None:
                 self._journal_file.close()
-            self._partial_line, self._journal_file = b"", self._open_journal()
+            self._journal_file = self._open_journal()
+            self._partial_line = b""
             if self._journal_file is None:
                 return records
 

@@ -54,14 +54,14 @@ def away_text(outage: Outage, now_s: float) -> str:
     return f"{duration_text(min_s)} to {duration_text(max_s)}" if min_s else ""
 
 
-def history_lines(history: History, count: int, tz: Optional[tzinfo] = None) -> list[str]:
+def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -> list[str]:
     """Return the last lines of a service's history, within 80 columns."""
-    rows = sorted(_history_rows(history, tz), key=lambda row: row.at_s)[-count:]
+    rows = sorted(_history_rows(history, zone), key=lambda row: row.at_s)[-count:]
     route_width = max((len(row.route) for row in rows), default=0)
     away_width = max((len(row.away) for row in rows), default=0)
     lines = []
     for row in rows:
-        moment = local_moment(row.at_s, tz)
+        moment = local_moment(row.at_s, zone)
         head = f"{moment:%Y-%m-%d %H:%M:%S}  {row.route:<{route_width}}  {row.away:>{away_width}}  "
         free_width = MAX_COLS - len(head)
         if row.is_unabridged or free_width < _MIN_TEXT_WIDTH:
@@ -72,7 +72,7 @@ def history_lines(history: History, count: int, tz: Optional[tzinfo] = None) -> 
     return lines
 
 
-def _history_rows(history: History, tz: Optional[tzinfo]) -> Iterator[_Row]:
+def _history_rows(history: History, zone: Optional[tzinfo]) -> Iterator[_Row]:
     for at_s, node in history.split_brains:
         yield _Row(at_s, node, "beside", "it was up on another node, too")
     if history.runs:
@@ -81,13 +81,13 @@ def _history_rows(history: History, tz: Optional[tzinfo]) -> Iterator[_Row]:
         saw_start = first_run.begin.earliest_s == first_run.begin.latest_s
         yield _Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already")
     for outage in history.outages:
-        yield from _outage_rows(outage, tz)
+        yield from _outage_rows(outage, zone)
 
 
-def _outage_rows(outage: Outage, tz: Optional[tzinfo]) -> Iterator[_Row]:
+def _outage_rows(outage: Outage, zone: Optional[tzinfo]) -> Iterator[_Row]:
     for failure in outage.failures:
         yield _Row(failure.at_s, failure.node, failure.state, failure.why, is_unabridged=True)
-    text = cause_text(outage, tz)
+    text = cause_text(outage, zone)
     if outage.end is not None:
         route = outage.source if outage.source == outage.target else f"{outage.source} -> {outage.target}"
         duration = away_text(outage, 0.0)

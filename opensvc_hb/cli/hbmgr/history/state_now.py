@@ -34,11 +34,12 @@ def current_state_lines(
         return []
     name = next(name for name in names if name in status["services"])
     findings = [finding for finding in findings_of(status) if finding["service"] == name]
-    svc_status: NodeStatus = escape_document(
+    service_status: NodeStatus = escape_document(
         {**status, "services": {name: status["services"][name]}, "findings": findings}
     )
-    my_node = svc_status["node"]
+    my_node = service_status["node"]
     text = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != my_node))
-    details = alarm_lines(svc_status, colours) or services_lines(svc_status)[2:]  # skip the lines of states
+    alarms = alarm_lines(service_status, colours)
+    details = alarms or services_lines(service_status)[2:]  # skip the lines of states
     lines = [f"now: {name} is {text}", *details, ""]
     return [*lines, "before that"] if move_story is not None else lines

@@ -133,11 +133,12 @@ class _StoryBuilder:
         steps = [TimelineStep(entry.at_s, entry.record.node, self._step_text(entry)) for entry in records]
         if node_lost and self._outage.begin.is_exact:
             steps.insert(0, TimelineStep(self._down_at_s, self._outage.target, f"last beat of {source_node}"))
-        for timed_record in self._later_records if node_lost else ():
-            record = timed_record.record
-            is_source_start = record.node == source_node and record.facts.after in (BOOTED, RESTARTED)
-            if is_source_start or (record.facts.node == source_node and record.facts.after == HEARD):
-                return [*steps, TimelineStep(timed_record.at_s, record.node, _record_text(record))]
+        if node_lost:
+            for timed_record in self._later_records:
+                record = timed_record.record
+                is_source_start = record.node == source_node and record.facts.after in (BOOTED, RESTARTED)
+                if is_source_start or (record.facts.node == source_node and record.facts.after == HEARD):
+                    return [*steps, TimelineStep(timed_record.at_s, record.node, _record_text(record))]
         return steps
 
     def _step_text(self, timed_record: TimedRecord) -> str:

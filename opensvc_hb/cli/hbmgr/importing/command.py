@@ -105,10 +105,10 @@ def unfreeze(root: Root, ask_daemon: QueryDaemon, is_json: bool) -> ExitCode:
     return ExitCode.DONE
 
 
-def give_order(ask_daemon: QueryDaemon, verb: str, svcs: list[str], reason: str) -> str:
+def give_order(ask_daemon: QueryDaemon, verb: str, services: list[str], reason: str) -> str:
     """Give the daemon a command; return its refusal, "" on success."""
-    order_request = {"request": "command", "verb": verb, "services": svcs, "force": False, "reason": reason}
-    answer = ask_daemon(order_request)
+    order = {"request": "command", "verb": verb, "services": services, "force": False, "reason": reason}
+    answer = ask_daemon(order)
     return "" if answer.get("ok") else str(answer.get("error") or answer.get("text") or "the daemon refused")
 
 

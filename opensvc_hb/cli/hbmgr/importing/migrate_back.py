@@ -208,6 +208,7 @@ def _unfreeze_services(
             job.report(f"{name}: unfrozen here")
         else:
             peer = other_node(job, status, name)
-            cmd = f"{job.source.service_command} -A {name} unfreeze"
-            manual_steps.append(f"{name} is frozen here, and not heard to run on {peer}: look, then {cmd}")
+            command = f"{job.source.service_command} -A {name} unfreeze"
+            step = f"{name} is frozen here, and not heard to run on {peer}: look, then {command}"
+            manual_steps.append(step)
     return tuple(manual_steps)

@@ -68,26 +68,26 @@ class ImportPlan:
 
 def make_plan(source: OpenHaSetup, root: Root, node: str, openha_runs: bool = False) -> ImportPlan:
     """Return what importing an installation on this node would do."""
-    import_draft = ImportDraft(source, root, node, openha_runs, list(source.errors), list(source.notes))
-    _check_other_installations(source, root, import_draft)
+    draft = ImportDraft(source, root, node, openha_runs, list(source.errors), list(source.notes))
+    _check_other_installations(source, root, draft)
     bytes_by_name = {
-        "nodes": convert_file(source.nodes, convert.convert_node_line, import_draft),
-        "monitor": convert_file(source.monitor, convert.convert_monitor_line, import_draft),
-        "services": convert_file(source.services, convert.convert_service_line, import_draft, required=False),
-        "hb.conf": convert.with_both_protocols(read_or_report(root.hb / "hb.conf", import_draft) or b""),
+        "nodes": convert_file(source.nodes, convert.convert_node_line, draft),
+        "monitor": convert_file(source.monitor, convert.convert_monitor_line, draft),
+        "services": convert_file(source.services, convert.convert_service_line, draft, required=False),
+        "hb.conf": convert.with_both_protocols(read_or_report(root.hb / "hb.conf", draft) or b""),
     }
-    service_lines = _validate_files(import_draft, bytes_by_name)
+    service_lines = _validate_files(draft, bytes_by_name)
     svcnames = {service.name: service.svcname for service in EmbeddedAgent(root, node).declare().services}
-    svcs = tuple(planned_service(import_draft, line, svcnames) for line in service_lines)
-    _check_scripts(source, service_lines, import_draft)
-    _note_tunables(source, import_draft)
+    services = tuple(planned_service(draft, line, svcnames) for line in service_lines)
+    _check_scripts(source, service_lines, draft)
+    _note_tunables(source, draft)
     files = tuple(
-        PlannedFile(root.hb / name, data_bytes, read_or_report(root.hb / name, import_draft))
+        PlannedFile(root.hb / name, data_bytes, read_or_report(root.hb / name, draft))
         for name, data_bytes in bytes_by_name.items()
         if data_bytes is not None
     )
     programs = directories_of_programs(source, root)
-    return ImportPlan(source, files, svcs, programs, tuple(import_draft.notes), tuple(import_draft.errors))
+    return ImportPlan(source, files, services, programs, tuple(draft.notes), tuple(draft.errors))
 
 
 def directories_of_programs(openha: OpenHaSetup, root: Root) -> tuple[Path, ...]:
@@ -110,7 +110,7 @@ def _check_scripts(openha: OpenHaSetup, service_lines: Sequence[ServiceLine], dr
         draft.note(openha.services, line_number, message)
 
 
-def _check_other_installations(openha: OpenHaSetup, root: Root, import_draft: ImportDraft) -> None:
+def _check_other_installations(openha: OpenHaSetup, root: Root, draft: ImportDraft) -> None:
     """Report other OpenHA installations; it is an error if one ran more recently than this one."""
     for other_setup in usual_sources(root):
         if other_setup.monitor == openha.monitor or not other_setup.monitor.exists():
@@ -123,10 +123,10 @@ def _check_other_installations(openha: OpenHaSetup, root: Root, import_draft: Im
                 f"and that of another OpenHA, in {other_setup.states}, of {date_text(other_mtime)}: "
                 f"that one ran: hbmgr import {other_setup.directory}"
             )
-            import_draft.error(openha.states, 0, "", message)
+            draft.error(openha.states, 0, "", message)
         else:
             message = f"another OpenHA lies here, not read: {openha.monitor.parent} is; name what ran"
-            import_draft.note(other_setup.monitor.parent, 0, message)
+            draft.note(other_setup.monitor.parent, 0, message)
 
 
 def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]]) -> tuple[ServiceLine, ...]:
@@ -193,7 +193,7 @@ def _validate_services(
             draft.error(openha.services, line.line, "primary, secondary", message)
 
 
-def _note_tunables(openha: OpenHaSetup, import_draft: ImportDraft) -> None:
+def _note_tunables(openha: OpenHaSetup, draft: ImportDraft) -> None:
     """Report the effect of each tunable."""
     tunable_effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
@@ -203,4 +203,4 @@ def _note_tunables(openha: OpenHaSetup, import_draft: ImportDraft) -> None:
     }
     for name, tunable in openha.tunables.items():
         if name in tunable_effects and openha.tunables_path is not None:
-            import_draft.note(openha.tunables_path, tunable.line, f"{name} {tunable_effects[name]}")
+            draft.note(openha.tunables_path, tunable.line, f"{name} {tunable_effects[name]}")

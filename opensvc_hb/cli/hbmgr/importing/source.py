@@ -186,9 +186,8 @@ def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationErr
         if assignment:
             tunables.update({name: Tunable(value, line_number) for name, value in assignment.items()})
         elif _PATH_VARIABLE_PATTERN.search(line):
-            message = (
-                f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
-            )
+            advice = "write NAME=VALUE, without $, ` or commands, and import again"
+            message = f"{line!r} is not understood: {advice}"
             errors.append(ConfigurationError(str(path), line_number, "", message))
         else:
             notes.append(f"{path}:{line_number}: {line!r} is not read: it names no file of OpenHA's")

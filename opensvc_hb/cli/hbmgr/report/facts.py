@@ -60,23 +60,29 @@ class Report(NamedTuple):
             "end": self.end_s,
             "nodes": list(self.nodes),
             "services": {
-                rec.service: {
+                record.service: {
                     "runs": [
                         {"node": run.node, "begin_s": run.begin.at_s, "end_s": run.end and run.end.at_s}
-                        for run in rec.runs
+                        for run in record.runs
                     ],
-                    "outages": [_outage_as_json(outage) for outage in rec.outages],
-                    "doubles": [{"at_s": at_s, "node": node} for at_s, node in rec.split_brains],
+                    "outages": [_outage_as_json(outage) for outage in record.outages],
+                    "doubles": [{"at_s": at_s, "node": node} for at_s, node in record.split_brains],
                 }
-                for rec in self.services
+                for record in self.services
             },
             "unplanned_events": [
                 {name: _outage_as_json(outage) for name, outage in event} for event in self.unplanned_events
             ],
             "silences": [silence._asdict() for silence in self.silences],
             "deeds": [
-                {"at_s": at_s, "node": rec.node, "service": rec.service, "what": rec.text, "why": rec.reason}
-                for at_s, rec in self.orders
+                {
+                    "at_s": at_s,
+                    "node": record.node,
+                    "service": record.service,
+                    "what": record.text,
+                    "why": record.reason,
+                }
+                for at_s, record in self.orders
             ],
             "remarks": list(self.remarks),
         }

@@ -89,8 +89,10 @@ class _ReportPage:
         return self._report.end_s if run_or_outage.end is None else run_or_outage.end.at_s
 
     def _verdict_html(self) -> str:
-        outages = [o for svc in self._report.services for o in svc.outages if not o.cause.is_planned]
-        split_brain_count = sum(len(svc.split_brains) for svc in self._report.services)
+        outages = []
+        for service in self._report.services:
+            outages += [outage for outage in service.outages if not outage.cause.is_planned]
+        split_brain_count = sum(len(service.split_brains) for service in self._report.services)
         text = f"{_plural(len(self._report.services), 'service')}: "
         if outages:
             downtime_text = duration_text(sum(map(self._outage_s, outages)))
@@ -130,9 +132,10 @@ class _ReportPage:
         return ", ".join(phrases)
 
     def _style(self, begin_s: float, end_s: float) -> str:
-        left_pct, to_pct = ((at_s - self._report.begin_s) / self._period_s * 100 for at_s in (begin_s, end_s))
-        left_pct = max(left_pct, 0.0)
-        return f'style="left:{left_pct:.3f}%;width:{max(to_pct - left_pct, 0):.3f}%"'
+        left_percent = (begin_s - self._report.begin_s) / self._period_s * 100
+        to_percent = (end_s - self._report.begin_s) / self._period_s * 100
+        left_percent = max(left_percent, 0.0)
+        return f'style="left:{left_percent:.3f}%;width:{max(to_percent - left_percent, 0):.3f}%"'
 
     def _run_bar_html(self, run: UpPeriod) -> str:
         nodes = self._report.nodes
@@ -210,9 +213,10 @@ class _ReportPage:
 
     def _orders_html(self, orders: Sequence[TimedRecord]) -> Iterable[str]:
         rows = [
-            f'<tr><td class="n">{self._date(at_s)}</td><td class="n">{_escape(rec.node)}</td>'
-            f"<td>{_escape(rec.service)}</td><td>{_escape(rec.text)}</td><td>{_escape(rec.reason)}</td></tr>"
-            for at_s, rec in orders
+            f'<tr><td class="n">{self._date(at_s)}</td><td class="n">{_escape(record.node)}</td>'
+            f"<td>{_escape(record.service)}</td><td>{_escape(record.text)}</td>"
+            f"<td>{_escape(record.reason)}</td></tr>"
+            for at_s, record in orders
         ]
         table = self._table(("when", "on", "service", "what, by whom", "why"), rows) or ("<p>Nobody.</p>",)
         return ("<h2>Who acted by hand</h2>", *table)

@@ -69,21 +69,22 @@ def cluster_spec(
 
 def conflict(options: argparse.Namespace, local_facts: Mapping[str, Any], files: Mapping[str, str]) -> str:
     """Return the option that an existing cluster's files contradict; "" for none."""
-    own_addresses = {cluster_plan.Address(*fields).address for fields in local_facts["addresses"]}
+    own_addresses = {entry.address for entry in parse_addresses(local_facts)}
     slot_devices = set()
-    nics = set()
+    interfaces = set()
     timeouts = set()
     for _node, link_type, device, address, *_port, timeout in parse_rows(files["monitor"]):
         timeouts.add(timeout)
         if link_type not in NETWORK_TYPES:
             slot_devices.add(device)
         elif link_type == "net" or address in own_addresses:
-            nics.add(device)
+            interfaces.add(device)
+    wanted_interfaces = set(re.split(r"[,\s]+", options.networks or ""))
     conflict_by_flag = {
         "--disk": options.disk and options.disk not in slot_devices,
         "--etcd": options.etcd and options.etcd not in slot_devices,
         "--networks-alone": options.networks_alone and (slot_devices or _has_fences(files)),
-        "--networks": options.networks and nics and set(re.split(r"[,\s]+", options.networks)) != nics,
+        "--networks": options.networks and interfaces and wanted_interfaces != interfaces,
         "--timeout": options.timeout != cluster_plan.TIMEOUT_S and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
     }
@@ -131,24 +132,29 @@ def _parse_disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
     return [cluster_plan.DiskInfo(tuple(paths), size, content) for paths, size, content in facts["disks"]]
 
 
+def parse_addresses(facts: Mapping[str, Any]) -> list[cluster_plan.Address]:
+    return [cluster_plan.Address(*fields) for fields in facts["addresses"]]
+
+
 def _choose_networks(
     options: argparse.Namespace, own_facts: Mapping[str, Any], remote: Mapping[str, Any], is_interactive: bool
 ) -> Sequence[SharedNet]:
     node = own_facts["node"]
     peer = remote["node"]
-    addrs = ([cluster_plan.Address(*fields) for fields in info["addresses"]] for info in (own_facts, remote))
-    networks = cluster_plan.shared_nets(*addrs)
+    addresses = (parse_addresses(own_facts), parse_addresses(remote))
+    networks = cluster_plan.shared_nets(*addresses)
     if not networks:
         raise WrongInvocation(f"setup: {node} and {peer} have no network in common: see ip address on both")
 
-    def parse_choice(nic_text: str) -> list[SharedNet]:
-        nic_names = [name for name in re.split(r"[,\s]+", nic_text) if name]
+    def parse_choice(interface_text: str) -> list[SharedNet]:
+        interface_names = [name for name in re.split(r"[,\s]+", interface_text) if name]
         by_interface = {network.here.interface: network for network in networks}
-        unknown_nics = [name for name in nic_names if name not in by_interface]
-        if unknown_nics or not nic_names:
-            problem = f"{', '.join(unknown_nics)}: {node} shares no network there with {peer}"
-            raise ValueError(f"{problem if unknown_nics else 'none named'} (have {', '.join(by_interface)})")
-        return [by_interface[name] for name in dict.fromkeys(nic_names)]
+        unknown_interfaces = [name for name in interface_names if name not in by_interface]
+        if unknown_interfaces or not interface_names:
+            problem = f"{', '.join(unknown_interfaces)}: {node} shares no network there with {peer}"
+            choices = ", ".join(by_interface)
+            raise ValueError(f"{problem if unknown_interfaces else 'none named'} (have {choices})")
+        return [by_interface[name] for name in dict.fromkeys(interface_names)]
 
     if options.networks is None:
         return questions.choose_nets(node, peer, networks, parse_choice) if is_interactive else networks

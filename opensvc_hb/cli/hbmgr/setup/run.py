@@ -22,7 +22,14 @@ from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, question
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Address, File, significant_lines
 from opensvc_hb.cli.hbmgr.provisioning.joining import DISK_TYPES, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
-from opensvc_hb.cli.hbmgr.setup.options import can_prompt, cluster_spec, conflict, fence_files, fence_names
+from opensvc_hb.cli.hbmgr.setup.options import (
+    can_prompt,
+    cluster_spec,
+    conflict,
+    fence_files,
+    fence_names,
+    parse_addresses,
+)
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
@@ -137,23 +144,25 @@ class Setup:
 
     def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
-        source, dest = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
+        source, destination = sorted((own_node, peer_node), key=self._config_rank, reverse=True)
         facts = self._facts[source]
         members = self._nodes(source)
         files = {name: File(name, text, facts["modes"][name]) for name, text in facts["files"].items()}
         if source not in members:
             raise SetupRefused(f"{source} is not in its own {facts['folder']}/nodes: nothing was changed")
-        is_unconfigured = dest not in self._nodes(dest)
-        new = self._joining_node(source, dest)
-        self._require_match(dest, source, files, may_lack=is_unconfigured or new == source)
+        is_unconfigured = destination not in self._nodes(destination)
+        new = self._joining_node(source, destination)
+        self._require_match(destination, source, files, may_lack=is_unconfigured or new == source)
         self._require_matching_options(own_node, source)
         if new or is_unconfigured:
             self._discover_other_nodes(members, new)
-        if new == dest:
+        if new == destination:
             self._validate_files({source: []})
             for file in self._files_with_new_node(source, new):
                 files[file.name] = file
-        absent = {dest: self._missing_files(dest, list(files.values()))} if is_unconfigured else {}
+        absent = {}
+        if is_unconfigured:
+            absent[destination] = self._missing_files(destination, list(files.values()))
         changed_files = [files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files]
         nodes_to_update = [node for node in reversed(self._facts) if new and node != new]
         for node in nodes_to_update:
@@ -161,8 +170,9 @@ class Setup:
         self._validate_files({**absent, **dict.fromkeys(nodes_to_update, changed_files)})
         steps = []
         if is_unconfigured:
-            self._verify_slots_visible(source, dest)
-            steps += [*self._copy_steps(dest, sorted({*members, dest})), self._write_step(dest, absent[dest])]
+            self._verify_slots_visible(source, destination)
+            steps += self._copy_steps(destination, sorted({*members, destination}))
+            steps.append(self._write_step(destination, absent[destination]))
         for node in nodes_to_update:
             text = f"add {new} to the files of {node}, and reload them there"
             steps.append(Step(text, self._request(node, "admit", files=changed_files), is_final=True))
@@ -193,7 +203,7 @@ class Setup:
         return [*fences, *joined_files(self._facts[source]["files"], source, new, addresses)]
 
     def _addresses(self, node: str) -> list[Address]:
-        return [Address(*fields) for fields in self._facts[node]["addresses"]]
+        return parse_addresses(self._facts[node])
 
     def _config_rank(self, node: str) -> tuple[bool, int, int]:
         """Return a value that is higher for the node whose files are to be copied."""
@@ -262,7 +272,10 @@ class Setup:
             name: client({"do": "services", "for": node, "nodes": member_nodes})
             for name, client in self._clients.items()
         }
-        sources = {svc: name for name in reversed(listing_by_node) for svc in listing_by_node[name]["meant"]}
+        sources = {}  # for each service, the first node that has its file
+        for name in reversed(listing_by_node):
+            for svcname in listing_by_node[name]["meant"]:
+                sources[svcname] = name
 
         def send_service(service: str) -> None:
             archive = self._request(sources[service], "pack", service=service)()["archive"]
@@ -311,17 +324,17 @@ class Setup:
         """Verify that a node sees the slots of `model_node`; its disk may only have the same name."""
         for row in parse_rows(self._node_files(model_node)["monitor"]):
             if row[0] == model_node and row[1] in DISK_TYPES and row[3].isdigit():
-                req = {"do": "try disk", "disk": row[2], "word": "", "writes": False, "at": int(row[3])}
-                if self._clients[node](req)["is_there"] and not self._clients[model_node](req)["is_there"]:
+                request = {"do": "try disk", "disk": row[2], "word": "", "writes": False, "at": int(row[3])}
+                is_on_node = self._clients[node](request)["is_there"]
+                if is_on_node and not self._clients[model_node](request)["is_there"]:
                     raise SetupRefused(f"{row[2]}: {model_node} and {node} {_NOT_SHARED_TEXT}")
 
     def _validate_files(self, missing_files: FilesByNode) -> None:
         """Validate the planned files on each node."""
-        errors = [
-            f"{node}: {error}"
-            for node, files in missing_files.items()
-            for error in self._request(node, "judge", files=files)()["errors"]
-        ]
+        errors = []
+        for node, files in missing_files.items():
+            for error in self._request(node, "judge", files=files)()["errors"]:
+                errors.append(f"{node}: {error}")
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
 
@@ -335,11 +348,11 @@ class Setup:
         """Wait until the links of two nodes are up; report those that are not."""
         deadline = boottime() + self._options.timeout + LINKS_UP_SLACK_S
         down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
-        addrs = {entry.address for entry in self._addresses(own_node) + self._addresses(peer)}
+        addresses = {entry.address for entry in self._addresses(own_node) + self._addresses(peer)}
         links = [
             link
             for link in read_monitor(self._root.hb / "monitor", cluster_nodes(self._root))
-            if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addrs)
+            if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addresses)
         ]
         while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):

@@ -49,11 +49,11 @@ def service_page(
 def _resource_lines(name: str, cached_status: Optional[Mapping[str, Any]], colours: bool) -> list[str]:
     if cached_status is None:
         return []
-    svc_status = escape_document(cached_status["status"])
+    service_status = escape_document(cached_status["status"])
     lines = ["", f"resources of {name} here, {duration_text(cached_status['age_s'])} ago"]
-    rid_width = max((len(rid) for rid in svc_status["resources"]), default=0)
+    rid_width = max((len(rid) for rid in service_status["resources"]), default=0)
     indent = rid_width + 12
-    for rid, resource in svc_status["resources"].items():
+    for rid, resource in service_status["resources"].items():
         status = colour_state(f"{resource['status']:<8}", colours)
         lines.append(f"  {rid:<{rid_width}} {status} {resource['label'][: MAX_COLS - indent]}".rstrip())
         for message in filter(None, str(resource.get("log", "")).split("\n")):

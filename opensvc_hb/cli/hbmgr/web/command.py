@@ -64,7 +64,9 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def build_pages(root: Root) -> dict[str, Page]:
     """Return all that the server has, by path."""
-    style, js_text = read_asset("page.css"), read_asset("page.js")  # read once: upgrades replace these files
+    # Read once, because an upgrade replaces these files.
+    style = read_asset("page.css")
+    js_text = read_asset("page.js")
     return {
         "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
         "/page.css": Page(lambda: style, 0.0, "text/css"),

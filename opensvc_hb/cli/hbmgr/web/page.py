@@ -34,19 +34,19 @@ _LAYOUT = Template(read_asset("page.html"))
 
 def status_page(
     document: NodeStatus,
-    status_by_svc: Mapping[str, Any],  # each service's cached resource status on this node, with its age
+    status_by_service: Mapping[str, Any],  # each service's cached resource status on this node, with its age
     histories: Mapping[str, History],
     now_s: float,
 ) -> str:
     """Return the page; services with a problem come first."""
     document = escape_document(document)
-    status_by_svc = escape_document(status_by_svc)
+    status_by_service = escape_document(status_by_service)
     services = document["services"]
     nodes = sorted([document["node"], *document["peers"]])
     conditions = {name: condition_of(document, name) for name in services}
     rows = []
     for name in sorted(services, key=lambda name: (not is_problem(conditions[name]), name)):
-        evaluation = status_by_svc.get(services[name]["service"])
+        evaluation = status_by_service.get(services[name]["service"])
         history = histories.get(name, History(name))
         rows.append(service_row(document, name, nodes, evaluation, history, now_s))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ_MAX)
@@ -115,7 +115,8 @@ def _node_heading(document: NodeStatus, node: str) -> str:
     state = document["phase"] if node == document["node"] else peer_text(document["peers"][node]["liveness"])
     css = "" if state in ("running", "alive") else "bad"
     if node in document.get("standby", ()):
-        css, state = "warn", f"in standby, {state}" if css else "in standby"
+        state = f"in standby, {state}" if css else "in standby"
+        css = "warn"
     service_count = sum(node in runs_on(service) for service in document["services"].values())
     text = state if css else f"up, runs {service_count}"
     return f'<div class="node {css}">{escape(_short_name(document, node))}<small>{escape(text)}</small></div>'
@@ -151,7 +152,13 @@ def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
     target_nodes = ", ".join(sorted({outage.target for _, outage in moves} - {"", longest.source}))
     route = f"{longest.source} → {target_nodes}" if target_nodes else longest.source
     cause = cause_text(longest)
-    css, label = ("", "by order") if longest.cause.is_planned else ("bad", "failure") if cause else ("", "")
+    css = ""
+    label = ""
+    if longest.cause.is_planned:
+        label = "by order"
+    elif cause:
+        css = "bad"
+        label = "failure"
     details = (cause or "the reason is not known here", f"away: {', '.join(downtimes)}{more_text}")
     return _list_item(css, f"{moment_text(longest.begin, now_s)}, {route}", label, details)
 
