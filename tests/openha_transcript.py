@@ -1,7 +1,7 @@
 """Transcripts of OpenHA's commands as data: entries of a host, a command line, its output, its exit code.
 
 The transcripts in tests/data/openha/transcripts were recorded with OpenHA itself, standard output and
-error merged. `states_in`, `links_in`, `threads_in` and `scene_of` read out of an expected output what
+error merged. `states_in`, `links_in`, `processes_in` and `scene_of` read out of an expected output what
 the daemon must have known for it.
 """
 

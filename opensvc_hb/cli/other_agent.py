@@ -23,7 +23,7 @@ class OtherAgentActive(HbError):
 
 
 def require_embedded_agent(root: Root) -> None:
-    """Raise OtherAgentDrives if another agent drives the services."""
+    """Raise OtherAgentActive if another agent drives the services."""
     agent_choice = choose_agent(root)
     if agent_choice.driver is not Driver.EMBEDDED:
         hint = f": use {agent_choice.active.command}" if agent_choice.active is not None else " (hbmgr agent)"
@@ -32,7 +32,7 @@ def require_embedded_agent(root: Root) -> None:
 
 def needs_other_agent(root: Root, action: str, by_cluster: bool) -> bool:
     """Tell whether an action must be forwarded because the embedded agent does not drive the services."""
-    # Raises OtherAgentDrives if the action cannot be forwarded either.
+    # Raises OtherAgentActive if the action cannot be forwarded either.
     if choose_agent(root).driver is Driver.EMBEDDED:
         return False
     if action not in ("start", "stop") or not by_cluster:

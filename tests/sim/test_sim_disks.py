@@ -130,7 +130,7 @@ def test_unreadable_or_outdated_disk_heartbeat_never_proves_that_peer_lease_expi
 
 
 def test_disk_heartbeat_with_lower_sequence_number_counts_only_once_the_number_advances():
-    """As `links.slot_watch`: a node that begins low after its slot was torn is heard."""
+    """As `links/threads/slot_watch.py`: a node that begins low after its slot was torn is heard."""
     bench = Bench()
     bench.offer(60)
     bench.run(1.0)

@@ -113,7 +113,7 @@ def image_ref(text: str) -> str:
 
 
 def commas_to_blanks(text: str, before: str = r"\s+-|\Z") -> str:
-    """Replace each unquoted comma or semicolon by a blank if the pattern `lookahead` follows it."""
+    """Replace each unquoted comma or semicolon by a blank if the pattern `before` follows it."""
     comma_pattern = re.compile(rf"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|[,;](?={before})""", re.DOTALL)
     return comma_pattern.sub(lambda match: match[1] or " ", text)
 

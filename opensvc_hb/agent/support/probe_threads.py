@@ -2,7 +2,7 @@
 
 Each in a thread, with a time limit. A process for each (`parallel`) would cost a child of the daemon's runner
 a fork, and a second copy of every page that it then writes. A hung thread ends with the process: `os._exit`
-leaves none behind, except one that hangs in the kernel, which the child reports (`Report.hangs`).
+leaves none behind, except one that hangs in the kernel, which the child reports (`WorkerReport.hangs`).
 
 Runs in: a process that ends with `os._exit`. Never in a command.
 """

@@ -77,7 +77,7 @@ class Procedure:
         self.report("\n".join(["This will:", *(f"{n:3}. {step.text}" for n, step in enumerate(steps, 1))]))
 
     def run_steps(self, steps: Sequence[Step]) -> None:
-        """Do the steps in their order; raise Incomplete if one fails or a signal arrives."""
+        """Do the steps in their order; raise StepsFailed if one fails or a signal arrives."""
         started_count = 0
         try:
             with _handle_signals(signal.default_int_handler):

@@ -118,7 +118,7 @@ def has_systemd_unit(node_root: Root) -> bool:
 
 def await_daemon(daemon_starter: DaemonStarter, ask_daemon: DaemonQuery) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
-    # Raises NotStarted if the daemon exits, or does not answer in time.
+    # Raises DaemonNotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
         problem = daemon_starter.problem()

@@ -34,7 +34,7 @@ def slot_problem(peer: Peer) -> str:
     """Return why a silent peer's slot proves nothing about its lease; "" if the slot is usable."""
     # One device name or etcd URL may lead to different storage on two nodes. The slot that we read then never
     # changes, even while the peer lives. So an unchanged slot proves a death only if the peer's last heard
-    # daemon wrote it; a daemon writes to only one disk (`links.slot_sender`).
+    # daemon wrote it; a daemon writes to only one disk (`links/threads/slot_sender.py`).
     slot = peer.slot
     if slot is None:
         return "it cannot be read"

@@ -62,7 +62,7 @@ def combine(
     is_final: bool = False,
 ) -> Loaded:
     """Combine the cluster's files and the declared services with the current configuration."""
-    # `previous_config` is the configuration in force; None when the daemon starts. With `is_forced`, an
+    # `previous_config` is the configuration in force; None when the daemon starts. With `is_final`, an
     # operator accepts the services' files as they are (`hbmgr reload --force`).
     in_force = previous_config.config.services if previous_config is not None else {}
     old_holdings = previous_config.holdings if previous_config is not None else {}

@@ -68,7 +68,7 @@ class ControlServer:
 
     # The caller holds the daemon's lock. `path`: a socket left by a dead daemon is replaced.
     # `handle_request`: one call at a time; an `HbError` that it raises becomes the answer. `rights`: the
-    # groups that may connect, besides root. Raises ControlError if the socket cannot be made.
+    # groups that may connect, besides root. Raises ControlSocketError if the socket cannot be made.
     def __init__(
         self, path: Path, handle_request: Handler, rights: AccessRights = ROOT_ONLY, limits: Limits = Limits()
     ) -> None:

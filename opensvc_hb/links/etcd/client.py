@@ -189,7 +189,7 @@ class EtcdClient:
         self._connection.sock = sock
 
     def _check_member_count(self, deadline: float) -> None:
-        """Raise ClusterError unless this etcd has a member for each URL, or most URLs lead to it."""
+        """Raise WrongClusterError unless this etcd has a member for each URL, or most URLs lead to it."""
         try:
             reply = self._request_as_user("cluster/member/list", {}, deadline)
         except EtcdRefusedError as error:
@@ -283,7 +283,7 @@ class EtcdClient:
         return EtcdRefusedError(f"{self.url}: {explanation}", text)
 
     def require_trusted(self) -> None:
-        """Raise RefusedError if a different etcd has recently replaced the known one."""
+        """Raise EtcdRefusedError if a different etcd has recently replaced the known one."""
         reason = self.identity.distrust_reason(self.distrust_s)
         if reason:
             raise EtcdRefusedError(f"{self.url}: {reason}: it counts after a timeout")

@@ -89,8 +89,8 @@ class Runner:
     """The actions of one machine, and its services' resources.
 
     Callbacks: `finished(action, event)` at the end of each action; `awaits(action, seconds)` when a start has
-    succeeded and its resources have that long to get ready; `occupied(service)` when a resource of a service
-    comes up here, or may; `freed(service)` when an action has left nothing of the service.
+    succeeded and its resources have that long to get ready; `on_occupied(service)` when a resource of a
+    service comes up here, or may; `on_service_down(service)` when an action has left nothing of the service.
     """
 
     node: str

@@ -244,7 +244,7 @@ class SlotReader:
 
     `_last_content`: the result of the newest successful read; None before it, and after a failure. `_slots`:
     those of the open disk. `_is_provisional`: no beat newer than the first content was seen (see
-    `links.slot_watch`).
+    `links/threads/slot_watch.py`).
     """
 
     link: Link

@@ -459,7 +459,7 @@ def test_flush_request_to_idle_listener_is_answered_without_waking_its_thread(ki
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_socket_being_closed_reports_no_file_descriptor(kind, image):
-    """The monitor thread asks for it in any moment, also in that in which its network fails."""
+    """The event loop asks for it in any moment, also in that in which its network fails."""
     carrier = CARRIERS[kind](real_link(kind, image), b"\0" * 8)
     ends = threading.Event()
 
