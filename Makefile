@@ -90,14 +90,16 @@ bench: venv ## every figure of docs/performance.md, next to Pacemaker (root; hal
 	@tests/bench/install-peers
 	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full)
 
-docs: venv ## write what follows from the code: rules.md, safety.md, svc.env(5), the version in all packages
+docs: venv ## write what follows from the code: rules, safety, limits, svc.env(5), the version in all packages
 	$(BIN)/python packaging/write-version
 	$(BIN)/python packaging/draw-rules > docs/rules.md
 	$(BIN)/python packaging/write-safety > docs/safety.md
+	$(BIN)/python packaging/write-limits > docs/limits.md
 	$(BIN)/python packaging/write-keywords-page > docs/man/svc.env.5
 	$(BIN)/python packaging/write-keywords-page --markdown > docs/service-file.md
 
 site: .venv-site/.tools ## build the guides as a web site into build/site; a broken link fails
+	@command -v mandoc >/dev/null || packaging/install-system-packages packaging/site-packages.txt
 	.venv-site/bin/mkdocs build
 
 .venv-site/.tools: packaging/site-tools.txt

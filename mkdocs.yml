@@ -10,6 +10,8 @@ plugins:
 theme:
   name: readthedocs
   highlightjs: false # it would be loaded from another site
+extra_css:
+  - site.css
 markdown_extensions:
   - sane_lists
   - toc:
@@ -28,52 +30,84 @@ not_in_nav: |
   /monitoring.md
   /notifications.md
   /operations.md
+  /planned-work.md
   /two-nodes.md
   /vote.md
 
 nav:
   - Find your task: index.md
-  - Set up:
-      - Install: install.md
-      - Two nodes: tutorial.md
-      - A witness (etcd): witness.md
-      - Fencing: fencing.md
-      - A replicated disk: replicated-disk.md
-      - Applications: applications.md
-      - Ten stock applications: stock-applications.md
-      - Docker: docker-engine.md
-      - Disks: disks.md
-      - Relations: relations.md
-      - More nodes: more-nodes.md
-  - Operate:
-      - Troubleshooting: troubleshooting.md
-      - The verdict: verdict.md
-      - Planned work: planned-work.md
-      - Monitored resources: restarts.md
-      - Checks and failback: placement.md
-      - Notifications: monitor-cluster.md
-      - Ansible: ansible.md
-      - Safety: safety.md
-      - The lease: lease.md
-  - Come from elsewhere:
-      - keepalived and Pacemaker: coming-from.md
-      - From OpenHA: migration.md
-      - OpenSVC agents: agents.md
-      - OpenHA's commands: openha.md
-      - Differences: differences.md
-  - Look up:
-      - The service file: service-file.md
-      - How it works: how-it-works.md
-      - States: states.md
-      - Alarms: alarms.md
-      - Rules: rules.md
-      - Exit codes: exit-codes.md
-      - Performance: performance.md
-      - Compatibility: compatibility.md
-      - Security: security.md
-      - Glossary: glossary.md
-      - Changelog: CHANGELOG.md
-  - Develop:
-      - Architecture: ARCHITECTURE.md
-      - Contributing: CONTRIBUTING.md
-      - The simulator: simulator.md
+  - Tutorial:
+      - tutorial.md
+  - "Recipes: set up":
+      - install.md
+      - witness.md
+      - replicated-disk.md
+      - fencing.md
+      - ansible.md
+  - "Recipes: run applications":
+      - applications.md
+      - stock-applications.md
+      - disks.md
+      - docker-engine.md
+      - restarts.md
+      - placement.md
+  - "Recipes: operate":
+      - troubleshooting.md
+      - stop.md
+      - move.md
+      - patch-day.md
+      - change-service.md
+      - change-cluster.md
+      - more-nodes.md
+      - monitor-cluster.md
+      - history.md
+      - upgrade.md
+      - uninstall.md
+  - "Recipes: migrate":
+      - coming-from.md
+      - migration.md
+      - agents.md
+  - Explanations:
+      - how-it-works.md
+      - lease.md
+      - fencing-turns.md
+      - safety.md
+      - verdict.md
+  - Reference:
+      - hbmgr.1.md
+      - svcmgr.1.md
+      - svcmon.1.md
+      - allservices.1.md
+      - stop-commands.md
+      - planned-moves.md
+      - exit-codes.md
+      - service-file.md
+      - svc.env.5.md
+      - cluster-files.md
+      - hb.conf.5.md
+      - containers.md
+      - storage.md
+      - resource-monitor.md
+      - placement-rules.md
+      - relations.md
+      - states.md
+      - alarms.md
+      - outputs.md
+      - rules.md
+      - lease-cases.md
+      - fence-devices.md
+      - release-proof.md
+      - openha.md
+      - openha.1.md
+      - openha-import.md
+      - differences.md
+      - limits.md
+      - systems.md
+      - security.md
+      - performance.md
+      - compatibility.md
+      - glossary.md
+      - CHANGELOG.md
+      - ARCHITECTURE.md
+      - CONTRIBUTING.md
+      - simulator.md

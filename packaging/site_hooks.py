@@ -4,6 +4,7 @@ mkdocs.yml names this file, and MkDocs calls the functions whose names begin wit
 """
 
 import re
+import subprocess
 from pathlib import Path
 
 from markdown_it import MarkdownIt
@@ -24,17 +25,38 @@ def on_config(config):
 
 
 def on_files(files, config):
-    """Add the pages of the top folder next to the guides; index.md takes the place of README.md."""
+    """Add the top folder's pages, the manual pages and the style; index.md takes the place of README.md."""
     for path in [*TOP.glob("*.md"), TOP / "LICENSE"]:
         if path.name == "README.md":
             continue
         text = path.read_text(encoding="utf-8").replace("](docs/", "](").replace("](README.md", "](index.md")
         files.append(File.generated(config, path.name, content=text))
+    for path in (TOP / "docs/man").iterdir():
+        files.append(File.generated(config, f"{path.name}.md", content=manual_page(path)))
+    files.append(File.generated(config, "site.css", abs_src_path=str(TOP / "packaging/site.css")))
+
+
+def manual_page(path):
+    """Return a manual page as HTML, with headings in Markdown, so that the navigation and search see them."""
+    html = subprocess.check_output(["mandoc", "-Thtml", "-Ofragment", path], encoding="utf-8")
+    html = html.partition('<div class="manual-text">')[2].rpartition("</div>")[0]
+    html = re.sub(r"</?section[^>]*>", "", html)
+    html = re.sub(r"<h(\d)[^>]*><a[^>]*>(.*?)</a></h\d>", markdown_heading, html, flags=re.DOTALL)
+    html = re.sub(r"docs/([\w-]+)\.md", r'<a href="\1.html">\g<0></a>', html)
+    return f"# {path.stem}({path.suffix[1:]})\n{html}"
+
+
+def markdown_heading(match):
+    """Return a heading of mandoc, one level below the page's title."""
+    marks = "#" * (int(match[1]) + 1)
+    return f"\n\n{marks} {' '.join(match[2].split())}\n\n"
 
 
 def on_page_markdown(markdown, **_):
     """Adapt a page to the site, which has all pages in one folder."""
     markdown = markdown.replace("](../", "](")
+    markdown = re.sub(r"\]\(man/([\w.]+)\)", r"](\1.md)", markdown)
+    markdown = re.sub(r"\[([^\]]+)\]\(tests/[^)]+\)", r"`\1`", markdown)  # the site has no source files
     return indent_lists(markdown)
 
 

@@ -4,9 +4,8 @@ Files and command lines are taken from the text, in its order. What stands in fo
 
 - The package is not installed here (`tests/packaging` does that): its commands, its hb.conf and its
   examples are those of the tree, and the daemon is started without systemd.
-- The questions of `hbmgr setup` are answered on a terminal, as somebody without a shared disk answers them.
 - The disk for the data is an image file behind the name in the text, which `mount` puts on a loop device.
-- The timeout is 2 s, and a node's root directory is /mnt.
+- A node's root directory is /mnt.
 """
 
 from __future__ import annotations
@@ -19,6 +18,7 @@ from typing import Sequence
 
 import pytest
 from conftest import LABS
+from documented import sections
 from lab import TREE, Lab, Node
 from programs import node_devices
 from ssh_node import SshNodes
@@ -26,13 +26,12 @@ from ssh_node import SshNodes
 pytestmark = pytest.mark.lab
 
 ROOT = "/mnt"
-TIMEOUT_S = 2
 BEATS, DATA = "/dev/mapper/disk.hb.0", "/dev/mapper/web"
 DATA_BYTES = 32 << 20
 EXAMPLES = "/usr/share/doc/opensvc-hb/examples"
 PAGE = "http://192.0.2.10/"
-INSTALLS = ("make ", "scp build/", "apt install ")
-SET_UP, ON_DISK = "hbmgr setup n2", f"hbmgr setup n2 --disk {BEATS}"
+SET_UP = "hbmgr setup n2"
+EXPLAIN = "hbmgr events web --explain"
 ANSWERS = r"\n4\n\n"
 """All networks, nothing else that guards, yes."""
 START = "systemctl enable --now opensvc-hb"
@@ -45,28 +44,26 @@ class Step:
     nodes: str
     command: str = ""
     path: str = ""
-    text: str = ""
+    text: str = ""  # the content of the file, or what the command prints
 
 
-def parts() -> list[list[Step]]:
-    """Return what each part of the page tells its reader to do, in order."""
-    return [_steps(part) for part in (TREE / "docs/tutorial.md").read_text().split("\n## ")]
+def steps(page: str, heading: str = "") -> list[Step]:
+    """Return what a page, or one of its sections, tells its reader to do, in order."""
+    path = TREE / "docs" / page
+    return _steps(sections(path)[heading] if heading else path.read_text())
 
 
 def _steps(part: str) -> list[Step]:
     found: list[Step] = []
     for line in part.splitlines():
-        path = re.fullmatch(r" {7}# (/\S+)", line)
-        prompt = re.fullmatch(r" {7}(n1|n2|both)# (.+)", line)
+        path = re.fullmatch(r" {4}# (/\S+)", line)
+        prompt = re.fullmatch(r" {4}(n1|n2|both)# (.+)", line)
         if path:
             found.append(Step("n1", path=path[1]))
         elif prompt:
             found.append(Step(prompt[1], command=prompt[2]))
-        elif found and "<<END" in found[-1].command and not found[-1].command.endswith("\nEND"):
-            found[-1] = replace(found[-1], command=f"{found[-1].command}\n{line[7:]}")
-        elif line.startswith(" " * 7):
-            assert found[-1].path, f"neither of a file nor a command: {line}"
-            found[-1] = replace(found[-1], text=f"{found[-1].text}{line[7:]}\n")
+        elif line.startswith("    "):
+            found[-1] = replace(found[-1], text=f"{found[-1].text}{line[4:]}\n")
     return found
 
 
@@ -124,24 +121,18 @@ def serves(node: Node) -> bool:
     return node.run([sys.executable, "-I", "-c", read, PAGE]).status == 0
 
 
-def follow(lab: ReadersLab, node: Node, command: str) -> None:
+def follow(lab: ReadersLab, node: Node, step: Step) -> None:
     """Do as the text says on one node, and see there what it promises."""
+    command = step.command
     if command == START:
         node.start_daemon()
         return
     if command == "hbmgr links":
         lab.wait(lambda: all(link["status"] == "UP" for link in node.status()["links"]), "links are up")
-    if command == "hbmgr status":
-        lab.wait_state(node.name, "web", "STARTED")
-    if command.startswith(SET_UP):
-        command += f" --timeout {TIMEOUT_S}"
-        asks = "--disk" not in command
-        shown = lab.type(node, f"printf '{ANSWERS}' | script -qec '{command}' /dev/null" if asks else command)
-        assert ("now start the daemon" if asks else "are set up already: nothing was changed") in shown
-        for each in lab.nodes if asks else ():
-            each.start_daemon()
-        return
     shown = lab.type(node, command)
+    assert " ".join(step.text.split()) in " ".join(shown.split())
+    if "now start the daemon" in shown:
+        lab.start_daemons()
     if command == "svcmgr -s web print status":
         assert re.search(r"(?m)^overall +up *$", shown), shown
         lab.wait(lambda: serves(lab.peer_of(node.name)), f"{PAGE} answers")
@@ -149,46 +140,67 @@ def follow(lab: ReadersLab, node: Node, command: str) -> None:
         assert re.search(
             r"n1 to n2: away for \S+ s\nn2 to n1: away for \S+ s\nthis was the first drill", shown
         ), shown
+    if command == EXPLAIN:
+        assert "taken over from n1 to n2" in shown
 
 
 def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
     """Do all that is told, in order."""
+    assert todo
     for step in todo:
         if step.path:
-            text = re.sub(r"(?m) 5$", f" {TIMEOUT_S}", step.text)
-            text = re.sub(r" 10\.0\.([12])\.", lambda network: f" 10.10{int(network[1]) + 1}.0.", text)
+            text = re.sub(r" 10\.0\.([12])\.", lambda network: f" 10.10{int(network[1]) + 1}.0.", step.text)
             lab.node("n1").write(step.path[1:], text)
-        elif not step.command.startswith(INSTALLS):
+        else:
             for node in lab.nodes if step.nodes == "both" else [lab.node(step.nodes)]:
-                follow(lab, node, step.command)
+                follow(lab, node, step)
 
 
 @pytest.mark.nightly
 def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
-    """Every command succeeds; the service is up on n1, its copies are there, and n2 takes it over."""
+    """Each command succeeds; service and disk go to n2 after a power cut, return, and are removed."""
     n1, n2 = readers.nodes
-    todo = parts()[0]
-    read(readers, todo)
-    followed = {SET_UP, "hbmgr status", "svcmgr -s web print status", "hbmgr drill web --yes"}
-    assert followed <= {step.command for step in todo}, "the text has other words, and was not looked at"
-
+    *before_the_cut, explain, switch, remove = steps("tutorial.md")
+    assert explain.command == EXPLAIN
+    followed = {"hbmgr status", "svcmgr -s web print status", "hbmgr drill web --yes"}
+    assert followed <= {step.command for step in before_the_cut}
+    read(readers, before_the_cut)
     unit = (TREE / "conf.d/systemd/opensvc-hb-sync.service").read_text()
     for node in readers.nodes:
         assert not readers.type(node, re.search(r"(?m)^ExecStart=-/usr/bin/(.+)$", unit)[1])
+
     n1.kill()
     readers.wait_state("n2", "web", "STARTED")
     readers.wait(lambda: serves(n2), f"{PAGE} answers from n2")
+    n2.run(["findmnt", "/srv/web"]).check()
+    read(readers, [explain])
 
+    readers.boot("n1")
+    n1.start_daemon()
+    readers.wait(lambda: n2.status()["verdict"]["text"] == "all is well", "n1 is back")
+    read(readers, [switch])
+    n1.run(["findmnt", "/srv/web"]).check()
+    readers.wait(lambda: serves(n2), f"{PAGE} answers from n1")
 
-@pytest.mark.nightly
-def test_manual_configuration_equals_that_of_setup_command_and_shared_disk_moves_with_service(readers):
-    """So `hbmgr setup` finds nothing to do; a file system on a disk that both see goes with the service."""
-    first, by_hand, on_disk = parts()
-    added = next(at for at, step in enumerate(first) if step.command.startswith("hbmgr add"))
-    assert {START, "hbmgr links"} <= {step.command for step in by_hand}
-    read(readers, [*by_hand, Step("n1", ON_DISK), first[added - 1], *on_disk, *first[added + 1 :]])
-    assert readers.node("n1").run(["findmnt", "/srv/web"]).status == 0
-    readers.type(readers.node("n1"), "hbmgr remove web")
+    read(readers, [remove])
     for node in readers.nodes:
         assert "web" not in node.status()["services"]
         assert node.run(["findmnt", "/srv/web"]).status != 0
+
+
+@pytest.mark.nightly
+def test_manual_configuration_equals_that_of_setup_command(readers):
+    """So `hbmgr setup` finds nothing to do."""
+    read(readers, steps("cluster-files.md", "nodes"))
+    read(readers, steps("cluster-files.md", "monitor"))
+    read(readers, steps("change-cluster.md", "form-a-cluster-without-hbmgr-setup"))
+    shown = readers.type(readers.node("n1"), f"{SET_UP} --disk {BEATS}")
+    assert "are set up already: nothing was changed" in shown
+
+
+@pytest.mark.nightly
+def test_setup_without_options_asks_on_a_terminal(readers):
+    """The README's command, answered as somebody without a shared disk answers it."""
+    assert f"    {SET_UP}  " in (TREE / "README.md").read_text()
+    typed = f"printf '{ANSWERS}' | script -qec '{SET_UP}' /dev/null"
+    read(readers, [Step("n1", typed, text="now start the daemon"), Step("both", "hbmgr links")])

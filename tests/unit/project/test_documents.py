@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import argparse
 import re
+import runpy
 import sys
 from pathlib import Path
 
+import pytest
+import released
+
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.history.events import SHOWN_COUNT
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import TIMEOUT_S
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, RESET_SHARE
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from documented import TOP, sections
+from documented import PAGES, TOP, sections
 
 ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/*.md")]
 
@@ -28,22 +34,74 @@ def test_every_link_to_a_heading_points_to_existing_heading():
     assert wrong == []
 
 
+def guides_named_in(source):
+    """Return the guides that the messages, shipped files and manual pages of a source tree name."""
+    guides = set()
+    for pattern in ("docs/man/*", "opensvc_hb/**/*.py", "drivers/**/*.py", "conf.d/**/*"):
+        for path in filter(Path.is_file, source.glob(pattern)):
+            text = path.read_text(encoding="utf-8", errors="replace").replace("\\-", "-")
+            guides.update(re.findall(r"docs/[\w-]+\.md", text))
+    assert guides
+    return guides
+
+
 def test_every_guide_mentioned_in_message_or_manual_page_exists():
     """These references are plain text, so no check of links sees them."""
-    files = [*TOP.glob("docs/man/*"), *TOP.glob("opensvc_hb/**/*.py"), *TOP.glob("drivers/**/*.py")]
-    wrong = [
-        f"{path.name}: {guide}"
-        for path in files
-        for guide in re.findall(r"docs/[\w-]+\.md", path.read_text(encoding="utf-8").replace("\\-", "-"))
-        if not (TOP / guide).exists()
-    ]
-    assert wrong == []
+    assert [guide for guide in guides_named_in(TOP) if has_moved(TOP / guide)] == []
+
+
+@pytest.mark.parametrize("commit", released.RELEASES)
+def test_every_guide_that_a_release_names_still_exists(source_of, commit):
+    """Its name stays in logs, in an administrator's hb.conf, and on nodes that are not upgraded yet."""
+    assert [guide for guide in guides_named_in(source_of(commit)) if not (TOP / guide).exists()] == []
 
 
 def test_the_navigation_of_the_site_lists_each_page_once():
     """`make site` fails otherwise, and `make test` does not run it."""
-    listed = re.findall(r"[ /]([\w-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
-    assert sorted([*listed, "README.md"]) == sorted(page.name for page in ALL_PAGES)
+    listed = re.findall(r"[ /]([\w.-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
+    pages = [page.name for page in ALL_PAGES if page.name != "README.md"]
+    manual_pages = [f"{page.name}.md" for page in TOP.glob("docs/man/*")]
+    assert sorted(listed) == sorted(pages + manual_pages)
+
+
+def has_moved(page):
+    return page.read_text(encoding="utf-8").startswith("# Moved: ")
+
+
+def linked_names(page):
+    targets = re.findall(r"\]\(([^)#:]+)", page.read_text(encoding="utf-8"))
+    return {Path(target).name for target in targets}
+
+
+def test_first_page_links_to_each_page():
+    """A reader on a node has no navigation bar."""
+    pages = {page.name for page in TOP.glob("docs/*.md") if not has_moved(page)}
+    assert pages - linked_names(TOP / "docs/index.md") == {"index.md"}
+
+
+def test_no_link_leads_to_a_page_that_has_moved():
+    """These pages are only for the messages of earlier releases."""
+    moved = {page.name for page in ALL_PAGES if has_moved(page)}
+    assert [page.name for page in ALL_PAGES if linked_names(page) & moved] == []
+
+
+def test_page_of_limits_follows_the_code():
+    """A changed limit changes the manual."""
+    page = runpy.run_path(str(TOP / "packaging/write-limits"))["PAGE"]
+    assert (TOP / "docs/limits.md").read_text(encoding="utf-8") == page, "run: make docs"
+
+
+def test_time_line_shows_the_deadlines_of_the_default_timeout():
+    """The picture is written by hand."""
+    shown = re.findall(r">([\d.]+) s<", (TOP / "docs/takeover.svg").read_text(encoding="utf-8"))
+    assert shown == [f"{share * TIMEOUT_S:g}" for share in (0, END_SHARE, KILL_SHARE, RESET_SHARE, 1)]
+
+
+def test_only_pages_about_upgrades_and_measurements_name_a_release():
+    """All other pages describe today's product."""
+    release = re.compile(r"(?<![\d.])0\.\d\.0(?!\.\d)")
+    naming = {page.name for page in PAGES if release.search(page.read_text(encoding="utf-8"))}
+    assert naming <= {"upgrade.md", "compatibility.md", "performance.md"}
 
 
 def parser_defaults():

@@ -193,7 +193,7 @@ class Setup:
         if flag:
             raise SetupRefused(
                 f"{source} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
-                "option out, or see docs/planned-work.md"
+                "option out, or see docs/change-cluster.md"
             )
 
     def _files_with_new_node(self, source: str, new: str) -> list[File]:
