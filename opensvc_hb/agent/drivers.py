@@ -16,7 +16,7 @@ import threading
 import zlib
 from pathlib import Path
 from types import ModuleType
-from typing import Callable, Collection, NamedTuple, Optional, TypeVar, Union
+from typing import Callable, Collection, Iterator, NamedTuple, Optional, TypeVar, Union
 
 import opensvc_hb
 from opensvc_hb.agent.resource import Keyword, Resource
@@ -142,36 +142,50 @@ class DriverFinder:
         type_name = type_text.strip().lower()
         module_stems = self._stems(group_name)
         if not type_name:
-            named_drivers = (self.choose(family, stem) for stem in module_stems if stem in section_keys)
-            selected_driver = next((driver for driver in named_drivers if selecting_keyword(driver)), None)
+            selected_driver = self._selected_by_keyword(family, module_stems, section_keys)
             if selected_driver is not None:
                 return selected_driver
         broken_drivers: list[NoDriver] = []
-        broken_driver: Optional[NoDriver] = None
-        type_names: list[str] = []
-        our_stems = self._names_in(self._groups[group_name][-1])  # tried first: a site's import may hang
-        for stem in sorted(module_stems, key=lambda name: (name != type_name, name not in our_stems, name)):
-            for package, _ in self._roots:
-                driver = self._load(package, group_name, stem)
-                if isinstance(driver, NoDriver):
-                    broken_drivers.append(driver)
-                    broken_driver = broken_driver or (driver if stem == type_name else None)
-                elif driver is not None and selecting_keyword(driver) and stem != type_name:
-                    continue
-                elif driver is not None and family in driver.sections:
-                    if _serves_type(driver, family, type_name):
-                        # A driver without `types` serves every type, except one whose own driver is broken.
-                        return broken_driver if broken_driver is not None and not driver.types else driver
-                    type_names.extend(driver.types)
+        broken_of_type: list[NoDriver] = []
+        type_names: set[str] = set()
+        for stem, driver in self._candidates(group_name, module_stems, type_name):
+            if isinstance(driver, NoDriver):
+                broken_drivers.append(driver)
+                if stem == type_name:
+                    broken_of_type.append(driver)
+                continue
+            if (selecting_keyword(driver) and stem != type_name) or family not in driver.sections:
+                continue
+            if _serves_type(driver, family, type_name):
+                # A driver without `types` serves every type, except one whose own driver is broken.
+                return broken_of_type[0] if broken_of_type and not driver.types else driver
+            type_names.update(driver.types)
         if broken_drivers:
             return broken_drivers[0]
         if not type_name and AUTO_TYPE in type_names:
             return self.choose(family, AUTO_TYPE)
-        if type_names and not type_name:
-            return NoDriver(f"type must be set (one of {', '.join(sorted(set(type_names)))})")
-        if type_names:
-            return NoDriver(f"no driver for type '{type_text}' (have {', '.join(sorted(set(type_names)))})")
-        return NoDriver(f"no driver for {family}{f' type {type_text}' if type_text else ''}")
+        return _missing_driver(family, type_text, type_names)
+
+    def _selected_by_keyword(
+        self, family: str, stems: list[str], section_keys: Collection[str]
+    ) -> Optional[DriverChoice]:
+        for stem in stems:
+            if stem in section_keys:
+                driver = self.choose(family, stem)
+                if selecting_keyword(driver):
+                    return driver
+        return None
+
+    def _candidates(
+        self, group_name: str, stems: list[str], type_name: str
+    ) -> Iterator[tuple[str, DriverChoice]]:
+        """Import a group's drivers one by one, first the one named after the type; yield stem and driver."""
+        our_stems = self._names_in(self._groups[group_name][-1])  # before a site's, whose import may hang
+        for stem in sorted(stems, key=lambda name: (name != type_name, name not in our_stems, name)):
+            for package, _ in self._roots:
+                driver = self._load(package, group_name, stem)
+                if driver is not None:
+                    yield stem, driver
 
     def internal(self, group_name: str, module_name: str) -> type[Resource]:
         """Return a built-in driver that no section selects, such as the driver of the implicit sync."""
@@ -220,6 +234,17 @@ class DriverFinder:
 def _serves_type(driver: type[Resource], family: str, type_name: str) -> bool:
     # An old section name such as [loop#1] already selects the driver, so `type` is not compared.
     return not driver.types or family in _DISK_FAMILIES or type_name in driver.types
+
+
+def _missing_driver(family: str, type_text: str, known_types: Collection[str]) -> NoDriver:
+    listed = ", ".join(sorted(known_types))
+    if known_types and not type_text.strip():
+        return NoDriver(f"type must be set (one of {listed})")
+    if known_types:
+        return NoDriver(f"no driver for type '{type_text}' (have {listed})")
+    if type_text:
+        return NoDriver(f"no driver for {family} type {type_text}")
+    return NoDriver(f"no driver for {family}")
 
 
 def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:

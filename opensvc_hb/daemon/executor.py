@@ -185,11 +185,7 @@ class EffectExecutor:
         elif isinstance(effect, fx.PrefetchServices):
             self.runner.prefetch(effect.svcnames)
         elif isinstance(effect, fx.CancelAction):
-            blocked_action = self._write_barrier.cancel(effect.action_id)
-            if blocked_action is None:
-                self.runner.cancel(effect)
-            else:
-                self._reject_action(blocked_action, ActionResult.NOT_RUN, "not begun: it was cancelled")
+            self._cancel_action(effect)
         elif isinstance(effect, fx.KillProgram):
             cancel_effect = fx.CancelAction(effect.service, effect.action_id)
             self.kill_program(effect.svcname, lambda: self.runner.cancel(cancel_effect))
@@ -209,16 +205,26 @@ class EffectExecutor:
         elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
             self.fence(effect)
         elif isinstance(effect, fx.ResetNode):
-            log.critical("%s", effect.reason)
-            if effect.service:
-                self.store.flush()  # the count of the service's failovers must survive the reset
-            self.inbox.put(NodeNotReset(effect.service, self.reset(effect.reason, effect.crashes)))
+            self._reset_node(effect)
         else:
             if self.guardian is not None:
                 self.guardian.settle()
             if effect.reply is not None:
                 self._execute_effect(effect.reply)
             self.exit_reason = effect.reason
+
+    def _cancel_action(self, effect: fx.CancelAction) -> None:
+        blocked_action = self._write_barrier.cancel(effect.action_id)
+        if blocked_action is None:
+            self.runner.cancel(effect)
+        else:
+            self._reject_action(blocked_action, ActionResult.NOT_RUN, "not begun: it was cancelled")
+
+    def _reset_node(self, effect: fx.ResetNode) -> None:
+        log.critical("%s", effect.reason)
+        if effect.service:
+            self.store.flush()  # the count of the service's failovers must survive the reset
+        self.inbox.put(NodeNotReset(effect.service, self.reset(effect.reason, effect.crashes)))
 
     def _send_beat(self, wanted: fx.SendNow) -> None:
         allowed = self._write_barrier.beat_to_send(wanted)

@@ -14,7 +14,7 @@ import re
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Mapping, Sequence
+from typing import Callable, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
@@ -125,33 +125,45 @@ def option_errors(device: Device, description: Description) -> list[str]:
     """Check a device's section against its agent's metadata; return the errors, with remedies."""
     parameters = description.parameters
     settings = dict(device.options)
-    errs = [_value_error(parameters[name], value) for name, value in settings.items() if name in parameters]
+    errors = [_value_error(parameters[name], value) for name, value in settings.items() if name in parameters]
     for name in settings:
         if name in RESERVED:
-            errs.append(f"{name} is not for hb.conf: leave it out")
+            errors.append(f"{name} is not for hb.conf: leave it out")
         elif name not in parameters:
-            import difflib  # imported late: only needed for errors
-
-            matches = difflib.get_close_matches(name, sorted(set(parameters) - RESERVED), 1)
-            hint = f"did you mean {matches[0]}?" if matches else f"see hbmgr fence describe {device.agent}"
-            errs.append(f"{name}: {device.agent} has no such option: {hint}")
-    for parameter in parameters.values():
-        if parameter.is_required and not parameter.is_old and parameter.name not in RESERVED:
-            newer_names = [param.name for param in parameters.values() if param.replaces == parameter.name]
-            aliases = {parameter.name, parameter.replaces, *newer_names}
-            if not aliases & set(settings) and not parameter.default:
-                errs.append(f"{parameter.name} is missing: {parameter.text}")
+            errors.append(_unknown_option_error(name, device.agent, description))
+    errors += _missing_option_errors(settings, description)
     if description.leaves_running:
-        errs.append(
+        errors.append(
             f"{device.agent} cuts a node off and leaves it running, with its addresses and programs: name "
             "what switches its power off (reservations of disks: docs/disks.md)"
         )
     missing = sorted(_NEEDED_ACTIONS - set(description.actions))
     if missing:
-        errs.append(f"{device.agent} knows no {' and no '.join(missing)}: a node cannot be proven off by it")
+        errors.append(
+            f"{device.agent} knows no {' and no '.join(missing)}: a node cannot be proven off by it"
+        )
     defaults = {name: parameter.default for name, parameter in parameters.items()}
-    errs += missing_helper_errors({**defaults, **settings})
-    return [device.error_line(error) for error in errs if error]
+    errors += missing_helper_errors({**defaults, **settings})
+    return [device.error_line(error) for error in errors if error]
+
+
+def _unknown_option_error(name: str, agent: str, description: Description) -> str:
+    import difflib  # imported late: only needed for errors
+
+    matches = difflib.get_close_matches(name, sorted(set(description.parameters) - RESERVED), 1)
+    hint = f"did you mean {matches[0]}?" if matches else f"see hbmgr fence describe {agent}"
+    return f"{name}: {agent} has no such option: {hint}"
+
+
+def _missing_option_errors(settings: Mapping[str, str], description: Description) -> Iterator[str]:
+    parameters = description.parameters.values()
+    for parameter in parameters:
+        if not parameter.is_required or parameter.is_old or parameter.name in RESERVED or parameter.default:
+            continue
+        newer_names = [other.name for other in parameters if other.replaces == parameter.name]
+        aliases = {parameter.name, parameter.replaces, *newer_names}
+        if aliases.isdisjoint(settings):
+            yield f"{parameter.name} is missing: {parameter.text}"
 
 
 def off_limit_s(device: Device, run_agent: Callable[..., Result] = run) -> float:

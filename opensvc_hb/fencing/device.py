@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import dataclass, replace
-from typing import Callable, Optional, Sequence
+from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, parse_fence_agent
@@ -124,15 +124,15 @@ def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device
         position = line if entry is None else entry.line
         errors.append(ConfigurationError(str(conf_file.path), position, f"{section}.{keyword}", problem_text))
 
-    conf = dict.fromkeys(_HB_KEYS, "")
+    values = dict.fromkeys(_HB_KEYS, "")
     command_argv: list[str] = []
     for keyword, entry in entries.items():
         try:
             if keyword == "command":
                 command_argv = shlex.split(parse_value(entry.value, Kind.COMMAND).text)
-                conf[keyword] = command_argv[0] if command_argv else ""
+                values[keyword] = command_argv[0] if command_argv else ""
             elif keyword in _HB_KEYS:
-                conf[keyword] = one_word(entry.value)
+                values[keyword] = one_word(entry.value)
             elif "\n" in entry.value:  # the agent would read a second line as another option: raise
                 one_word(entry.value)
         except ValueError as error:
@@ -141,41 +141,54 @@ def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device
         return None, errors
     if not section.partition("#")[2]:
         errors.append(ConfigurationError(str(conf_file.path), line, section, f"call it [{SECTION_PREFIX}#1]"))
-    if not conf["node"]:
-        add_error("node", "is missing: the node that this powers off")
-    if bool(conf["agent"]) == bool(conf["command"]):
-        add_error("agent", "one of agent (such as fence_ipmilan: see hbmgr fence list) and command is needed")
-    if conf["agent"] and not FENCE_AGENT_NAME.fullmatch(conf["agent"]):
-        problem_text = f"'{conf['agent']}' is no fence agent: see hbmgr fence list"
-        add_error("agent", tie_breaker_refusal(conf["agent"]) or problem_text)
-    if conf["command"] and not conf["command"].startswith("/"):
-        add_error("command", f"'{conf['command']}' is no absolute path")
-    if tie_breaker_refusal(conf["command"]):
-        add_error("command", tie_breaker_refusal(conf["command"]))
-    level = 1
-    within_s = DEFAULT_OFF_TIMEOUT_S
-    if conf["level"]:
-        if conf["level"].isdigit():
-            level = int(conf["level"])
-        else:
-            add_error("level", f"'{conf['level']}' is no number (the lowest is tried first)")
-    if conf["within"]:
-        try:
-            within_s = float(conf["within"])
-        except ValueError:
-            within_s = 0.0
-        if not 1 <= within_s <= 3600:  # `nan` fails this test too
-            add_error("within", f"'{conf['within']}' is no number of seconds (1 to 3600)")
+    for keyword, problem_text in _keyword_problems(values):
+        add_error(keyword, problem_text)
     options = tuple((key, _value(key, entry.value)) for key, entry in entries.items() if key not in _HB_KEYS)
-    if conf["command"] and options:
+    if values["command"] and options:
         add_error(options[0][0], "a command has no options: they belong behind an agent")
     if errors:
         return None, errors
-    node = conf["node"].lower()
-    position = (str(conf_file.path), line, section)
-    args = (*command_argv[1:], node)
-    hazard = unsafe_agent_reason(conf["agent"], dict(options))
-    return Device(node, conf["agent"], conf["command"], options, level, within_s, *position, args, hazard), []
+    node = values["node"].lower()
+    device = Device(
+        node=node,
+        agent=values["agent"],
+        command=values["command"],
+        options=options,
+        level=int(values["level"] or 1),
+        within_s=float(values["within"]) if values["within"] else DEFAULT_OFF_TIMEOUT_S,
+        path=str(conf_file.path),
+        line=line,
+        section=section,
+        words=(*command_argv[1:], node),
+        wrong=unsafe_agent_reason(values["agent"], dict(options)),
+    )
+    return device, []
+
+
+def _keyword_problems(values: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the keyword and the problem of each of our own keywords that is wrong or missing."""
+    if not values["node"]:
+        yield "node", "is missing: the node that this powers off"
+    if bool(values["agent"]) == bool(values["command"]):
+        yield "agent", "one of agent (such as fence_ipmilan: see hbmgr fence list) and command is needed"
+    if values["agent"] and not FENCE_AGENT_NAME.fullmatch(values["agent"]):
+        problem_text = f"'{values['agent']}' is no fence agent: see hbmgr fence list"
+        yield "agent", tie_breaker_refusal(values["agent"]) or problem_text
+    if values["command"] and not values["command"].startswith("/"):
+        yield "command", f"'{values['command']}' is no absolute path"
+    if tie_breaker_refusal(values["command"]):
+        yield "command", tie_breaker_refusal(values["command"])
+    if values["level"] and not values["level"].isdecimal():
+        yield "level", f"'{values['level']}' is no number (the lowest is tried first)"
+    if values["within"] and not _is_off_timeout(values["within"]):
+        yield "within", f"'{values['within']}' is no number of seconds (1 to 3600)"
+
+
+def _is_off_timeout(text: str) -> bool:
+    try:
+        return 1 <= float(text) <= 3600  # `nan` fails this test too
+    except ValueError:
+        return False
 
 
 def _value(option: str, raw_value: str) -> str:

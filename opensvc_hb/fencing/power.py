@@ -119,6 +119,7 @@ class Switch:
         return self._try_levels(operate_device)
 
     def _try_levels(self, operate_device: Callable[[Device], PowerState]) -> PowerState:
+        """Try each level until all its devices report off, and no device of a lower level contradicts."""
         failures: list[PowerState] = []
         not_off: list[Device] = []
         can_fence = False
@@ -126,18 +127,25 @@ class Switch:
             power_states = [operate_device(device) for device in devices]
             detail = " and ".join(state.detail for state in power_states)
             can_fence = can_fence or all(state.is_known for state in power_states)
+            for device, state in zip(devices, power_states):
+                if not state.is_off:
+                    failures.append(state)
+                    not_off.append(device)
             if not all(state.is_off for state in power_states):
-                failures.extend(state for state in power_states if not state.is_off)
-                not_off.extend(device for device, state in zip(devices, power_states) if not state.is_off)
                 continue
             on_text = self._still_on_text(not_off)
             if not on_text:
                 return PowerState(True, detail, is_able=True, says=self._off_reports, took_s=self._busy_s)
             failures.append(PowerState(False, f"{detail}, but {on_text} does not: see hb.conf", is_on=True))
-        all_answered = all(state.is_known for state in failures)
-        is_on = any(state.is_on for state in failures)
-        detail = "; ".join(state.detail for state in failures)
-        return PowerState(False, detail, all_answered, is_on, "", can_fence, self._off_reports, self._busy_s)
+        return PowerState(
+            is_off=False,
+            detail="; ".join(state.detail for state in failures),
+            is_known=all(state.is_known for state in failures),
+            is_on=any(state.is_on for state in failures),
+            is_able=can_fence,
+            says=self._off_reports,
+            took_s=self._busy_s,
+        )
 
     def _still_on_text(self, devices: Sequence[Device]) -> str:
         device_names = []

@@ -59,24 +59,31 @@ class LeftoverScanner:
 
         With `query_engines`, the engines are asked again for the containers.
         """
-        shared_held = {
-            holding
-            for name, held in by_svcname.items()
-            if name not in svcnames and any(container.kind is HoldingKind.PULLED_UNIT for container in held)
-            for holding in (held if self.is_started(name) else ())
-            if holding.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
-        }
-        self._holdings = {
-            name: tuple(holding for holding in by_svcname.get(name) or _UNKNOWN if holding not in shared_held)
-            for name in svcnames
-        }
-        to_query = [item for held in self._holdings.values() for item in held if item.kind in CONTAINER_KINDS]
+        shared = self._shared_with_others(svcnames, by_svcname)
+        selected = {}
+        to_query = []
+        for name in svcnames:
+            holdings = by_svcname.get(name) or _UNKNOWN
+            selected[name] = tuple(holding for holding in holdings if holding not in shared)
+            to_query += [holding for holding in selected[name] if holding.kind in CONTAINER_KINDS]
+        self._holdings = selected
         self.containers.begin(to_query if query_engines else ())
-        ids = {
-            holding: [container.id for container in found]
-            for holding, found in self.containers.answer.items()
-        }
-        self.processes.track(self._holdings, ids)
+        container_ids = {}
+        for holding, found in self.containers.answer.items():
+            container_ids[holding] = [container.id for container in found]
+        self.processes.track(self._holdings, container_ids)
+
+    def _shared_with_others(self, svcnames: frozenset[str], by_svcname: HoldingsMap) -> set[Holding]:
+        """Return the pulled-in units and the containers of each other started service that pulls in units."""
+        shared_kinds = (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
+        shared: set[Holding] = set()
+        for name, holdings in by_svcname.items():
+            if name in svcnames:
+                continue
+            pulls_in_units = any(holding.kind is HoldingKind.PULLED_UNIT for holding in holdings)
+            if pulls_in_units and self.is_started(name):
+                shared.update(holding for holding in holdings if holding.kind in shared_kinds)
+        return shared
 
     def record_new_services(self, svcnames: frozenset[str]) -> None:
         """For services that are not known yet, find out which resources have processes."""
@@ -150,7 +157,8 @@ class LeftoverScanner:
             if holding.kind is HoldingKind.UNSEEN:
                 yield f"perhaps what was started through {holding.name}"
             elif holding.kind is HoldingKind.LAUNCHER:
-                if not (rids & {holding.name, ""} if holding.name else rids):
+                started_by_us = rids & {holding.name, ""} if holding.name else rids
+                if not started_by_us:
                     yield f"perhaps what others began for {holding.name or 'its script'}"
             elif holding.kind in CONTAINER_KINDS:
                 found = self.containers.answer.get(holding)

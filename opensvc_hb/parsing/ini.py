@@ -233,7 +233,9 @@ def section_name(header_text: str) -> str:
 
 def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Line]:
     """Split a text into lines, and classify each line."""
-    section = key = last_value = ""
+    section = ""
+    key = ""
+    last_value = ""
     key_indent = 0
     for line_number, raw_line in enumerate(text.split("\n"), start=1):
         line_text = raw_line.strip()
@@ -248,10 +250,9 @@ def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Li
             last_value = line_text
             yield Line(line_number, LineKind.CONTINUATION, section, key, line_text)
         elif line_text[0] == "[":
-            name, bracket, after_header = line_text[1:].partition("]")
-            after_header = after_header.strip()
             key = ""
-            if not bracket or not name.strip() or (after_header and after_header[0] not in "#;"):
+            name = _header_name(line_text)
+            if not name:
                 why = f"'{_shortened(line_text)}' is not a section header: write [name]"
                 yield Line(line_number, LineKind.INVALID, section, text=why)
                 continue
@@ -261,7 +262,7 @@ def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Li
             name, value = _split_assignment(line_text)
             if not name or not section:
                 why = "stands before any [section]" if name else "is neither a [section] nor keyword = value"
-                key = "" if not name else key
+                key = ""
                 yield Line(line_number, LineKind.INVALID, section, text=f"'{_shortened(line_text)}' {why}")
                 continue
             is_indented = bool(key) and indent > key_indent
@@ -269,6 +270,15 @@ def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Li
             last_value = value
             key_indent = indent
             yield Line(line_number, LineKind.KEY, section, key, value, is_indented)
+
+
+def _header_name(line_text: str) -> str:
+    """Return what stands between the brackets; "" if the line is no valid header."""
+    name, bracket, rest = line_text[1:].partition("]")
+    rest = rest.strip()
+    if not bracket or not name.strip() or (rest and rest[0] not in "#;"):
+        return ""
+    return name
 
 
 def _is_new_key(line_text: str, indent: int, key_indent: int, key: str, value: str, known: Keywords) -> bool:

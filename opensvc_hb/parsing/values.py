@@ -85,26 +85,8 @@ def parse_value(raw_text: str, kind: Optional[Kind]) -> Parsed:
         return Parsed(raw_text)
     kind = _command_or_number(raw_text) if kind is Kind.CALL else kind
     if kind in _COMMENTLESS_KINDS:
-        unquoted_text = _inside_quotes(raw_text)
-        if unquoted_text is not None:
-            return Parsed(unquoted_text)
-        if kind is Kind.COMMAND and not _quotes_are_closed(raw_text):
-            return Parsed(raw_text, "a quote is not closed: the words are taken as they stand")
-        if _SPACE_THEN_SEMICOLON.search(raw_text):
-            return Parsed(raw_text, "the agent of 2014 ends this value before ' ;', here all of it counts")
-        return Parsed(raw_text)
-    notice = ""
-    value_lines: list[str] = []
-    is_quoted = False
-    for line in raw_text.split("\n"):
-        line_text = _without_comment(line)
-        comment_text = line[len(line_text) :].strip()
-        if _may_be_part_of_value(comment_text, kind):
-            notice = f"'{comment_text}' is taken for a comment: {_COMMENT_HINTS[kind in _LIST_KINDS]}"
-        unquoted_text = _inside_quotes(line_text)
-        is_quoted = unquoted_text is not None
-        value_lines.append(line_text if unquoted_text is None else unquoted_text)
-    text = "\n".join(line_text for line_text in value_lines if line_text)
+        return _parse_commentless(raw_text, kind)
+    text, notice, is_quoted = _strip_comments_and_quotes(raw_text, kind)
     if kind in _LIST_KINDS:
         if text and _BRACKETS.get(text[0]) == text[-1]:
             text = text[1:-1].strip()
@@ -123,6 +105,34 @@ def parse_value(raw_text: str, kind: Optional[Kind]) -> Parsed:
     lookalike_hint = find_lookalike_char(text)
     if lookalike_hint:
         notice = notice or f"{lookalike_hint} is in '{text}', and looks like another letter: type this again"
+    return Parsed(text, notice, is_quoted)
+
+
+def _parse_commentless(raw_text: str, kind: Kind) -> Parsed:
+    """Parse a value in which no character begins a comment."""
+    unquoted_text = _inside_quotes(raw_text)
+    if unquoted_text is not None:
+        return Parsed(unquoted_text)
+    if kind is Kind.COMMAND and not _quotes_are_closed(raw_text):
+        return Parsed(raw_text, "a quote is not closed: the words are taken as they stand")
+    if _SPACE_THEN_SEMICOLON.search(raw_text):
+        return Parsed(raw_text, "the agent of 2014 ends this value before ' ;', here all of it counts")
+    return Parsed(raw_text)
+
+
+def _strip_comments_and_quotes(raw_text: str, kind: Kind) -> Parsed:
+    notice = ""
+    value_lines: list[str] = []
+    is_quoted = False
+    for line in raw_text.split("\n"):
+        line_text = _without_comment(line)
+        comment_text = line[len(line_text) :].strip()
+        if _may_be_part_of_value(comment_text, kind):
+            notice = f"'{comment_text}' is taken for a comment: {_COMMENT_HINTS[kind in _LIST_KINDS]}"
+        unquoted_text = _inside_quotes(line_text)
+        is_quoted = unquoted_text is not None
+        value_lines.append(line_text if unquoted_text is None else unquoted_text)
+    text = "\n".join(line_text for line_text in value_lines if line_text)
     return Parsed(text, notice, is_quoted)
 
 

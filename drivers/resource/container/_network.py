@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import os
 import re
 import shlex
@@ -187,7 +188,7 @@ def removal_commands(saved_rules: str, net_names: NetworkNames) -> list[tuple[st
     bridges = own_bridges(saved_rules, net_names)
     rules: list[tuple[str, ...]] = []
     chains: list[tuple[str, str]] = []
-    nets: list[IPv4Network] = []
+    own_networks: list[IPv4Network] = []
     table_name = ""
     for line in saved_rules.splitlines():
         if line.startswith("*"):
@@ -198,19 +199,28 @@ def removal_commands(saved_rules: str, net_names: NetworkNames) -> list[tuple[st
                 chains.append((table_name, name))
         elif line.startswith("-A "):
             _, name, *rule_args = shlex.split(line)
-            src_ips = _option_values(rule_args, "-s")
             on_own_bridge = bool(bridges.intersection(_option_values(rule_args, "-i", "-o")))
             if on_own_bridge and "MASQUERADE" in rule_args:
-                nets += [IPv4Network(cidr_text) for cidr_text in src_ips if ":" not in cidr_text]
-            is_hairpin = src_ips == _option_values(rule_args, "-d") and any(
-                IPv4Network(cidr).subnet_of(subnet) for cidr in src_ips if ":" not in cidr for subnet in nets
-            )
-            if name in _BUILTIN_CHAINS and (
-                on_own_bridge or is_hairpin or any(_is_own_chain(arg, net_names) for arg in rule_args)
-            ):
+                own_networks += _ipv4_sources(rule_args)
+            is_hairpin = _is_hairpin(rule_args, own_networks)
+            names_own_chain = any(_is_own_chain(word, net_names) for word in rule_args)
+            if name in _BUILTIN_CHAINS and (on_own_bridge or is_hairpin or names_own_chain):
                 rules.append(("-t", table_name, "-D", name, *rule_args))
     flush_commands = [("-t", chain_table, "-F", name) for chain_table, name in chains]
-    return [*rules, *flush_commands, *(("-t", chain_table, "-X", name) for chain_table, name in chains)]
+    delete_commands = [("-t", chain_table, "-X", name) for chain_table, name in chains]
+    return [*rules, *flush_commands, *delete_commands]
+
+
+def _ipv4_sources(rule_args: list[str]) -> list[IPv4Network]:
+    return [IPv4Network(source) for source in _option_values(rule_args, "-s") if ":" not in source]
+
+
+def _is_hairpin(rule_args: list[str], networks: Sequence[IPv4Network]) -> bool:
+    """Tell whether a rule is for packets from an address in these networks to that same address."""
+    if not networks or _option_values(rule_args, "-s") != _option_values(rule_args, "-d"):
+        return False
+    pairs = itertools.product(_ipv4_sources(rule_args), networks)
+    return any(source.subnet_of(network) for source, network in pairs)
 
 
 def _has_interface(name: str) -> bool:

@@ -65,23 +65,11 @@ def daemon_settings(
     arguments: Sequence[str], net_names: NetworkNames, node_file: str, data_root: str
 ) -> DaemonSettings:
     """Merge `docker_daemon_args`, the node's daemon.json and the data's image store; raises ValueError."""
-    warning = ""
-    conf_arg, args = pop_option(arguments, "--config-file")
-    if conf_arg:
-        conf = _read_daemon_json(conf_arg)
-        for key in _RESERVED_KEYS:
-            if key in conf:
-                raise ValueError(f"{conf_arg}: {key} is set by the service: take it out")
-    else:
-        try:
-            conf = _read_daemon_json(node_file) if Path(node_file).exists() else {}
-        except ValueError as error:
-            conf = {}
-            warning = f"{error}: its settings do not reach the service's docker daemon"
-        conf = {key: value for key, value in conf.items() if key in _INHERITED_KEYS}
+    own_file, args = pop_option(arguments, "--config-file")
+    conf, warning = _file_settings(own_file, node_file)
     given = {_JSON_KEY_OF_OPTION.get(name, name) for name in _option_names(args)}
     conf = {key: value for key, value in conf.items() if key not in given and key.rstrip("s") not in given}
-    if CONTAINERD_FEATURE not in json.dumps([args, conf_arg and conf]):  # the service may name a store itself
+    if CONTAINERD_FEATURE not in json.dumps([args, own_file and conf]):  # the service may name a store itself
         stores = image_stores(Path(data_root))
         _choose_store(conf, args, stores)
         if len(stores) > 1 and "storage-driver" not in given:
@@ -104,6 +92,21 @@ def daemon_settings(
         ]
     made_by_docker = bridge in ("none", "docker0")
     return DaemonSettings(tuple(args), conf, "" if made_by_docker else str(conf["bridge"]), address, warning)
+
+
+def _file_settings(own_file: str, node_file: str) -> tuple[dict[str, Any], str]:
+    """Return the settings of the service's own file, or else those inherited from the node; and a warning."""
+    if own_file:
+        settings = _read_daemon_json(own_file)
+        for key in _RESERVED_KEYS:
+            if key in settings:
+                raise ValueError(f"{own_file}: {key} is set by the service: take it out")
+        return settings, ""
+    try:
+        settings = _read_daemon_json(node_file) if Path(node_file).exists() else {}
+    except ValueError as error:
+        return {}, f"{error}: its settings do not reach the service's docker daemon"
+    return {key: value for key, value in settings.items() if key in _INHERITED_KEYS}, ""
 
 
 def image_stores(data_root: Path) -> dict[str, bool]:

@@ -186,10 +186,13 @@ def _effective_options(options: Sequence[str]) -> dict[str, str]:
             settings.update({f"sec={sec}": "yes" for sec in sec_flavours})
         elif option in _SETTING_BY_OPTION:
             setting = _SETTING_BY_OPTION[option]
-            flavours = sec_flavours if setting in _PER_SEC_OPTIONS else []
-            settings.update({f"{setting} for sec={sec}": option for sec in flavours} or {setting: option})
+            if sec_flavours and setting in _PER_SEC_OPTIONS:
+                settings.update({f"{setting} for sec={sec}": option for sec in sec_flavours})
+            else:
+                settings[setting] = option
         elif has_value:
-            settings["mountpoint" if name == "mp" else name] = _decimal(value) if name in _INT_OPTS else value
+            setting = "mountpoint" if name == "mp" else name
+            settings[setting] = _decimal(value) if name in _INT_OPTS else value
         elif option:
             settings[option] = "yes"
     return settings

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from itertools import takewhile
 from typing import Container, Mapping, Sequence
 
 from opensvc_hb.agent.config.sections import KEYS
@@ -54,6 +53,9 @@ class _FileLine:
     def is_content(self) -> bool:
         return self.is_header or bool(self.key)
 
+    def is_of(self, section: str, key: str) -> bool:
+        return self.section == section and self.key == key
+
 
 def set_value(text: str, section: str, key: str, value: str, may_add_section: bool = False) -> str:
     """Return the text with one keyword set; `key` includes its scope, as in `dev@n2`.
@@ -65,31 +67,42 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
     key = key.strip().lower()
     newline = "\r\n" if "\r\n" in text else "\n"
     value_text = _format_value(value, newline)
-    key_indexes = [index for index, line in enumerate(lines) if (line.section, line.key) == (section, key)]
-    key_line_indexes = [index for index in key_indexes if lines[index].is_key]
-    if key_line_indexes:
-        key_match = _ASSIGNMENT.match(lines[key_line_indexes[-1]].text)
-        assert key_match is not None, "a line that begins a value has a sign"
-        sign = key_match.group("sign")
-        sign = sign if sign.endswith((" ", "\t")) or not sign.startswith((" ", "\t")) else f"{sign} "
-        new_lines: list[str] = []
-        for index, line in enumerate(lines):
-            if index == key_line_indexes[-1]:
-                new_lines.append(key_match.group("key") + sign + value_text)
-            elif index < key_line_indexes[-1] or index not in key_indexes:
-                new_lines.append(line.text)
-        return _verify_edit(text, "".join(new_lines), {(section, key): value})
-    section_lines = [index for index, line in enumerate(lines) if line.section == section and line.is_content]
-    if not section_lines and not may_add_section:
+    key_indexes = [index for index, line in enumerate(lines) if line.is_key and line.is_of(section, key)]
+    section_indexes = [
+        index for index, line in enumerate(lines) if line.section == section and line.is_content
+    ]
+    if key_indexes:
+        new_text = _replace_value(lines, key_indexes[-1], value_text)
+    elif section_indexes:
+        new_text = _insert(lines, section_indexes[-1] + 1, f"{key} = {value_text}", newline)
+    elif may_add_section:
+        blank_line = newline if lines and lines[-1].text.strip() else ""
+        new_section = f"{blank_line}[{section}]{newline}{key} = {value_text}"
+        new_text = _insert(lines, len(lines), new_section, newline)
+    else:
         raise MissingSectionError(section)
-    new_lines = [line.text for line in lines]
-    index = section_lines[-1] + 1 if section_lines else len(new_lines)
-    if new_lines and index == len(new_lines) and not new_lines[-1].endswith("\n"):
-        new_lines[-1] += newline
-    blank_line = newline if new_lines and new_lines[-1].strip() else ""
-    header = "" if section_lines else f"{blank_line}[{section}]{newline}"
-    new_lines.insert(index, f"{header}{key} = {value_text}")
-    return _verify_edit(text, "".join(new_lines), {(section, key): value})
+    return _verify_edit(text, new_text, {(section, key): value})
+
+
+def _replace_value(lines: Sequence[_FileLine], index: int, value_text: str) -> str:
+    """Return the text with a new value for the key at `index`, whose continuation lines are dropped."""
+    key_line = lines[index]
+    assignment = _ASSIGNMENT.match(key_line.text)
+    assert assignment is not None, "a line that begins a value has a sign"
+    sign = assignment.group("sign")
+    if sign.startswith((" ", "\t")) and not sign.endswith((" ", "\t")):
+        sign += " "
+    before = [line.text for line in lines[:index]]
+    after = [line.text for line in lines[index + 1 :] if not line.is_of(key_line.section, key_line.key)]
+    return "".join([*before, assignment.group("key"), sign, value_text, *after])
+
+
+def _insert(lines: Sequence[_FileLine], index: int, new_text: str, newline: str) -> str:
+    texts = [line.text for line in lines]
+    if texts and index == len(texts) and not texts[-1].endswith("\n"):
+        texts[-1] += newline
+    texts.insert(index, new_text)
+    return "".join(texts)
 
 
 def unset_keyword(file_text: str, section: str, key: str) -> str:
@@ -111,25 +124,41 @@ def delete_sections(file_text: str, sections: Sequence[str]) -> str:
     for section in sections:
         if not any(line.section == section for line in lines):
             raise MissingSectionError(section)
-    kept_lines: list[str] = []
-    in_gone = False  # True from a deleted section's header to its last keyword
-    for i, line in enumerate(lines):
-        if line.section not in sections:
-            kept_lines.append(line.text)
-            continue
-        if line.is_content:
-            in_gone = True
-        elif in_gone and not any(each.is_content for each in takewhile(lambda x: not x.is_header, lines[i:])):
-            in_gone = False
-            if not line.text.strip() and (not kept_lines or not kept_lines[-1].strip()):
-                continue  # drop the blank line after the section, to avoid two in a row
-        if not in_gone:
-            kept_lines.append(line.text)
-    if [line.section for line in lines if line.is_content][-1] in sections:
+    kept_lines = _lines_outside(lines, sections)
+    content_lines = [line for line in lines if line.is_content]
+    if content_lines[-1].section in sections:
         while kept_lines and not kept_lines[-1].strip():
             kept_lines.pop()  # drop the blank lines before the deleted last section
     removed_keys = {address for address in _values(parse(file_text, "", KEYS)) if address[0] in sections}
     return _verify_edit(file_text, "".join(kept_lines), {}, removed_keys)
+
+
+def _lines_outside(lines: Sequence[_FileLine], sections: Sequence[str]) -> list[str]:
+    """Return all lines but those from the header of each of these sections to its last keyword."""
+    kept_lines: list[str] = []
+    is_deleting = False
+    for index, line in enumerate(lines):
+        if line.section not in sections:
+            kept_lines.append(line.text)
+        elif line.is_content:
+            is_deleting = True
+        elif not is_deleting:
+            kept_lines.append(line.text)
+        elif not _has_content_before_header(lines[index:]):
+            is_deleting = False
+            follows_text = bool(kept_lines) and bool(kept_lines[-1].strip())
+            if line.text.strip() or follows_text:  # avoid two blank lines in a row
+                kept_lines.append(line.text)
+    return kept_lines
+
+
+def _has_content_before_header(lines: Sequence[_FileLine]) -> bool:
+    for line in lines:
+        if line.is_header:
+            return False
+        if line.is_content:
+            return True
+    return False
 
 
 def _split_lines(file_text: str) -> list[_FileLine]:

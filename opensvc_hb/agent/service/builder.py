@@ -114,7 +114,9 @@ class ServiceBuilder:
                     subsets.add(subset_name(section))
                 continue
             if section.partition("#")[0] == sections.STONITH:
-                fence_commands.extend(filter(None, [self._fence_command(section)]))
+                fence_command = self._fence_command(section)
+                if fence_command:
+                    fence_commands.append(fence_command)
                 continue
             member = self._build_resource(section)
             if member is not None:
@@ -127,6 +129,7 @@ class ServiceBuilder:
             resources = [member for member in resources if member.group != "hb"]
         resources = in_start_order(resources)
         self.resources.extend(member.resource for member in resources if not member.disable)
+        parallel_members = [member for member in resources if subsets.intersection(subset_names(member))]
         return Service(
             name=self.name,
             path=self.file.path,
@@ -135,7 +138,7 @@ class ServiceBuilder:
             drpnodes=self.drpnodes,
             service_type=service_type,
             members=tuple(resources),
-            parallel_sets=frozenset(m.set_name for m in resources if not subsets.isdisjoint(subset_names(m))),
+            parallel_sets=frozenset(member.set_name for member in parallel_members),
             defaults=default_values,
             notices=tuple(self.notices),
             fences=tuple(fence_commands),
@@ -194,7 +197,7 @@ class ServiceBuilder:
         key_name = f"{section}.type" if type_entry else section
         if reason.startswith("type must be set"):
             key_name = f"{section}.type"
-            reason = f"type must be set in section {section}{reason[16:]}"
+            reason = f"type must be set in section {section}{reason.removeprefix('type must be set')}"
         dup_key = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
         if dup_key is not None and dup_key.differs:
             reason += f". It says type on line {dup_key.first_line}, too: is a header missing between them?"

@@ -110,18 +110,10 @@ def lint_notes(
     if not any(service.of_group("hb") for service in services):
         for line, problem_text in _unknown_nodes(file, services, cluster_nodes):
             notices.append(Notice(file.path, line, f"{DEFAULT}.nodes", problem_text))
-    resources = [member for service in services for member in service.members]
-    subset_names_used = {name for member in resources for name in subset_names(member)}
-    resource_by_subset = {member.subset: member for member in resources if member.subset}
-    for section, line in file.section_lines.items():
-        name = subset_name(section)
-        if name and name not in subset_names_used:
-            example_resource = resource_by_subset.get(name)
-            problem_text = "no resource is in this subset: it has no effect"
-            problem_text += (
-                f": write [subset#{example_resource.group}:{name}]" if example_resource is not None else ""
-            )
-            notices.append(Notice(file.path, line, section, problem_text))
+    resources: list[ServiceResource] = []
+    for service in services:
+        resources += service.members
+    notices += _empty_subset_notices(file, resources)
     config_entry = file.own(DEFAULT, "autostart_node")
     for name in services[0].autostart_nodes:
         if config_entry is not None and name.lower() not in (*services[0].nodes, *services[0].drpnodes):
@@ -134,6 +126,21 @@ def lint_notes(
             problem_text = "no resource of this service is on disks: nothing is reserved"
             notices.append(Notice(file.path, config_entry.line, f"{DEFAULT}.{key}", problem_text))
     return notices
+
+
+def _empty_subset_notices(file: Configuration, resources: Sequence[ServiceResource]) -> Iterator[Notice]:
+    used_names: set[str] = set()
+    for member in resources:
+        used_names.update(subset_names(member))
+    group_by_subset = {member.subset: member.group for member in resources if member.subset}
+    for section, line in file.section_lines.items():
+        name = subset_name(section)
+        if not name or name in used_names:
+            continue
+        problem_text = "no resource is in this subset: it has no effect"
+        if name in group_by_subset:
+            problem_text += f": write [subset#{group_by_subset[name]}:{name}]"
+        yield Notice(file.path, line, section, problem_text)
 
 
 def _autostart_errors(locator: Locator, service: Service) -> Iterator[ConfigurationError]:

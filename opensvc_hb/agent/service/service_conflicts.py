@@ -92,7 +92,8 @@ def container_claims(config_file: Configuration, service: Service) -> Iterator[E
         if member.disable or member.standby:
             continue
         belongings = member.resource.belongings
-        for holding in member.resource.holds() if belongings is None else belongings.own_containers:
+        holdings = member.resource.holds() if belongings is None else belongings.own_containers
+        for holding in holdings:
             if holding.kind in _MANAGED_ROLES:
                 role, keyword = _MANAGED_ROLES[holding.kind]
                 if belongings is not None:
@@ -111,33 +112,55 @@ def may_conflict(raw_values: Sequence[str], claims: Sequence[ExclusiveUse]) -> b
     )
 
 
+# For the role and value of each claim: the positions of its claimants in the ranking, the highest rank first.
+_Owners = dict[tuple[str, str], list[int]]
+
+
 def find_conflicts(claimants: Sequence[Claimant]) -> tuple[Conflict, ...]:
-    claimants = sorted(claimants, key=lambda left_i: left_i.rank, reverse=True)
-    owner_indexes: dict[tuple[str, str], list[int]] = {}
-    for index, left_i in enumerate(claimants):
-        for claim in left_i.claims:
-            indexes = owner_indexes.setdefault((claim.role, claim.value), [])
-            if index not in indexes[-1:]:
-                indexes.append(index)
-    dup_pairs: dict[tuple[int, int], None] = {}
-    for (role, _), indexes in owner_indexes.items():
-        # Pair each duplicate only with the highest-ranking service, so that each duplicate gets one message.
-        for other_index in indexes[1:]:
-            if role != SCRIPT_ROLE or not _are_distinguishable(claimants[indexes[0]], claimants[other_index]):
-                dup_pairs[indexes[0], other_index] = None
-    conflicts = [_duplicate_conflict(claimants[left_i], claimants[right_i]) for left_i, right_i in dup_pairs]
-    for index, inner_svc in enumerate(claimants):
-        for claim in (claim for claim in inner_svc.claims if claim.role == MOUNT_ROLE):
-            parent_dirs = (str(path) for path in PurePath(claim.value).parents)
-            path = next((path for path in parent_dirs if (MOUNT_ROLE, path) in owner_indexes), "")
-            indexes = owner_indexes[MOUNT_ROLE, path] if path else [index]
-            if index not in indexes:
-                outer_svc = claimants[indexes[0]]
-                problem_text = f"lies in {path}, which {outer_svc.svcname} unmounts when it stops"
-                senior, junior = (outer_svc, inner_svc) if indexes[0] < index else (inner_svc, outer_svc)
-                conflict = _make_conflict(f"{claim.location}: '{claim.value}' {problem_text}", senior, junior)
-                conflicts.append(conflict._replace(is_duplicate=False))
-    return tuple(conflicts)
+    ranking = sorted(claimants, key=lambda claimant: claimant.rank, reverse=True)
+    owners: _Owners = {}
+    for position, claimant in enumerate(ranking):
+        for claim in claimant.claims:
+            positions = owners.setdefault((claim.role, claim.value), [])
+            if not positions or positions[-1] != position:
+                positions.append(position)
+    return (*_duplicate_claims(ranking, owners), *_nested_mounts(ranking, owners))
+
+
+def _duplicate_claims(ranking: Sequence[Claimant], owners: _Owners) -> Iterator[Conflict]:
+    """Pair each duplicate only with the highest-ranking service, so that each duplicate gets one message."""
+    reported = set()
+    for (role, _), (senior, *juniors) in owners.items():
+        for junior in juniors:
+            if role == SCRIPT_ROLE and _are_distinguishable(ranking[senior], ranking[junior]):
+                continue
+            if (senior, junior) not in reported:
+                reported.add((senior, junior))
+                yield _duplicate_conflict(ranking[senior], ranking[junior])
+
+
+def _nested_mounts(ranking: Sequence[Claimant], owners: _Owners) -> Iterator[Conflict]:
+    """Yield a conflict for each mount point that lies in a mount point of another service."""
+    for position, inner in enumerate(ranking):
+        for claim in inner.claims:
+            if claim.role != MOUNT_ROLE:
+                continue
+            path = _enclosing_mount(claim.value, owners)
+            if not path or position in owners[MOUNT_ROLE, path]:
+                continue
+            outer_position = owners[MOUNT_ROLE, path][0]
+            problem = f"lies in {path}, which {ranking[outer_position].svcname} unmounts when it stops"
+            senior = ranking[min(position, outer_position)]
+            junior = ranking[max(position, outer_position)]
+            conflict = _make_conflict(f"{claim.location}: '{claim.value}' {problem}", senior, junior)
+            yield conflict._replace(is_duplicate=False)
+
+
+def _enclosing_mount(mount_point: str, owners: _Owners) -> str:
+    for parent in PurePath(mount_point).parents:
+        if (MOUNT_ROLE, str(parent)) in owners:
+            return str(parent)
+    return ""
 
 
 def _duplicate_conflict(senior: Claimant, junior: Claimant) -> Conflict:

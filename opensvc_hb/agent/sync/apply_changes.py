@@ -53,38 +53,56 @@ def apply_changes(
     log = loader.log(service.name)
     before = _active_members(started_service)
     after = _active_members(service)
-    redo_rids = [rid for rid in before if rid in after and _identity(before[rid]) != _identity(after[rid])]
+    kept_rids = [rid for rid in before if rid in after]
+    redo_rids = [rid for rid in kept_rids if _identity(before[rid]) != _identity(after[rid])]
     refusal = hidden_files_error(tuple(after.values()), started_service)
     if refusal:
         log.error(refusal)
         return 1
-    for rid in (rid for rid in before if rid in after and rid not in redo_rids):
-        if before[rid].resource.options != after[rid].resource.options:
+    for rid in kept_rids:
+        if rid not in redo_rids and before[rid].resource.options != after[rid].resource.options:
             log.info(f"{rid} has changed: that holds from its next start on")
-    named_rids = {m.rid for m in service.members if any(m.is_named(rid) for rid in options.rids)}
     for rid in redo_rids:
         change = f"{rid} runs as {before[rid].resource.label}, and is {after[rid].resource.label} in its file"
-        if rid not in named_rids and not confirm(change):
+        if not _is_named(after[rid], options) and not confirm(change):
             command = f"svcmgr -s {service.name} syncnodes --force --rid {rid}"
             log.error(f"{change}: nothing was done; to have it stopped and started again: {command}")
             return 1
     stop_rids = (*(rid for rid in before if rid not in after), *redo_rids)
     start_rids = (*(rid for rid in after if rid not in before), *redo_rids)
-    is_service_started = partial(is_started, loader.root, service.name)
-    for verb, svc, rids in ((STOP, started_service, stop_rids), (START, service, start_rids)):
-        if not rids:
-            continue
-        log.info(f"its file has changed since its start: {verb} {', '.join(rids)}")
-        rid_options = Options(cluster=True, by_hand=True, dry_run=options.dry_run, rids=rids)
-        if run_action(loader, svc, verb, rid_options, progress, may_begin=is_service_started) != 0:
-            log.error(f"'{verb}' of {', '.join(rids)} failed: the file is not sent before that is fixed")
-            return 1
+    if stop_rids and not _act_on(loader, started_service, STOP, stop_rids, options.dry_run, progress):
+        return 1
+    if start_rids and not _act_on(loader, service, START, start_rids, options.dry_run, progress):
+        return 1
     if options.dry_run and (stop_rids or start_rids):
         log.info("then its files are sent")
         return 0
     if not options.dry_run:
         saved_config.save_config(loader.root, service.name, service.path)
     return None
+
+
+def _is_named(member: ServiceResource, options: Options) -> bool:
+    return any(member.is_named(rid) for rid in options.rids)
+
+
+def _act_on(
+    loader: Loader,
+    service: Service,
+    verb: str,
+    rids: tuple[str, ...],
+    dry_run: bool,
+    progress: Optional[Progress],
+) -> bool:
+    """Stop or start some resources of a started service; tell whether that has succeeded."""
+    log = loader.log(service.name)
+    log.info(f"its file has changed since its start: {verb} {', '.join(rids)}")
+    options = Options(cluster=True, by_hand=True, dry_run=dry_run, rids=rids)
+    is_service_started = partial(is_started, loader.root, service.name)
+    if run_action(loader, service, verb, options, progress, may_begin=is_service_started) != 0:
+        log.error(f"'{verb}' of {', '.join(rids)} failed: the file is not sent before that is fixed")
+        return False
+    return True
 
 
 def _catch_up(loader: Loader, service: Service, dry_run: bool, progress: Optional[Progress]) -> Optional[int]:

@@ -24,13 +24,11 @@ def lost_protections(
     if removed_nodes:
         lost.append(f"{', '.join(removed_nodes)} would be no node of the cluster any more (nodes)")
     if before.lease_links and not new.lease_links:
-        no_disk = [node for node in new.nodes if not any(link.type.is_slot for link in new.links_from(node))]
-        cause = f"no disk or etcd line of {', '.join(no_disk)} in monitor" if no_disk else "hb.conf"
+        cause = _why_no_lease(new)
         lost.append(f"the lease would be lost, so both nodes may run a service at once ({cause})")
-    via_services = {node for service in before.services.values() if service.fences for node in service.nodes}
-    bare = sorted(n for n in before.fenced - new.fenced - via_services if n in new.nodes)
-    if bare:
-        lost.append(f"nothing would switch {' or '.join(bare)} off before a takeover ([fence#N] in hb.conf)")
+    unfenced = " or ".join(_newly_unfenced(before, new))
+    if unfenced:
+        lost.append(f"nothing would switch {unfenced} off before a takeover ([fence#N] in hb.conf)")
     if before.policies.takeover is TakeoverPolicy.ASK and new.policies.takeover is not TakeoverPolicy.ASK:
         lost.append("takeover = ask would be lost: nobody would be asked before a takeover (hb.conf)")
     for node in new.nodes:
@@ -44,3 +42,20 @@ def lost_protections(
         remedy = "copy the key file there, and reload there, first (key)"
         lost.append(f"{', '.join(keyless_peers)} would not hear this node: {remedy}")
     return tuple(lost)
+
+
+def _why_no_lease(config: Config) -> str:
+    without_slot = []
+    for node in config.nodes:
+        if not any(link.type.is_slot for link in config.links_from(node)):
+            without_slot.append(node)
+    return f"no disk or etcd line of {', '.join(without_slot)} in monitor" if without_slot else "hb.conf"
+
+
+def _newly_unfenced(before: Config, new: Config) -> list[str]:
+    """Return the nodes that would lose their fencing, except those that a service's own command fences."""
+    nodes = set(before.fenced - new.fenced)
+    for service in before.services.values():
+        if service.fences:
+            nodes.difference_update(service.nodes)
+    return sorted(nodes.intersection(new.nodes))

@@ -26,11 +26,13 @@ def former_links(path: Path, config: Config, cluster: str) -> tuple[Link, ...]:
     links = [link for link in config.links if not link.type.is_slot]
     endpoints = {(link.address, link.port) for link in links}
     addresses = {link.address for link in links}
-    former = [k for k in saved_links if k.node not in config.nodes and (k.address, k.port) not in endpoints]
-    if any(link.node not in config.nodes for link in saved_links):
+    of_removed_nodes = [link for link in saved_links if link.node not in config.nodes]
+    former = [link for link in of_removed_nodes if (link.address, link.port) not in endpoints]
+    if of_removed_nodes:
         former += [link for link in saved_links if link.node == config.node and link.address not in addresses]
     if links + former != saved_links:
-        text = json.dumps({cluster: [astuple(link) for link in links + former]}, default=lambda k: k.value)
+        rows = [astuple(link) for link in links + former]
+        text = json.dumps({cluster: rows}, default=lambda link_type: link_type.value)
         with contextlib.suppress(WriteError):  # a full or read-only disk raises a separate alarm
             replace_file(path, text.encode())
     return tuple(former)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Mapping, Optional, TypeVar
+from typing import Any, Callable, Collection, Mapping, Optional, TypeVar
 
 from opensvc_hb.core.model.config import (
     HealPolicy,
@@ -330,7 +330,7 @@ def _read_file(
     late_errors: list[ConfigurationError],
 ) -> tuple[str, ...]:
     """Read the settings of one file into `option_values`; return the file's contradictions."""
-    known = {opt.name: opt for opt in OPTIONS}
+    known = {option.name: option for option in OPTIONS}
     try:
         config_file = read(path, known=Keywords(frozenset(known)))
     except ConfigurationErrors as read_errors:
@@ -340,7 +340,8 @@ def _read_file(
         if is_device_section(section):
             device, section_errors = read_device(config_file, section)
             errors.extend(section_errors)
-            option_values["fences"] += () if device is None else (device,)
+            if device is not None:
+                option_values["fences"] += (device,)
             continue
         if section == credentials.ETCD_SECTION:
             option_values[section], section_errors, access_errors = read_access(config_file)
@@ -350,26 +351,33 @@ def _read_file(
         for entry in config_file.entries(section):
             entry_error = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
             option = known.get(entry.key)
-            if section != HB_SECTION:
-                text = f"unknown section [{section}]; only [{HB_SECTION}], [etcd] and [fence#N] are read here"
-                errors.append(entry_error(tie_breaker_refusal(section) or text))
-            elif option is None:
-                text = tie_breaker_refusal(entry.key) or f"unknown keyword (have {', '.join(sorted(known))})"
-                errors.append(entry_error(text))
-            else:
-                try:
-                    _check_notify_value(option.name, entry.value)
-                    is_list = option.convert is _parse_names
-                    parsed_value = option.convert(entry.value if is_list else one_word(entry.value))
-                    _check_reset(option.name, parsed_value, has_own_root)
-                except _UnknownAccountError as error:
-                    option_values[option.name] = one_word(entry.value)
-                    late_errors.append(entry_error(str(error)))
-                except ValueError as error:
-                    errors.append(entry_error(f"{error}{non_ascii_hint(entry.value)}"))
-                else:
-                    option_values[option.name] = parsed_value
+            if section != HB_SECTION or option is None:
+                errors.append(entry_error(_why_unknown(section, entry.key, known)))
+                continue
+            try:
+                option_values[option.name] = _parse_option(option, entry.value, has_own_root)
+            except _UnknownAccountError as error:
+                option_values[option.name] = one_word(entry.value)
+                late_errors.append(entry_error(str(error)))
+            except ValueError as error:
+                errors.append(entry_error(f"{error}{non_ascii_hint(entry.value)}"))
     return tuple(str(contradiction) for contradiction in config_file.conflicting_repeats)
+
+
+def _why_unknown(section: str, keyword: str, known_keywords: Collection[str]) -> str:
+    if section != HB_SECTION:
+        text = f"unknown section [{section}]; only [{HB_SECTION}], [etcd] and [fence#N] are read here"
+        return tie_breaker_refusal(section) or text
+    return tie_breaker_refusal(keyword) or f"unknown keyword (have {', '.join(sorted(known_keywords))})"
+
+
+def _parse_option(option: Option, text: str, has_own_root: bool) -> object:
+    """Return the value of an option; raises ValueError or _UnknownAccountError."""
+    _check_notify_value(option.name, text)
+    is_list = option.convert is _parse_names
+    value = option.convert(text if is_list else one_word(text))
+    _check_reset(option.name, value, has_own_root)
+    return value
 
 
 def _check_notify_value(option_name: str, raw_value: str) -> None:

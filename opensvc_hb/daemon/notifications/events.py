@@ -9,7 +9,6 @@ Pure. Called by the event loop (`EventFilter.event_for`) and the observer thread
 
 from __future__ import annotations
 
-import itertools
 from typing import Any, Optional, Sequence
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -127,9 +126,13 @@ class AlarmChanges:
     def update(self, alarms: Sequence[AlarmStatus], at_s: float, wall_time: str) -> list[Event]:
         """Return events for the new alarms, then for the cleared alarms."""
         active = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
-        for alarm in [alarm for alarm in alarms if alarm not in active.values()]:
-            candidate_keys = ((alarm["id"], alarm["service"], alarm["subject"], n) for n in itertools.count())
-            active[next(key for key in candidate_keys if key not in active)] = alarm
+        changed_alarms = [alarm for alarm in alarms if alarm not in active.values()]
+        for alarm in changed_alarms:
+            identity = (alarm["id"], alarm["service"], alarm["subject"])
+            number = 0  # tells apart the alarms that have the same identity
+            while (*identity, number) in active:
+                number += 1
+            active[(*identity, number)] = alarm
         new = {key: alarm for key, alarm in active.items() if key in self._seen and key not in self._sent}
         cleared_alarms = {key: alarm for key, alarm in self._sent.items() if key not in active}
         self._seen = active
@@ -141,7 +144,10 @@ class AlarmChanges:
             text = alarm["text"]
             record = JournalRecord(at_s, wall_time, self._node, service, event_type, "", text, "")
             line = f"{service}: {text}" if service else text
-            line, command = (line, alarm["command"]) if event_type == ALARM else (f"over: {line}", "")
+            command = alarm["command"]
+            if event_type != ALARM:
+                line = f"over: {line}"
+                command = ""
             alarm_fields = {"alarm": alarm["id"], "subject": alarm["subject"], "severity": alarm["severity"]}
             return {**make_event(event_type, record, service, line), **alarm_fields, "command": command}
 

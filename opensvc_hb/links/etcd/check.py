@@ -65,12 +65,13 @@ def placement_notes(
     """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
     notes: list[str] = []
     hosts = [urlsplit(url).hostname or "" for url in urls]
-    node_hosts = {link.node for link in links} | {k.address for k in links if k.type.is_unicast}
-    lo_ips = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK_PREFIXES)]
+    node_hosts = {link.node for link in links}
+    node_hosts |= {link.address for link in links if link.type.is_unicast}
+    loopbacks = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK_PREFIXES)]
     colocated = [host for host in hosts if host in local_ips or host in node_hosts]
-    if lo_ips:
+    if loopbacks:
         notes.append(
-            f"etcd at {lo_ips[0]}: each node asks its own machine, so both must be members of one etcd, with "
+            f"etcd at {loopbacks[0]}: each node asks its own machine, so both must be members of one etcd, with "
             "a third machine"
         )
     elif colocated and 2 * len(colocated) >= len(hosts):

@@ -22,7 +22,7 @@ import os
 import stat
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Optional
+from typing import TYPE_CHECKING, Iterator, Mapping, Optional
 
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.linux.process.programs import (
@@ -127,7 +127,6 @@ def read_access(hb_conf: Configuration) -> tuple[Access, list[ConfigurationError
     """Return the settings of the section, its errors, and which files cannot be used now."""
     # File errors are returned separately: the daemon starts despite them, with the link DOWN.
     errors: list[ConfigurationError] = []
-    file_errors: list[ConfigurationError] = []
     entries: dict[str, Entry] = {entry.key: entry for entry in hb_conf.entries(ETCD_SECTION)}
 
     def make_error(keyword: str, problem_text: str) -> ConfigurationError:
@@ -142,36 +141,52 @@ def read_access(hb_conf: Configuration) -> tuple[Access, list[ConfigurationError
             errors.append(make_error(keyword, str(reason)))
     if errors:
         return NO_ACCESS, errors, []
-    for keyword, value in settings.items():
-        if keyword == "password":
-            errors.append(make_error(keyword, "belongs into a file of its own: name that by password_file"))
-        elif keyword not in _ETCD_KEYWORDS:
-            errors.append(make_error(keyword, f"unknown keyword (have {', '.join(_ETCD_KEYWORDS)})"))
-        elif keyword != "user" and value and not value.startswith("/"):
-            shown_value = "what stands there" if keyword.startswith("password") else f"'{value}'"
-            errors.append(make_error(keyword, f"{shown_value} is no absolute path"))
-    if settings.get("key") and not settings.get("certificate"):
-        errors.append(make_error("key", "is of no use without certificate"))
-    password_keys = [name for name in ("password_file", "password_script") if settings.get(name)]
-    if settings.get("user") and len(password_keys) != 1:
-        errors.append(make_error("user", "one of password_file and password_script is needed"))
-    if password_keys and not settings.get("user"):
-        errors.append(make_error(password_keys[0], "is of no use without user"))
+    errors = [make_error(keyword, problem) for keyword, problem in _setting_problems(settings)]
     if errors:
         return NO_ACCESS, errors, []
     etcd_access = Access(**settings)
-    for keyword in ("ca", "certificate", "key", *password_keys):
-        file_problem = _file_problem(settings.get(keyword, ""), keyword)
-        if file_problem:
-            file_errors.append(make_error(keyword, file_problem))
-    if not file_errors and (etcd_access.ca or etcd_access.certificate) and os.geteuid() == 0:
-        try:
-            etcd_access.context()
-        except OSError as ssl_error:
-            file_problem = str(ssl_error.strerror)
-            is_about_ca = etcd_access.ca and file_problem.startswith(f"{etcd_access.ca}:")
-            file_errors.append(make_error("ca" if is_about_ca else "certificate", file_problem))
+    file_errors = [make_error(keyword, problem) for keyword, problem in _file_problems(settings, etcd_access)]
     return etcd_access, [], file_errors
+
+
+def _password_keywords(settings: Mapping[str, str]) -> list[str]:
+    return [keyword for keyword in ("password_file", "password_script") if settings.get(keyword)]
+
+
+def _setting_problems(settings: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the keyword and the problem of each setting that is wrong on any node."""
+    for keyword, value in settings.items():
+        if keyword == "password":
+            yield keyword, "belongs into a file of its own: name that by password_file"
+        elif keyword not in _ETCD_KEYWORDS:
+            yield keyword, f"unknown keyword (have {', '.join(_ETCD_KEYWORDS)})"
+        elif keyword != "user" and value and not value.startswith("/"):
+            shown_value = "what stands there" if keyword.startswith("password") else f"'{value}'"
+            yield keyword, f"{shown_value} is no absolute path"
+    if settings.get("key") and not settings.get("certificate"):
+        yield "key", "is of no use without certificate"
+    password_keywords = _password_keywords(settings)
+    if settings.get("user") and len(password_keywords) != 1:
+        yield "user", "one of password_file and password_script is needed"
+    if password_keywords and not settings.get("user"):
+        yield password_keywords[0], "is of no use without user"
+
+
+def _file_problems(settings: Mapping[str, str], access: Access) -> list[tuple[str, str]]:
+    """Return the keyword and the problem of each file that cannot be used on this node now."""
+    problems = []
+    for keyword in ("ca", "certificate", "key", *_password_keywords(settings)):
+        problem = _file_problem(settings.get(keyword, ""), keyword)
+        if problem:
+            problems.append((keyword, problem))
+    if not problems and (access.ca or access.certificate) and os.geteuid() == 0:
+        try:
+            access.context()
+        except OSError as ssl_error:
+            problem = str(ssl_error.strerror)
+            is_about_ca = access.ca and problem.startswith(f"{access.ca}:")
+            problems.append(("ca" if is_about_ca else "certificate", problem))
+    return problems
 
 
 def _file_problem(path: str, keyword: str) -> Optional[str]:

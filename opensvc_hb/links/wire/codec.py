@@ -338,13 +338,21 @@ class Opener:
             self._last_beat_id = beat_id
             self._last_beat_complete = True
             return beat
-        table_size, piece_offset = _PIECE.unpack_from(piece_data)
+        _, piece_offset = _PIECE.unpack_from(piece_data)
         if piece_offset == 0 and piece_data[_PIECE.size :].startswith(b"\0"):
             for topic_docs in self._documents:
                 topic_docs.add_piece(beat, piece_data[_PIECE.size :])
             self._last_beat_id = beat_id
             self._last_beat_complete = False
             return beat if is_new_beat else PartialTable()
+        return self._add_table_piece(beat, session, piece_data, is_new_beat)
+
+    def _add_table_piece(
+        self, beat: Beat, session: bytes, piece_data: bytes, is_new_beat: bool
+    ) -> OpenResult:
+        """Add a piece to the table that is being assembled; the last piece gives the beat with its table."""
+        beat_id = (beat.incarnation, beat.sequence)
+        table_size, piece_offset = _PIECE.unpack_from(piece_data)
         table_key = (session, beat.table_digest, table_size)
         table_assembly = self._table_assembly
         if table_assembly is None or table_assembly.key != table_key:

@@ -149,8 +149,11 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
     if reader.offset != len(raw_bytes):
         raise MalformedError("bytes are left behind the head")
     if lease_bits is not None:
-        leased, unread = ([bool(bits >> i & 1) for i in range(len(acks))] for bits in lease_bits)
-        acks = [replace(ack, lease_acquired=t, slot_unreadable=u) for ack, t, u in zip(acks, leased, unread)]
+        acquired_bits, unreadable_bits = lease_bits
+        for index, ack in enumerate(acks):
+            is_acquired = bool(acquired_bits >> index & 1)
+            is_unreadable = bool(unreadable_bits >> index & 1)
+            acks[index] = replace(ack, lease_acquired=is_acquired, slot_unreadable=is_unreadable)
     flag_fields: dict[str, Any] = {name: bool(flags & bit) for name, bit in _FLAG_BY_FIELD.items()}
     return Beat(
         sender=sender,

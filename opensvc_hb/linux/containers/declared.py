@@ -149,19 +149,22 @@ class Containers(ExternallyManaged):
             ]
 
     def _podman_containers(self) -> Iterator[Container]:
-        declared_names = [
-            container.name for container in self._declarations if container.kind is HoldingKind.CONTAINER
-        ]
-        names = [name.removeprefix("podman:") for name in declared_names if not name.startswith("docker:")]
-        for name in names if names and shutil.which("podman") else ():
+        names = []
+        for holding in self._declarations:
+            if holding.kind is HoldingKind.CONTAINER and not holding.name.startswith("docker:"):
+                names.append(holding.name.removeprefix("podman:"))
+        if not names or not shutil.which("podman"):
+            return
+        for name in names:
             inspection = self._run(["podman", "container", "inspect", name], QUERY_S)
             if inspection.status != 0 and "no such container" not in inspection.stderr.lower():
                 raise ActionError(f"podman does not tell of {name}: {' '.join(inspection.stderr.split())}")
             with parsing_docker_reply():
                 inspect_json = json.loads(inspection.stdout or "[]")
                 containers = [replace(parse_entry(container), engine="podman") for container in inspect_json]
-            # `podman inspect` also accepts an id prefix, so keep only the exact name.
-            for container in (container for container in containers if container.name == name):
+            for container in containers:
+                if container.name != name:  # `podman inspect` also accepts the prefix of an id
+                    continue
                 # Podman has no daemon, and keeps reporting a killed container as "running".
                 died_unnoticed = container.is_alive and not processes_of({container.id})
                 yield replace(container, state="dead") if died_unnoticed else container
@@ -220,10 +223,8 @@ class Containers(ExternallyManaged):
         stable_at = boottime() + (STABLE_S if was_restarted else FIRST_WATCH_S)
         restart_pause_s = _WATCH_PAUSE_S
         while True:
-            containers = filter(self._affects_state, self.existing())
-            watched = [container for container in containers if self._policies.of(container) != "no"]
-            exited = [container for container in watched if container.finished_at >= since]
-            exited = list(filter(self._policies.would_restart, exited))
+            watched = self._with_restart_policy()
+            exited = [container for container in watched if self._needs_restart(container, since)]
             is_late = boottime() >= deadline
             if is_late:  # a container that always exits with 0 is a job, and has done its work
                 exited = [container for container in exited if container.has_failed]
@@ -239,7 +240,16 @@ class Containers(ExternallyManaged):
             if exited:
                 stable_at = boottime() + STABLE_S
                 restart_pause_s = min(2 * restart_pause_s, _RESTART_PAUSE_MAX_S)
-            time.sleep(restart_pause_s if exited else _WATCH_PAUSE_S)
+                time.sleep(restart_pause_s)
+            else:
+                time.sleep(_WATCH_PAUSE_S)
+
+    def _with_restart_policy(self) -> list[Container]:
+        containers = filter(self._affects_state, self.existing())
+        return [container for container in containers if self._policies.of(container) != "no"]
+
+    def _needs_restart(self, container: Container, since: float) -> bool:
+        return container.finished_at >= since and self._policies.would_restart(container)
 
     def _start(self, container: Container) -> None:
         if container.engine == "docker":

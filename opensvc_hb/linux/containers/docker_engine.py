@@ -215,7 +215,19 @@ def restart_warnings(container: Container) -> tuple[str, ...]:
 def parse_entry(container: Mapping[str, Any]) -> Container:
     state_json = container.get("State") or {}
     config = container.get("Config") or {}
-    restart_policy = ((container.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
+    host_config = container.get("HostConfig") or {}
+    restart_policy = (host_config.get("RestartPolicy") or {}).get("Name") or "no"
+    mounts = {}
+    writable = {}
+    anonymous_volumes = {}
+    for mount in container.get("Mounts") or ():
+        destination = mount["Destination"]
+        volume_name = mount.get("Name") or ""
+        mounts[destination] = volume_name or mount.get("Source", "")
+        if mount.get("RW"):
+            writable[destination] = mount["Source"]
+        if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(volume_name):
+            anonymous_volumes[destination] = volume_name
     return Container(
         id=str(container["Id"]),
         name=str(container.get("Name") or "").lstrip("/"),
@@ -225,22 +237,14 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
         exit_code=int(state_json.get("ExitCode") or 0),
         stop_grace_s=config.get("StopTimeout"),
         labels=config.get("Labels") or {},
-        anonymous_volumes={
-            mount["Destination"]: mount["Name"]
-            for mount in container.get("Mounts") or ()
-            if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(mount.get("Name") or "")
-        },
-        writable={
-            mnt["Destination"]: mnt["Source"] for mnt in container.get("Mounts") or () if mnt.get("RW")
-        },
+        anonymous_volumes=anonymous_volumes,
+        writable=writable,
         command=tuple(config.get("Cmd") or ()),
         image=str(config.get("Image") or ""),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         finished_at=_parse_time(str(state_json.get("FinishedAt") or "")),
         started_at=_parse_time(str(state_json.get("StartedAt") or "")),
-        mounts={
-            it["Destination"]: it.get("Name") or it.get("Source", "") for it in container.get("Mounts") or ()
-        },
+        mounts=mounts,
     )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import Iterable, Iterator, Sequence
+from typing import Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.programs import (
@@ -26,36 +26,62 @@ THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
 
 def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
     """Yield each obstacle with its remedy; wait up to `wait_s` for a frozen file system."""
-    service_mounts = _mounts_of(holdings, mount_list := read_mounts(top / "proc"))
+    all_mounts = read_mounts(top / "proc")
+    service_mounts = _mounts_of(holdings, all_mounts)
     vg_names = [held.name.replace("-", "--") for held in holdings if held.kind is HoldingKind.VOLUME_GROUP]
-    svc_devs = {mount.device for mount in service_mounts}
 
-    def in_svc(path: str) -> bool:
+    def is_of_service(path: str) -> bool:
         name = text_of(top / "sys/block" / Path(path).name / "dm/name") or path.removeprefix("/dev/mapper/")
-        is_svc_volume = any(re.match(f"{re.escape(vg_name)}-[^-]", name) for vg_name in vg_names)
-        return is_svc_volume or is_below(path, (mount.mount_point for mount in service_mounts))
+        is_volume = any(re.match(f"{re.escape(vg_name)}-[^-]", name) for vg_name in vg_names)
+        return is_volume or is_below(path, (mount.mount_point for mount in service_mounts))
 
-    for path in (mounts.unescaped(line.split()[0]) for line in text_of(top / "proc/swaps").splitlines()[1:]):
-        if in_svc(path):
-            yield f"{path} is in use as swap space: swapoff {path}"
-    for loop_dir in sorted(top.glob("sys/block/loop*")):
-        path = text_of(loop_dir / "loop/backing_file")
-        is_autoclear = text_of(loop_dir / "dev") in svc_devs and text_of(loop_dir / "loop/autoclear") == "1"
-        if path and in_svc(path) and not is_autoclear:
-            yield f"/dev/{loop_dir.name} is bound to {path}: unmount it, or losetup -d /dev/{loop_dir.name}"
-    for mount in mount_list:
-        if mount.device not in svc_devs and mount.source.startswith("/dev/") and in_svc(mount.source):
-            yield f"{mount.source} is mounted outside the service: umount {mount.mount_point}"
-        layers = (option.partition("=")[2] for option in mount.options if re.match(r"\w+dir\+?=", option))
-        if mount not in service_mounts and any(in_svc(path) for paths in layers for path in paths.split(":")):
-            yield f"an overlay has a layer on the service's disk: umount {mount.mount_point}"
+    yield from _swap_obstacles(top, is_of_service)
+    yield from _loop_obstacles(top, service_mounts, is_of_service)
+    yield from _mount_obstacles(all_mounts, service_mounts, is_of_service)
     for mount in service_mounts:
-        top_mount = hidden_by(mount_list, mount)
+        top_mount = hidden_by(all_mounts, mount)
         if top_mount and top_mount not in service_mounts:
             yield f"{top_mount.source} is mounted over {mount.mount_point}: umount {top_mount.mount_point}"
-        elif reason := frozen(mount, wait_s):
+            continue
+        reason = frozen(mount, wait_s)
+        if reason:
             yield reason
             return  # stop here: each further frozen file system would cost the same wait
+
+
+def _swap_obstacles(top: Path, is_of_service: Callable[[str], bool]) -> Iterator[str]:
+    for line in text_of(top / "proc/swaps").splitlines()[1:]:
+        path = mounts.unescaped(line.split()[0])
+        if is_of_service(path):
+            yield f"{path} is in use as swap space: swapoff {path}"
+
+
+def _loop_obstacles(
+    top: Path, service_mounts: Sequence[Mount], is_of_service: Callable[[str], bool]
+) -> Iterator[str]:
+    devices = {mount.device for mount in service_mounts}
+    for loop_dir in sorted(top.glob("sys/block/loop*")):
+        path = text_of(loop_dir / "loop/backing_file")
+        is_autoclear = text_of(loop_dir / "dev") in devices and text_of(loop_dir / "loop/autoclear") == "1"
+        if path and is_of_service(path) and not is_autoclear:
+            yield f"/dev/{loop_dir.name} is bound to {path}: unmount it, or losetup -d /dev/{loop_dir.name}"
+
+
+def _mount_obstacles(
+    all_mounts: Sequence[Mount], service_mounts: Sequence[Mount], is_of_service: Callable[[str], bool]
+) -> Iterator[str]:
+    devices = {mount.device for mount in service_mounts}
+    for mount in all_mounts:
+        if mount.device not in devices and mount.source.startswith("/dev/") and is_of_service(mount.source):
+            yield f"{mount.source} is mounted outside the service: umount {mount.mount_point}"
+        if mount not in service_mounts and any(is_of_service(path) for path in _overlay_layers(mount)):
+            yield f"an overlay has a layer on the service's disk: umount {mount.mount_point}"
+
+
+def _overlay_layers(mount: Mount) -> Iterator[str]:
+    for option in mount.options:
+        if re.match(r"\w+dir\+?=", option):
+            yield from option.partition("=")[2].split(":")
 
 
 def frozen(mount: Mount, wait_s: float) -> str:

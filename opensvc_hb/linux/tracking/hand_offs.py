@@ -82,9 +82,7 @@ class HandOffScanner:
         program = argv[0].rpartition("/")[2]
         arguments = " ".join(argv[1:])
         if _WRAPPER_COMMAND.fullmatch(program):
-            i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
-            is_inline = " " in "".join(argv[i : i + 1])
-            yield from self._scan_text(argv[i], depth) if is_inline else self.scan_argv(argv[i:], depth + 1)
+            yield from self._scan_wrapped(argv[1:], depth)
         elif program in _CONTAINER_ENGINES:
             yield from self._scan_container_cmd(argv)
         elif program in _MANAGER_PATTERNS:
@@ -96,6 +94,17 @@ class HandOffScanner:
             self._caller = argv[0]
             yield from self._scan_text(_as_shell_text(script_text(argv[0])), depth)
             self._caller = outer_source
+
+    def _scan_wrapped(self, arguments: Sequence[str], depth: int) -> Iterator[HandOff]:
+        """Scan the first command among the arguments of a wrapper."""
+        for index, word in enumerate(arguments):
+            if not _is_command(word):
+                continue
+            if " " in word:  # a whole command line, as after `sh -c`
+                yield from self._scan_text(word, depth)
+            else:
+                yield from self.scan_argv(arguments[index:], depth + 1)
+            return
 
     def _scan_text(self, script: str, nesting_depth: int) -> Iterator[HandOff]:
         self._variables.update((name, self._expand(value)) for name, value in parse_variables(script).items())

@@ -89,17 +89,17 @@ class ServiceProcesses:
         self._spared_daemon = read_pid(pid)
 
     def find(self, svcnames: frozenset[str]) -> ServiceProcs:
-        processes = {pid: p for pid, p in self.get_processes().items() if p.alive}
-        spared_pids = {1, os.getpid()}
-        daemon = self._spared_daemon
-        live_proc = processes.get(daemon.pid) if daemon is not None else None
-        if daemon is not None and live_proc is not None and live_proc.started_ticks == daemon.started_ticks:
-            spared_pids.add(daemon.pid)
+        processes = {pid: process for pid, process in self.get_processes().items() if process.alive}
+        spared_pids = self._spared_pids(processes)
         procs_by_pid: dict[int, ServiceProcess] = {}
         lock_holders = self._lock_holders(processes)
-        holdings = [(holding, name) for name in svcnames for holding in self._holdings_by_name.get(name, ())]
-        units = {holding.name: name for holding, name in holdings if holding.kind in UNIT_KINDS}
-        owners = {cid: name for holding, name in holdings for cid in self._container_ids.get(holding, ())}
+        units: dict[str, str] = {}  # the svcname for each unit
+        owners: dict[str, str] = {}  # the svcname for each container id
+        for svcname, holding in self._holdings_of(svcnames):
+            if holding.kind in UNIT_KINDS:
+                units[holding.name] = svcname
+            for container_id in self._container_ids.get(holding, ()):
+                owners[container_id] = svcname
         owners.update(self._recorded_containers(svcnames))
         helper_pids = node_helpers(processes)
         self._tag_reader.reload()
@@ -109,11 +109,31 @@ class ServiceProcesses:
                 owner = self._owner_by_cgroup(pid, svcnames, owners, units, pid not in helper_pids)
             if owner is not None:
                 procs_by_pid[pid] = ServiceProcess(processes[pid], *owner)
-        for holding, name in holdings:
-            for process in machine_processes(holding.name) if holding.kind is HoldingKind.MACHINE else ():
-                procs_by_pid.setdefault(process.pid, ServiceProcess(process, name, False, None))
+        for found in self._machine_processes(svcnames):
+            procs_by_pid.setdefault(found.process.pid, found)
         _add_descendants(procs_by_pid, processes, spared_pids | helper_pids)
         return _group_by_service(proc for proc in procs_by_pid.values() if proc.svcname in svcnames)
+
+    def _spared_pids(self, processes: Processes) -> set[int]:
+        """Return the pids of init, of this process, and of the daemon if that is still the same process."""
+        pids = {1, os.getpid()}
+        daemon = self._spared_daemon
+        if daemon is not None:
+            current = processes.get(daemon.pid)
+            if current is not None and current.started_ticks == daemon.started_ticks:
+                pids.add(daemon.pid)
+        return pids
+
+    def _holdings_of(self, svcnames: frozenset[str]) -> Iterator[tuple[str, Holding]]:
+        for svcname in svcnames:
+            for holding in self._holdings_by_name.get(svcname, ()):
+                yield svcname, holding
+
+    def _machine_processes(self, svcnames: frozenset[str]) -> Iterator[ServiceProcess]:
+        for svcname, holding in self._holdings_of(svcnames):
+            if holding.kind is HoldingKind.MACHINE:
+                for process in machine_processes(holding.name):
+                    yield ServiceProcess(process, svcname, is_stop=False, rid=None)
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> ServiceProcs:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""

@@ -119,6 +119,16 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
         return _run_gated(request, settings, lambda may_begin: adapter.prepare(svcname) if may_begin() else 1)
     if verb is ActionVerb.EXAMINE:
         return _result_from_probe(WorkerReport(), adapter.examine(svcname, request.was_started))
+    return _change_and_probe(request, adapter, send, settings)
+
+
+def _change_and_probe(
+    request: Request, adapter: AgentAdapter, send: Send, settings: WorkerSettings
+) -> RunResult:
+    """Run an action that changes a service; unless it is a start, then probe what the service still holds."""
+    verb = request.verb
+    svcname = request.svcname
+    lock_directories = settings.lock_directories
     lock_fd = lock_action_file(f"{lock_directories[0]}/.{svcname}.begun")
     try:
         cgroup_warning = settings.groups.enter(svcname) if settings.groups is not None else ""
