@@ -39,4 +39,7 @@ def require_reservation(resource: Resource) -> None:
 def disks_of_arrays(resource: Resource) -> tuple[str, ...]:
     """Return the disks of the service's RAID arrays, which may not be assembled yet."""
     arrays = (sibling for sibling in resource.context.service_resources() if sibling.type_name == MD_RES_TYPE)
-    return tuple(disk for md_array in arrays for disk in md_array.reservable_disks())
+    array_disks: list[str] = []
+    for md_array in arrays:
+        array_disks += md_array.reservable_disks()
+    return tuple(array_disks)

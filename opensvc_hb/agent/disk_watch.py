@@ -50,16 +50,19 @@ MODE_STALE = "old"
 def disk_checks(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
-        return [
-            replica_check(
-                [member.resource for member in loader.service(svcname).replicas], mode == MODE_STALE
-            )
-        ]
+        replicas = [member.resource for member in loader.service(svcname).replicas]
+        return [replica_check(replicas, mode == MODE_STALE)]
     reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != MODE_AWAY:
         return [resource.watch(mode == "started") for resource in reservations]
-    pr_polls = [resource.watch_others() for resource in reservations]
-    return [lambda: (not any(is_taken or detail for is_taken, detail in [check() for check in pr_polls]), "")]
+    polls = [resource.watch_others() for resource in reservations]
+
+    def check_released() -> tuple[bool, str]:
+        results = [poll() for poll in polls]
+        is_released = not any(is_taken or problem for is_taken, problem in results)
+        return is_released, ""
+
+    return [check_released]
 
 
 def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
@@ -80,12 +83,13 @@ def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
         if all(state is not None and state.is_connected for state in states):
             connected_at = started_at
         problems = [disk.absent if state is None else state.lacks() for disk, state in zip(disks, states)]
-        link_is_cut = any(state is not None and state.is_cut for state in states)
+        present = [state for state in states if state is not None]
+        link_is_cut = any(state.is_cut for state in present)
         message = {
             "lacks": next(filter(None, problems), ""),
             "is_cut": link_is_cut,
-            "is_behind": any(state is not None and state.is_behind for state in states),
-            "is_split": any(state is not None and state.is_split for state in states),
+            "is_behind": any(state.is_behind for state in present),
+            "is_split": any(state.is_split for state in present),
             "connected_at": connected_at if link_is_cut else None,
         }
         return False, json.dumps(message)
@@ -134,9 +138,10 @@ class ServiceWatcher:
                 check_results = [(False, plain_text(error))]
             self._check_started_at = None
             if not self._is_stopped:
-                self._notify(
-                    *max(check_results, key=lambda result: (result[0], bool(result[1])), default=(False, ""))
+                worst = max(
+                    check_results, key=lambda result: (result[0], bool(result[1])), default=(False, "")
                 )
+                self._notify(*worst)
             time.sleep(CHECK_PAUSE_S)
             self._wakeup.wait(self.every_s)
             self._wakeup.clear()

@@ -197,7 +197,8 @@ class DriverFinder:
     def all(self, groups: Optional[Collection[str]] = None, builtin_only: bool = False) -> list[DriverChoice]:
         """Return all drivers, or those of some groups; one that cannot be imported is `NoDriver`."""
         drivers: list[DriverChoice] = []
-        for package, folder in self._roots[-1:] if builtin_only else self._roots:
+        roots = self._roots[-1:] if builtin_only else self._roots
+        for package, folder in roots:
             # the folder of built-in drivers is missing if the embedded agent is not installed
             for group in sorted(path.name for path in folder.glob("resource/*") if path.is_dir()):
                 if groups is None or group in groups:
@@ -207,7 +208,10 @@ class DriverFinder:
     def _stems(self, group_name: str) -> list[str]:
         if group_name not in self._groups:
             self._groups[group_name] = tuple(folder / "resource" / group_name for _, folder in self._roots)
-        return sorted({stem for folder in self._groups[group_name] for stem in self._names_in(folder)})
+        stems: set[str] = set()
+        for folder in self._groups[group_name]:
+            stems.update(self._names_in(folder))
+        return sorted(stems)
 
     def _names_in(self, folder: Path) -> list[str]:
         """Return the names of the drivers in a folder, cached until the folder changes."""

@@ -253,9 +253,11 @@ class EffectExecutor:
 
     def _run_action(self, action: fx.RunAction) -> None:
         is_start = action.verb is ActionVerb.START
-        if is_start and self.guardian and (refusal := self.guardian.start_refusal(action.service)):
-            self._reject_action(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
-            return
+        if is_start and self.guardian:
+            refusal = self.guardian.start_refusal(action.service)
+            if refusal:
+                self._reject_action(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
+                return
         self.runner.run(action)  # first: the status thread, woken below, would compete for the CPU
         if action.verb in CHANGING_VERBS:
             self._running_actions[action.action_id] = action.svcname

@@ -75,7 +75,10 @@ class Inbox:
         # The event loop handles the returned items as one batch, with one write to the store and one
         # heartbeat. Link events come first; otherwise the order of arrival is kept.
         deadline = time.monotonic() + timeout_s
-        while not self._items and (time_left_s := deadline - time.monotonic()) > 0:
+        while not self._items:
+            time_left_s = deadline - time.monotonic()
+            if time_left_s <= 0:
+                break
             self._wakeup.wait(time_left_s)
         return self._take_all()
 

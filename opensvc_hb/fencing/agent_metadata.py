@@ -66,7 +66,9 @@ class Description:
 
 
 def installed_agents(folders: Sequence[str] = AGENT_DIRS) -> list[str]:
-    paths = (path for folder in folders for path in Path(folder).glob("fence_*"))
+    paths: list[Path] = []
+    for folder in folders:
+        paths += Path(folder).glob("fence_*")
     return sorted({path.name for path in paths if os.access(path, os.X_OK)})
 
 

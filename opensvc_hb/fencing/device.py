@@ -87,7 +87,9 @@ class Device:
                 secrets.append(run_script(value))
         for word, next_word in zip(self.words, self.words[1:]):  # as in `--password SECRET`
             secrets.extend([next_word] if word.startswith("-") and _SECRET_NAME.search(word) else [])
-        secret_forms = {form for secret in filter(None, secrets) for form in encodings(secret, users)}
+        secret_forms: set[str] = set()
+        for secret in filter(None, secrets):
+            secret_forms.update(encodings(secret, users))
         for form in sorted(secret_forms, key=len, reverse=True):
             text = re.sub(re.escape(form), "***", text, flags=re.IGNORECASE)
         return text

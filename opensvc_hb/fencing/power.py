@@ -96,7 +96,10 @@ class Switch:
         """Power the node off, trying level after level until one level proves that the node is off."""
         power_state = self._try_levels(self._power_off_device)
         if not power_state.is_off and not power_state.is_on:
-            on_text = self._still_on_text([device for devices in self._levels.values() for device in devices])
+            all_devices: list[Device] = []
+            for devices in self._levels.values():
+                all_devices += devices
+            on_text = self._still_on_text(all_devices)
             if on_text:
                 reason = power_state.detail.removeprefix(f"{on_text}: ")
                 detail = f"{on_text} says that it is on ({reason})"

@@ -19,7 +19,9 @@ from opensvc_hb.linux.process.programs import (
 )
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
-IS_ON, IS_OFF = 0, 2  # the exit statuses of a fence agent's `status` action
+# The exit statuses of a fence agent's `status` action.
+IS_ON = 0
+IS_OFF = 2
 NO_OUTPUT = "it said nothing"
 CANCELLED_TEXT = "called off"
 PASSWORD_SCRIPT_TIMEOUT_S = 5.0

@@ -39,7 +39,9 @@ def perform(operation: str, devices: Sequence[Device], token: Optional[CancelTok
     if operation == "off":
         return switch.off()
     if operation == "judge":
-        errors = [line for device in devices for line in config_errors(device)]
+        errors: list[str] = []
+        for device in devices:
+            errors += config_errors(device)
         return PowerState(False, "\n".join(errors), is_known=not errors)
     if operation != "check":
         return switch.is_off()

@@ -421,9 +421,8 @@ class GuardianLoop:
         self._log.write(f"the daemon, process {connection.pid}, is connected")
         self._owes_idle_message = self._is_stopping
         reports = tuple(self._unsent_reports)
-        return wire.Greeting(
-            os.getpid(), self._install_id, self._memory.order, reports, self._owes_idle_message
-        )
+        order = self._memory.order
+        return wire.Greeting(os.getpid(), self._install_id, order, reports, self._owes_idle_message)
 
     def _apply_config(self, config: wire.Know) -> None:
         if config.reset not in {kind.value for kind in ResetKind}:

@@ -28,6 +28,7 @@ from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.guardian.wire import READY_MESSAGE
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.locks import lock_singleton, pid_in
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -78,7 +79,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
 
 def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) -> GuardianDependencies:
     has_custom_root = root.top != Path("/")
-    has_scopes = not has_custom_root and Path("/run/systemd/system").is_dir()
+    has_scopes = not has_custom_root and is_run_by_systemd()
 
     run_dir = str(root.run)
     processes = ServiceProcesses(

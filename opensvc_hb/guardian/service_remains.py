@@ -114,7 +114,11 @@ class LeftoverScanner:
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Leftovers]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
         procs_by_name = self.processes.find(svcnames)
-        risky_items = (item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers)
+        risky_items = []
+        for name in svcnames:
+            for item in self._holdings_of(name):
+                if item.kind.endangers:
+                    risky_items.append(item)
         still_held = frozenset(self.holdings.still_held(dict.fromkeys(risky_items)))
         units = {name: units_of(self._holdings_of(name)) for name in svcnames}
         escaped = escaped_from(set(chain.from_iterable(units.values())))

@@ -146,9 +146,8 @@ class GuardianSupervisor:
             self._pause_s = _RETRY_FIRST_S
             # this first text remains only if the call below raises
             self._loss_message = f"the guardian, process {found.connection.pid}, was given up"
-            self._loss_message = (
-                f"the guardian, process {found.connection.pid}, {self._listen(found.connection)}"
-            )
+            ending = self._listen(found.connection)
+            self._loss_message = f"the guardian, process {found.connection.pid}, {ending}"
             if not self._closing.is_set():
                 log.error("%s", self._loss_message)
         else:
@@ -164,7 +163,10 @@ class GuardianSupervisor:
         self._socket = connection.sock
         end_reason = "has ended"
         try:
-            while (line := self._read_line(connection.sock, None)) is not None:
+            while True:
+                line = self._read_line(connection.sock, None)
+                if line is None:
+                    break
                 self._handle_message(connection, wire.read_answer(line))
         except wire.WireError as error:
             end_reason = f"spoke no sense: {error}"
@@ -321,8 +323,10 @@ class GuardianSupervisor:
         self._start_within_s = START_WITHIN_S if ready_reply else min(2 * limit_s, _START_WITHIN_MAX_S)
         if ready_reply != wire.READY_MESSAGE:
             return ready_reply.decode(errors="replace") or f"no guardian came up within {limit_s:g} s"
-        if self.enter_scope is not None and (warning := self.enter_scope(pid_in(self.root.guardian_lock))):
-            log.warning("%s", warning)
+        if self.enter_scope is not None:
+            warning = self.enter_scope(pid_in(self.root.guardian_lock))
+            if warning:
+                log.warning("%s", warning)
         return ""
 
     def _kill_guardian(self, pid: int) -> None:

@@ -120,7 +120,10 @@ def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping
     # digests of the services' files (`Service.file`) are compared instead.
     lines = [f"node {name}" for name in sorted(nodes)]
     lines += sorted(f"link {link.node} {link.id} {link.timeout_s!r}" for link in links)
-    lines += [f"lease {name} {slot}" for name in sorted(nodes) if (slot := _first_slot_id(name, links))]
+    for name in sorted(nodes):
+        slot = _first_slot_id(name, links)
+        if slot:
+            lines.append(f"lease {name} {slot}")
     if len(nodes) <= 2:
         shared_services = [services[name] for name in sorted(services) if len(services[name].nodes) > 1]
         lines += [f"service {service.name} {' '.join(service.nodes)}" for service in shared_services]

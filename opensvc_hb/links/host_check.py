@@ -115,7 +115,9 @@ class _MachineCheck:
 
     def targets_other_node(self, link: Link, links: Sequence[Link]) -> bool:
         """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
-        own_ips = {address for addresses in self.machine.interfaces.values() for address in addresses}
+        own_ips: set[str] = set()
+        for addresses in self.machine.interfaces.values():
+            own_ips.update(addresses)
         if not link.type.is_unicast or link.address in own_ips or len({k.node for k in links}) < 3:
             return False
         return any(other_link.node == link.node and other_link.address in own_ips for other_link in links)

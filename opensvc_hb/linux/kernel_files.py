@@ -37,6 +37,11 @@ def write_to(path: Union[str, Path], new_bytes: bytes) -> None:
         os.close(file_fd)
 
 
+def is_run_by_systemd(top: Path = Path("/")) -> bool:
+    """Tell whether systemd runs the node whose root directory is `top`; only the real root can have one."""
+    return top == Path("/") and Path("/run/systemd/system").is_dir()
+
+
 def all_pids() -> list[int]:
     return [int(name) for name in names_in("/proc") if name.isdigit()]
 

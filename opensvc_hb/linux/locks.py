@@ -14,6 +14,7 @@ import stat
 from pathlib import Path
 from typing import Callable, Iterator, Optional, Union
 
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, names_in, text_of
 
 OWNER_ONLY = 0o600
@@ -70,6 +71,11 @@ def try_lock(lock_fd: int, kind: int = fcntl.LOCK_EX) -> bool:
     return True
 
 
+def lock_within(lock_fd: int, limit_s: float, poll_s: float, kind: int = fcntl.LOCK_EX) -> bool:
+    """Tell whether a lock was taken within `limit_s`. It polls, because a blocking flock has no limit."""
+    return wait_until(lambda: try_lock(lock_fd, kind), limit_s, poll_s)
+
+
 def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> Optional[tuple[int, int]]:
     """Take a single-instance lock; return two descriptors that hold it, None if our other process has it.
 
@@ -102,10 +108,13 @@ def _lock_visible_file(path: Path, take_lock: Callable[[int], bool]) -> Optional
 
 def is_held_by_ours(lock_fd: int) -> bool:
     """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
-    lock_st = os.fstat(lock_fd)
-    # proc(5): fdinfo has a line for each lock that was taken through this descriptor
-    fdinfos = (f"/proc/{pid}/fdinfo/{fd}" for pid in _own_user_pids() for fd in _descriptors_of(pid, lock_st))
-    return any("\nlock:" in text_of(path) for path in fdinfos)
+    lock_stat = os.fstat(lock_fd)
+    for pid in _own_user_pids():
+        for fd in _descriptors_of(pid, lock_stat):
+            # proc(5): fdinfo has a line for each lock that was taken through this descriptor
+            if "\nlock:" in text_of(f"/proc/{pid}/fdinfo/{fd}"):
+                return True
+    return False
 
 
 def has_open(pid: int, path: Path) -> bool:

@@ -23,7 +23,8 @@ from opensvc_hb.node.paths import Root
 LOG_MODE = 0o640
 _OTHERS_MODE_BITS = 0o007
 FREE_BYTES_MIN = 65536  # with less free space, a program's output is discarded
-OUTPUT_BYTES_MAX, TAIL_BYTES = 5 << 20, 1 << 20  # size limit of an output file; bytes kept when it is cut
+OUTPUT_BYTES_MAX = 5 << 20  # the size limit of an output file
+TAIL_BYTES = 1 << 20  # what is kept when that file is cut
 _ATTEMPTS = 10  # how often another user may win the race to create a folder
 
 

@@ -58,7 +58,12 @@ class Root:
     def namespace_folders(self) -> list[Path]:
         """Return the directories that have, or lead to, the files of services in namespaces."""
         globs = ("namespaces", "namespaces/*", "namespaces/*/svc")
-        return [folder for pattern in globs for folder in sorted(self.etc.glob(pattern)) if folder.is_dir()]
+        folders = []
+        for pattern in globs:
+            for folder in sorted(self.etc.glob(pattern)):
+                if folder.is_dir():
+                    folders.append(folder)
+        return folders
 
     @property
     def hb(self) -> Path:

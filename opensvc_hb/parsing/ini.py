@@ -156,7 +156,9 @@ class Configuration:
     @functools.cached_property
     def scoped(self) -> frozenset[str]:
         """Return the keywords that appear with a scope in the file; usually none."""
-        keys = (key for entries in self.sections.values() for key in entries)
+        keys: list[str] = []
+        for entries in self.sections.values():
+            keys += entries
         return frozenset(key.partition("@")[0] for key in keys if "@" in key)
 
     def own(self, section: str, key: str) -> Optional[Entry]:
@@ -172,7 +174,8 @@ class Configuration:
             return None
         keys = [f"{keyword}@{scope}" for scope in scopes] if keyword in self.scoped else []
         for key in (*keys, keyword):
-            for section_name in (section,) if section.startswith("check#") else (section, DEFAULT):
+            searched_sections = (section,) if section.startswith("check#") else (section, DEFAULT)
+            for section_name in searched_sections:
                 entry = self.own(section_name, key)
                 if entry is not None:
                     return entry

@@ -197,11 +197,12 @@ class UnitApp(ExternallyManagedResource):
             yield f"others than the cluster may start {name}: hbmgr reload"
         for trigger_unit in properties.get("TriggeredBy", "").split():
             yield f"{trigger_unit} starts {name}, too: systemctl disable --now {trigger_unit}"
-        for trigger_unit in self.belongings.boot_units() if self._is_hb_managed else ():
-            yield (
-                f"{trigger_unit} runs on each node, as the boot starts it. If it is to move with {name}: "
-                f"systemctl disable {trigger_unit}; if not, write  node_units = {trigger_unit}"
-            )
+        if self._is_hb_managed:
+            for trigger_unit in self.belongings.boot_units():
+                yield (
+                    f"{trigger_unit} runs on each node, as the boot starts it. If it is to move with {name}: "
+                    f"systemctl disable {trigger_unit}; if not, write  node_units = {trigger_unit}"
+                )
         if properties.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
         unit_stop_s = timespan_s(properties.get("TimeoutStopUSec", ""))

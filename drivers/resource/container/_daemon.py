@@ -25,7 +25,7 @@ from opensvc_hb.linux.containers import docker_api
 from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
 from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.programs import (
     start_detached,
@@ -339,11 +339,9 @@ class PrivateDaemon:
     @contextlib.contextmanager
     def _hold_lock(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
         with _lock_file(path) as lock_fd:
-            deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
-            while not try_lock(lock_fd, kind):
-                if boottime() >= deadline:
-                    raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
-                time.sleep(RETRY_PAUSE_S)  # poll, because a blocking flock has no time limit
+            wait_s = limit_s or max(self.context.limit_s("start"), self.context.limit_s("stop"))
+            if not lock_within(lock_fd, wait_s, RETRY_PAUSE_S, kind):
+                raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
             yield
 
 

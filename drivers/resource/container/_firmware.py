@@ -53,7 +53,9 @@ class FirmwareCopies:
         """Send the files to each node that lacks their present content; raises OSError."""
         context = self._context
         paths = [path for path in files if path.exists() and self._is_node_local(path)]
-        state_files = (file for path in paths for file in sorted((path, *path.rglob("*"))))
+        state_files: list[Path] = []
+        for path in paths:
+            state_files += sorted((path, *path.rglob("*")))
         digest = hashlib.sha256(b"\0".join(map(bytes_of, state_files))).hexdigest()
         peer_nodes = set(context.nodes) - {context.node} if paths and context.node in context.nodes else ()
         if all(self._read().get(node) == [digest, ""] for node in peer_nodes) or not is_current():

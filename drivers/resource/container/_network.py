@@ -69,7 +69,9 @@ def net_names(svcname: str, runtime_dir: str) -> NetworkNames:
 def address_blocks(digest: int) -> Iterator[IPv4Network]:
     """Yield all blocks of addresses, in an order that differs for each service."""
     for space in ADDRESS_SPACES:
-        networks = [block for cidr in space for block in IPv4Network(cidr).subnets(new_prefix=BLOCK_PREFIX)]
+        networks: list[IPv4Network] = []
+        for cidr in space:
+            networks += IPv4Network(cidr).subnets(new_prefix=BLOCK_PREFIX)
         start_index = digest % len(networks)
         yield from chain(networks[start_index:], networks[:start_index])
 
@@ -170,12 +172,10 @@ def _run_as_batch(context: ResourceContext, program: str, rules: list[tuple[str,
 def own_bridges(saved_rules: str, net_names: NetworkNames) -> set[str]:
     """Return the daemon's main bridge, and the docker-made bridges that its iptables rules mention."""
     rules = (shlex.split(line) for line in saved_rules.splitlines() if line.startswith("-A "))
-    interfaces = {
-        interface
-        for rule_args in rules
-        if any(_is_own_chain(arg, net_names) for arg in rule_args)
-        for interface in _option_values(rule_args, "-i", "-o")
-    }
+    interfaces: set[str] = set()
+    for rule_args in rules:
+        if any(_is_own_chain(arg, net_names) for arg in rule_args):
+            interfaces.update(_option_values(rule_args, "-i", "-o"))
     return {net_names.bridge, *(interface for interface in interfaces if _USER_BRIDGE.fullmatch(interface))}
 
 

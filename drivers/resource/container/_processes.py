@@ -62,7 +62,11 @@ class EngineProcesses:
     def find(self) -> tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
         procs = {pid: proc for pid, proc in list_processes().items() if proc.alive and pid != os.getpid()}
-        role_by_pid = {pid: role for pid in procs if (role := self._role_of(pid)) is not None}
+        role_by_pid = {}
+        for pid in procs:
+            role = self._role_of(pid)
+            if role is not None:
+                role_by_pid[pid] = role
         children_by_pid: dict[int, list[int]] = {}
         for process in procs.values():
             children_by_pid.setdefault(process.parent, []).append(process.pid)
@@ -106,7 +110,10 @@ def terminate_in_order(processes: EngineProcesses, limit_s: float) -> tuple[Engi
     deadline = boottime() + limit_s
     for role in (Role.DAEMON, Role.CONTAINERD):
         _signal_all([process for process in processes.find() if process.role is role], signal.SIGTERM)
-        while pids := [proc.process.pid for proc in processes.find() if proc.role is role]:
+        while True:
+            pids = [found.process.pid for found in processes.find() if found.role is role]
+            if not pids:
+                break
             if boottime() >= deadline:
                 return processes.find()
             with contextlib.suppress(ProcessLookupError):  # the process has just ended

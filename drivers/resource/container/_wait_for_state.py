@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
-from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.clock import boottime, wait_until
 from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 
@@ -37,11 +37,8 @@ def wait_until_up(engine: Engine, container: Container, context: ResourceContext
 
 
 def is_down_within(engine: Engine, container: Container, limit_s: float) -> bool:
-    deadline = boottime() + limit_s
-    while True:
+    def is_down() -> bool:
         inspected = engine.inspect(container.id)
-        if inspected is None or not inspected.is_alive:
-            return True
-        if boottime() >= deadline:
-            return False
-        time.sleep(STATE_POLL_S)
+        return inspected is None or not inspected.is_alive
+
+    return wait_until(is_down, limit_s, STATE_POLL_S)

@@ -92,17 +92,15 @@ class Project(Containers):
 
         Their volumes are kept. So are the containers of other profiles, and those that another file made.
         """
-        orphans = [
-            container for container in self.existing() if service_of(container) not in (self.services or ())
-        ]
+        wanted_services = self.services or ()
+        orphans = [container for container in self.existing() if service_of(container) not in wanted_services]
         all_services = self.compose.config(all_profiles=True)["services"] if orphans else {}
         project_files = {Path(path).resolve() for path in self.compose.files}
         for container in orphans:
             container_files = {Path(path).resolve() for path in paths_of(container) if Path(path).exists()}
             if service_of(container) not in all_services and container_files <= project_files:
-                self._context.info(
-                    f"docker rm {container.name}: {self.compose.file} no longer has its service"
-                )
+                reason = f"{self.compose.file} no longer has its service"
+                self._context.info(f"docker rm {container.name}: {reason}")
                 if container.is_alive:
                     self._docker.stop(container, declared.DEFAULT_GRACE_S)
                 self._docker.remove(container.id)
@@ -235,9 +233,10 @@ class ComposeProject(ExternallyManagedResource):
     def _restart_warnings(self) -> tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
-            return tuple(
-                text for container in self.managed.existing() for text in restart_warnings(container)
-            )
+            warnings: list[str] = []
+            for container in self.managed.existing():
+                warnings += restart_warnings(container)
+            return tuple(warnings)
         return ()
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
@@ -263,7 +262,10 @@ class ComposeProject(ExternallyManagedResource):
     def _has_its_files(self) -> bool:
         """Tell whether the files that a start would use can be read now."""
         keywords = [keyword for keyword in self.keywords if keyword.names is Names.FILE]
-        paths = [named.name for keyword in keywords for named in self.named_by(keyword)]
+        paths = []
+        for keyword in keywords:
+            for named in self.named_by(keyword):
+                paths.append(named.name)
         return all(Path(path).exists() and not locate(self.context, path).unmounted for path in paths)
 
     def _rival_projects(self) -> Iterator[str]:

@@ -286,10 +286,11 @@ class KvmMachine(ExternallyManagedResource):
         machine = self.managed
         if machine.autostart_link.is_symlink():
             yield f"libvirt starts {machine.name} at each boot: virsh autostart --disable {machine.name}"
-        for path in () if machine.processes() else self._nvram_files():
-            if not path.exists():
-                sync_hint = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
-                yield f"{path} is not here, without which {machine.name} may not boot: {sync_hint}"
+        if not machine.processes():
+            for path in self._nvram_files():
+                if not path.exists():
+                    sync_hint = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
+                    yield f"{path} is not here, without which {machine.name} may not boot: {sync_hint}"
         has_both_xmls = self._xml_copy.exists() and machine.definition.exists() and not machine.processes()
         if has_both_xmls and self._xml_copy.read_bytes() != machine.definition.read_bytes():
             yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._xml_copy}"

@@ -73,7 +73,9 @@ def parse_report(text: str, report_type: str) -> tuple[ReportRow, ...]:
     """Return the rows of one kind (`vg`, `lv`, `pv`) of a JSON report; raises ValueError."""
     try:
         report_json: Any = json.loads(text)
-        rows = [row for section in report_json["report"] for row in section.get(report_type, ())]
+        rows = []
+        for section in report_json["report"]:
+            rows += section.get(report_type, ())
         return tuple({str(name): str(value) for name, value in row.items()} for row in rows)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise ValueError("not a report of LVM in JSON") from None

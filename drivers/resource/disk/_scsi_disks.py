@@ -47,9 +47,10 @@ def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
             disks.add(ScsiDisk(f"/dev/mapper/{text_of(sys_dir / 'dm/name')}", name, paths, is_multipath=True))
         elif names_in(sys_dir / "slaves"):
             pending_names.extend(names_in(sys_dir / "slaves"))
-        elif (bus := _bus_of(sys_dir)) == "scsi":
+        elif _bus_of(sys_dir) == "scsi":
             disks.add(ScsiDisk(f"/dev/{name}", name, (f"/dev/{name}",)))
         else:
+            bus = _bus_of(sys_dir)
             non_scsi.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
     return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(non_scsi)))
 

@@ -164,19 +164,16 @@ class DiskDrbd(Resource):
         self._wait_until_usable()
         deadline = time.monotonic() + PROMOTE_TIMEOUT_S
         while True:
-            result = run_logged(
-                self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start")
-            )
+            argv = ["drbdadm", "primary", self.name]
+            result = run_logged(self.context, argv, self.context.limit_s("start"))
             if result.status == 0:
                 return
             if result.status == EXIT_NO_GOOD_DATA:
-                raise PersonNeededError(
-                    f"{self.name} does not become primary: {self._start_obstacle() or result.error_text}"
-                )
+                reason = self._start_obstacle() or result.error_text
+                raise PersonNeededError(f"{self.name} does not become primary: {reason}")
             if time.monotonic() >= deadline:
-                raise ActionError(
-                    f"{self.name} does not become primary: {result.error_text or f'status {result.status}'}"
-                )
+                reason = result.error_text or f"status {result.status}"
+                raise ActionError(f"{self.name} does not become primary: {reason}")
             time.sleep(self.retry_s)  # retry: DRBD refuses a promotion during another state change
 
     def stop(self) -> None:
@@ -185,9 +182,8 @@ class DiskDrbd(Resource):
             self.context.info(f"{self.name} is already secondary")
             return
         for attempts_left in reversed(range(DEMOTE_ATTEMPTS)):
-            result = run_logged(
-                self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop")
-            )
+            argv = ["drbdadm", "secondary", self.name]
+            result = run_logged(self.context, argv, self.context.limit_s("stop"))
             if not self.held():
                 return
             if attempts_left:

@@ -131,7 +131,10 @@ class DiskMd(Resource):
         output = self.context.run(["mdadm", "--examine", "--scan", "--verbose"], QUERY_TIMEOUT_S).stdout
         array_entries = re.split(r"^(?=ARRAY )", output, flags=re.MULTILINE)
         entry = next((text for text in array_entries if f"uuid={self.uuid}" in text.lower().split()), "")
-        return tuple(device for devs in re.findall(r"\sdevices=(\S+)", entry) for device in devs.split(","))
+        devices: list[str] = []
+        for devs in re.findall(r"\sdevices=(\S+)", entry):
+            devices += devs.split(",")
+        return tuple(devices)
 
     def start(self) -> None:
         self.activated = False

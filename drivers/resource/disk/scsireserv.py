@@ -202,13 +202,13 @@ class DiskScsireserv(Resource):
                     disks[:] = self._find_disks().disks
                 except ActionError as error:
                     return Poll(False, str(error))
-                device_names = (name for disk in disks for name in (disk.name, *disk.paths))
+                device_names: list[str] = []
+                for disk in disks:
+                    device_names += (disk.name, *disk.paths)
                 sysfs_paths = {name: self._sysfs_path(name) for name in device_names}
-            return (
-                poll_disks(disks)
-                if disks
-                else Poll(False, f"no disk of {self._guarded_resource.rid} is found")
-            )
+            if not disks:
+                return Poll(False, f"no disk of {self._guarded_resource.rid} is found")
+            return poll_disks(disks)
 
         return poll_once
 

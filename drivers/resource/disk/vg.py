@@ -237,7 +237,9 @@ class DiskVg(Resource):
         if foreign_tags:
             self.context.warning(f"{self.name} had the tag of {', '.join(foreign_tags)}: replaced")
         if volume_group.tags != (self.tag,):
-            deltag_args = [word for tag in foreign_tags for word in ("--deltag", f"@{tag}")]
+            deltag_args: list[str] = []
+            for tag in foreign_tags:
+                deltag_args += ("--deltag", f"@{tag}")
             argv = ["vgchange", *deltag_args, "--addtag", f"@{self.tag}", self.name]
             run_ok(self.context, argv, self.context.limit_s("start"))
         self._require_our_tag(self._require_group())

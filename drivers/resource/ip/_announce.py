@@ -80,7 +80,10 @@ def due_addresses(
 ) -> tuple[list[IpRecord], Optional[float]]:
     """Return the addresses that fell due between `last_run` and `now`, and the next due time."""
     active_records = [record for record in ip_records if record.is_active]
-    times = [(record.sent_at + after_s, record) for record in active_records for after_s in REPEAT_AFTER_S]
+    times = []
+    for record in active_records:
+        for after_s in REPEAT_AFTER_S:
+            times.append((record.sent_at + after_s, record))
     later = [due for due, _ in times if due > now]
     return list(dict.fromkeys(rec for due, rec in times if last_run < due <= now)), min(later, default=None)
 

@@ -66,11 +66,10 @@ def networkd_concerns(
     network_file = Path(link_state.get("NETWORK_FILE", ""))
     if link_state.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not network_file.name:
         return ()
-    dropins = {
-        path.name: path
-        for folder in conf_dirs
-        for path in Path(folder, "systemd/network", f"{network_file.name}.d").glob("*.conf")
-    }
+    dropins = {}
+    for folder in conf_dirs:
+        for path in Path(folder, "systemd/network", f"{network_file.name}.d").glob("*.conf"):
+            dropins[path.name] = path
     keep_setting = ""
     for path in (network_file, *(dropins[name] for name in sorted(dropins))):
         for line in text_of(path).splitlines():
@@ -97,10 +96,9 @@ def is_stopped_everywhere(context: ResourceContext) -> bool:
     if len(context.nodes) == 1:
         return True
     services = context.ask_daemon({"request": "status"}).get("status", {}).get("services", {})
-    instance_states = [
-        instance.get("state")
-        for service in services.values()
-        if service.get("service") == context.svcname
-        for instance in service.get("instances", {}).values()
-    ]
+    instance_states = []
+    for service in services.values():
+        if service.get("service") == context.svcname:
+            for instance in service.get("instances", {}).values():
+                instance_states.append(instance.get("state"))
     return bool(instance_states) and all(state in _STOPPED_STATES for state in instance_states)

@@ -222,7 +222,10 @@ class ShareNfs(Resource):
             for share in self.context.service_resources()
             if share.group == "share" and share.rid != self.rid and share.options.get("path") == self.path
         ]
-        others = [client for client_list in sibling_clients for client, _ in client_list]
+        others = []
+        for client_list in sibling_clients:
+            for client, _ in client_list:
+                others.append(client)
         if path_mounts.mount_points:
             return tuple(
                 e for e in export_list if not any(exports.is_same_client(e.client, other) for other in others)

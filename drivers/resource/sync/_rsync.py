@@ -49,7 +49,11 @@ class RsyncCopy(SyncResource):
 
     def _target_nodes(self, kinds: Sequence[str] = TARGET_KINDS) -> tuple[str, ...]:
         by_kind = {"nodes": self.context.nodes, "drpnodes": self.context.drpnodes}
-        return tuple(sorted({node for kind in kinds if kind in self.target_kinds for node in by_kind[kind]}))
+        nodes: set[str] = set()
+        for kind in kinds:
+            if kind in self.target_kinds:
+                nodes.update(by_kind[kind])
+        return tuple(sorted(nodes))
 
     # -- status ---------------------------------------------------------------------------
 

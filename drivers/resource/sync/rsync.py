@@ -53,7 +53,13 @@ def parse_sources(text: str) -> tuple[str, ...]:
 def parse_excludes(text: str) -> tuple[str, ...]:
     """Parse `exclude`: patterns separated by blanks or commas, and options of rsync."""
     args = arguments(text)
-    return tuple(glob for arg in args for glob in ([arg] if arg[:1] == "-" else arg.split(",")) if glob)
+    globs = []
+    for word in args:
+        if word.startswith("-"):
+            globs.append(word)
+        else:
+            globs += [glob for glob in word.split(",") if glob]
+    return tuple(globs)
 
 
 def refuse_snapshot(text: str) -> bool:

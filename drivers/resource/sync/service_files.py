@@ -141,7 +141,10 @@ class InternalSync(RsyncCopy):
 
     def _driver_files(self) -> list[str]:
         resources = self.context.service_resources()
-        paths = dict.fromkeys(path for resource in resources for path in resource.files_to_push())
+        pushed_files: list[str] = []
+        for resource in resources:
+            pushed_files += resource.files_to_push()
+        paths = dict.fromkeys(pushed_files)
         return [f"/.{path}" for path in paths if path.startswith("/") and os.path.lexists(path)]
 
     def _make_folder(self, peer: Peer, folder: str) -> None:

@@ -177,7 +177,11 @@ def _format_value(value: str, newline: str) -> str:
 
 def _values(file: Configuration) -> Values:
     sections = file.sections
-    return {(name, key): conf_entry.value for name in sections for key, conf_entry in sections[name].items()}
+    values = {}
+    for name in sections:
+        for key, conf_entry in sections[name].items():
+            values[name, key] = conf_entry.value
+    return values
 
 
 def _verify_edit(

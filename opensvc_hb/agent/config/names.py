@@ -58,7 +58,8 @@ def list_services(root: Root) -> list[str]:
 def misnamed_files(root: Root) -> list[ConfigurationError]:
     """Return the files that look like services' files but define no service, with the reason."""
     errors: list[ConfigurationError] = []
-    for path in sorted(root.etc.iterdir()) if root.etc.is_dir() else ():
+    paths = sorted(root.etc.iterdir()) if root.etc.is_dir() else ()
+    for path in paths:
         name = path.name
         suffix = path.suffix
         if not _SERVICE_SUFFIX.search(name) or name.startswith("."):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import shlex
 from functools import partial
-from typing import Any
+from typing import Any, Iterator
 
 from opensvc_hb.agent.config import sync_schedule
 from opensvc_hb.agent.config.foreign_keywords import known_keys
@@ -235,29 +235,36 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
 _TRIGGER_ACTIONS = ("start", "stop", "syncnodes", "syncdrp", "syncresync")
 _NAMES_IN_1_8 = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
 
-TRIGGER_KEYWORDS: tuple[Keyword, ...] = tuple(
-    _command_keyword(
-        f"{phase}_{action}",
-        f"Command run {when_text} this action on the resource; its exit code is ignored."
-        if action != "syncresync"
-        else "Not used here.",
-        aliases=(f"{phase}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
-        names=Names.NOTHING if action == "syncresync" else Names.PROGRAM,
-        is_needed=False,
-    )
-    for phase, when_text in (("pre", "before"), ("post", "after"))
-    for action in _TRIGGER_ACTIONS
-) + tuple(
-    _command_keyword(
-        f"blocking_{phase}_{action}",
-        f"Command run {when_text} this action, after {phase}_ACTION; if it fails, the action fails.",
-        since="1.8",
-        names=Names.PROGRAM,
-        is_needed=action == "start",
-    )
-    for phase, when_text in (("pre", "before"), ("post", "after"))
-    for action in ("start", "stop")
-)
+_TRIGGER_PHASES = {"pre": "before", "post": "after"}
+
+
+def _triggers() -> Iterator[Keyword]:
+    for phase, when_text in _TRIGGER_PHASES.items():
+        text = f"Command run {when_text} this action on the resource; its exit code is ignored."
+        for action in _TRIGGER_ACTIONS:
+            is_used = action != "syncresync"
+            yield _command_keyword(
+                f"{phase}_{action}",
+                text if is_used else "Not used here.",
+                aliases=(f"{phase}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
+                names=Names.PROGRAM if is_used else Names.NOTHING,
+                is_needed=False,
+            )
+
+
+def _blocking_triggers() -> Iterator[Keyword]:
+    for phase, when_text in _TRIGGER_PHASES.items():
+        for action in ("start", "stop"):
+            yield _command_keyword(
+                f"blocking_{phase}_{action}",
+                f"Command run {when_text} this action, after {phase}_ACTION; if it fails, the action fails.",
+                since="1.8",
+                names=Names.PROGRAM,
+                is_needed=action == "start",
+            )
+
+
+TRIGGER_KEYWORDS: tuple[Keyword, ...] = (*_triggers(), *_blocking_triggers())
 
 # Keywords of every resource section.
 RESOURCE_KEYWORDS: tuple[Keyword, ...] = (

@@ -50,11 +50,16 @@ def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     local_time = time.localtime(now_s)
     open_wins = [window for window in schedule if _in_periods(window.periods, local_time)]
     if not open_wins:
-        periods = [period for window in schedule for period in window.periods]
+        periods: list[tuple[str, str]] = []
+        for window in schedule:
+            periods += window.periods
         return f"skip sync: not in allowed period ({_format_periods(periods)})"
     todays_windows = [window for window in open_wins if not window.days or local_time.tm_wday in window.days]
     if not todays_windows:
-        allowed_days = sorted({day for window in open_wins for day in window.days})
+        open_days: set[int] = set()
+        for window in open_wins:
+            open_days.update(window.days)
+        allowed_days = sorted(open_days)
         return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in allowed_days]})"
     interval_min = min(window.interval_min for window in todays_windows)
     if last_s is not None and 0 <= now_s - last_s < interval_min * 60:
@@ -134,7 +139,10 @@ def schedule(text: str) -> Schedule:
     window_texts = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
     if not window_texts or not all(isinstance(entry, str) and entry.strip() for entry in window_texts):
         raise ValueError("a schedule is HH:MM-HH:MM@MINUTES DAYS, or a JSON list of such texts")
-    return tuple(window for entry in window_texts for window in _parse_windows(entry))
+    windows: list[Window] = []
+    for entry in window_texts:
+        windows += _parse_windows(entry)
+    return tuple(windows)
 
 
 _minutes_key = partial(Keyword, convert=minutes, kind=Kind.NUMBER)

@@ -136,7 +136,8 @@ def require_unused_name(loader: Loader, svcname: str) -> None:
     """Refuse a bad or existing name: raises BadNameError, ServiceExistsError."""
     if not is_service_name(svcname):
         raise BadNameError(svcname)
-    for path in (loader.root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES):
+    for suffix in SUFFIXES:
+        path = loader.root.etc / f"{svcname}{suffix}"
         if path.exists() or path.is_symlink():
             fix_hint = "change it with: svcmgr edit config, set, unset"
             raise ServiceExistsError(f"{path}: exists already; {fix_hint}")

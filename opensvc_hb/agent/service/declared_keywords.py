@@ -25,7 +25,10 @@ class SectionKeywords(NamedTuple):
 
 
 def _index_keywords(keywords: Sequence[Keyword], options: tuple[str, ...] = ()) -> SectionKeywords:
-    by_alias = {alias: keyword for keyword in keywords for alias in keyword.aliases}
+    by_alias = {}
+    for keyword in keywords:
+        for alias in keyword.aliases:
+            by_alias[alias] = keyword
     return SectionKeywords(
         by_name={**by_alias, **{keyword.name: keyword for keyword in keywords}},
         defaults={keyword.name: keyword.default for keyword in keywords},
@@ -57,7 +60,8 @@ def _cached_keywords(driver: type[Resource]) -> SectionKeywords:
     type_keyword = by_name.setdefault("type", TYPE)
     by_name["type"] = type_keyword._replace(kind=type_keyword.kind or Kind.WORD)
     options = tuple(by_name)
-    for keyword in BASE_KEYS if has_disks(driver) else RESOURCE_KEYWORDS:
+    common_keywords = BASE_KEYS if has_disks(driver) else RESOURCE_KEYWORDS
+    for keyword in common_keywords:
         by_name.setdefault(keyword.name, keyword)
     return _index_keywords(tuple(by_name.values()), options)
 

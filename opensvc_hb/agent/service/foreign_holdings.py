@@ -40,10 +40,12 @@ class ExternalUse(NamedTuple):
     def extend_status(self, status_doc: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
         """Protect a service that runs here, and add its holdings and alarms to its status document."""
         crash_reports = []
-        for rid, app in self.applications.items() if is_started(root, svcname) else ():
-            with contextlib.suppress(ActionError):  # the next status tries again
-                app.protect(svcname)
-                crash_reports.append((rid, "" if app.units else app.crash_report(svcname, must_run=False)[0]))
+        if is_started(root, svcname):
+            for rid, app in self.applications.items():
+                with contextlib.suppress(ActionError):  # the next status tries again
+                    app.protect(svcname)
+                    crash = "" if app.units else app.crash_report(svcname, must_run=False)[0]
+                    crash_reports.append((rid, crash))
         for rid, warning in (*self.dangers(), *crash_reports):
             if warning and rid in status_doc["resources"]:
                 status_doc["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
@@ -54,7 +56,8 @@ class ExternalUse(NamedTuple):
         risky = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
         try:
             active_names = [str(holding) for holding in NodeHoldings().still_held(risky)]
-            active_names += (name for app in self.applications.values() for name in app.held())
+            for app in self.applications.values():
+                active_names += app.held()
             active_names = active_names or wait_for_release(lambda: self._device_uses(root, svcname))
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))

@@ -68,8 +68,12 @@ def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
 
 def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
     """Return the belongings of a service's applications, by rid."""
-    resources = (member for member in _movable_resources(service) if "noaction" not in member.tags)
-    return {member.rid: app for member in resources if (app := member.resource.belongings) is not None}
+    by_rid = {}
+    for member in _movable_resources(service):
+        belongings = None if "noaction" in member.tags else member.resource.belongings
+        if belongings is not None:
+            by_rid[member.rid] = belongings
+    return by_rid
 
 
 def all_holdings(from_file: Sequence[Holding], applications: Iterable[Belongings]) -> tuple[Holding, ...]:
@@ -77,8 +81,14 @@ def all_holdings(from_file: Sequence[Holding], applications: Iterable[Belongings
     holds = dict.fromkeys(from_file)
     applications = list(applications)
     try:
-        holds.update(dict.fromkeys(holding for app in applications for holding in app.holdings))
-        holds.update(dict.fromkeys([holding for app in applications for holding in app.unseen(holds.keys)]))
+        declared: list[Holding] = []
+        for app in applications:
+            declared += app.holdings
+        holds.update(dict.fromkeys(declared))
+        unseen: list[Holding] = []
+        for app in applications:
+            unseen += app.unseen(holds.keys)
+        holds.update(dict.fromkeys(unseen))
     except HbError:
         holds[UNKNOWN_HOLDING] = None
     return tuple(holds)

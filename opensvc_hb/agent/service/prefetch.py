@@ -46,12 +46,17 @@ class PrefetchCache:
 def _files_version(loader: Loader, svcname: str) -> object:
     # The content is compared too, because timestamps are coarse.
     paths = (f"{loader.root.etc}/{svcname}{suffix}" for suffix in SUFFIXES)
-    file_versions = [(path, stamp, read_bytes(path)) for path in paths if (stamp := file_stamp(path))]
+    file_versions = []
+    for path in paths:
+        stamp = file_stamp(path)
+        if stamp:
+            file_versions.append((path, stamp, read_bytes(path)))
     return file_versions, loader.node_configuration, loader.cluster_nodes
 
 
 def _drivers_version(loader: Loader, service: Service) -> object:
     site_dir = f"{loader.root.etc}/drivers/resource"
-    return file_stamp(site_dir) and [
-        file_stamp(f"{site_dir}/{resource.group}") for resource in service.members
-    ]
+    site_stamp = file_stamp(site_dir)
+    if not site_stamp:
+        return site_stamp
+    return [file_stamp(f"{site_dir}/{member.group}") for member in service.members]

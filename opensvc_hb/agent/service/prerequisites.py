@@ -60,7 +60,11 @@ class Prerequisites:
             for name in set(service.defaults["hard_affinity"]) - {known.name for known in services}:
                 with contextlib.suppress(HbError):  # the daemon reports a relation that it cannot obey
                     services.append(self._loader.service(name))
-        return provided_by([member.resource for service in services for member in service.enabled])
+        resources = []
+        for service in services:
+            for member in service.enabled:
+                resources.append(member.resource)
+        return provided_by(resources)
 
     def findings(self, member: ServiceResource, occasion: Occasion) -> list[Finding]:
         """Return each finding of a resource once; if its driver fails, the rest is unknown."""

@@ -19,11 +19,12 @@ from opensvc_hb.parsing.ini import DEFAULT, Notice
 def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
     """Return the relations of a service's file on this node; raises ConfigurationError."""
     _, at_sign, namespace = config.svcname.partition("@")  # names in relations get this service's namespace
-    relations = tuple(
-        Relation(kind, name + at_sign + namespace, node.lower())
-        for kind in RelationKind
-        for name, _, node in (word.partition("@") for word in read_setting(config, DEFAULT, kind.value))
-    )
+    found = []
+    for kind in RelationKind:
+        for word in read_setting(config, DEFAULT, kind.value):
+            name, _, node = word.partition("@")
+            found.append(Relation(kind, name + at_sign + namespace, node.lower()))
+    relations = tuple(found)
     for kind, other_svc, _ in relations:
         if kind is RelationKind.WITH and Relation(RelationKind.APART, other_svc) in relations:
             problem_text = f"{other_svc} is in hard_anti_affinity as well: remove one of them"
@@ -42,11 +43,13 @@ def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[Configur
     for finding in relation_findings(config):
         line = _line_of(config, finding.keyword)
         yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
-    for other_svc in set(list_services(loader.root)) - {svcname} if relations[svcname] else ():
-        with contextlib.suppress(HbError):  # an unreadable file states no relation
-            relations[other_svc] = read_relations(loader.read_config(other_svc))
-    for cycle in (cycle for cycle in make_graph(relations, {}).circles if svcname in cycle):
-        yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
+    if relations[svcname]:
+        for other_svc in set(list_services(loader.root)) - {svcname}:
+            with contextlib.suppress(HbError):  # an unreadable file states no relation
+                relations[other_svc] = read_relations(loader.read_config(other_svc))
+    for cycle in make_graph(relations, {}).circles:
+        if svcname in cycle:
+            yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
 
 def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:

@@ -148,9 +148,8 @@ def _autostart_errors(locator: Locator, service: Service) -> Iterator[Configurat
     hb_resource = next((resource for resource in service.enabled if resource.group == "hb"), None)
     if hb_resource is not None and service.autostart_nodes:
         location = locator.locate(DEFAULT, "autostart_node")
-        text = (
-            f"remove it: {hb_resource.rid} hands the service to the heartbeat, which decides where it starts"
-        )
+        reason = f"{hb_resource.rid} hands the service to the heartbeat, which decides where it starts"
+        text = f"remove it: {reason}"
         yield locator.error(location, text)
 
 
@@ -170,11 +169,12 @@ def _missing_containers(
 ) -> Iterator[ConfigurationError]:
     """Report references to a container that is missing or disabled in the service."""
     rids = {member.rid for member in resources}
-    for member in resources if any(rid.startswith("container#") for rid in rids) else ():
-        for keyword, value in member.resource.options.items():
-            if str(value).startswith("container#") and value not in rids:
-                problem_text = f"there is no enabled {value} in this service"
-                yield locator.error(locator.locate(member.rid, keyword), problem_text)
+    if any(rid.startswith("container#") for rid in rids):
+        for member in resources:
+            for keyword, value in member.resource.options.items():
+                if str(value).startswith("container#") and value not in rids:
+                    problem_text = f"there is no enabled {value} in this service"
+                    yield locator.error(locator.locate(member.rid, keyword), problem_text)
 
 
 def _netmask_errors(locator: Locator, resources: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
@@ -228,9 +228,8 @@ def _files_on_later_mounts(locator: Locator, svc: Service, mounts: _Mounts) -> I
         later_indexes = [position for position, _ in mounts.parents(path) if position > index]
         if path.startswith("/") and later_indexes:
             later_fs = mounts.order[min(later_indexes)]
-            text = (
-                f"lies on {_mount_point(later_fs)}, which {later_fs.rid} mounts after {member.rid} needs it"
-            )
+            mount_point = _mount_point(later_fs)
+            text = f"lies on {mount_point}, which {later_fs.rid} mounts after {member.rid} needs it"
             yield locator.error(locator.locate(member.rid, keyword), f"'{path}' {text}")
 
 

@@ -44,7 +44,9 @@ def permission_notices(service: Service, config_file: Configuration) -> Iterator
 
 
 def find_password(config_file: Configuration) -> Optional[Entry]:
-    entries = (entry for section in config_file.sections for entry in config_file.entries(section))
+    entries: list[Entry] = []
+    for section in config_file.sections:
+        entries += config_file.entries(section)
     return next((entry for entry in entries if _PASSWORD.search(f"{entry.keyword}={entry.value}")), None)
 
 

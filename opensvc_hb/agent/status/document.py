@@ -122,11 +122,8 @@ def with_live_heartbeat(
         resources[rid].update(status=hb_state.text, log=log_text)
     hb_states = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(status_doc))
     hb_status = aggregate.merge_all((Merged(hb_state) for hb_state in hb_states), start=Merged.NA).shown
-    syncs = (
-        resource
-        for rid, resource in resources.items()
-        if rid.startswith("sync#") and not resource.get("disable")
-    )
+    all_syncs = [resource for rid, resource in resources.items() if rid.startswith("sync#")]
+    syncs = [resource for resource in all_syncs if not resource.get("disable")]
     sync_statuses = [status_of_text(str(resource.get("status"))) for resource in syncs]
     overall = aggregate.overall_status(status_of_text(str(status_doc.get("avail"))), hb_status, sync_statuses)
     return {**status_doc, "resources": resources, "hb": hb_status.text, "overall": overall.text}
@@ -134,9 +131,8 @@ def with_live_heartbeat(
 
 def heartbeat_rids(status_doc: Mapping[str, Any]) -> tuple[str, ...]:
     resources = status_doc.get("resources", {})
-    return tuple(
-        rid for rid, resource in resources.items() if rid.startswith("hb#") and not resource.get("disable")
-    )
+    hb_rids = [rid for rid in resources if rid.startswith("hb#")]
+    return tuple(rid for rid in hb_rids if not resources[rid].get("disable"))
 
 
 def status_of_text(text: str) -> Status:

@@ -9,6 +9,7 @@ Runs in: a worker of the daemon's runner, which ends without waiting for a threa
 from __future__ import annotations
 
 from functools import partial
+from typing import Sequence
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -30,7 +31,10 @@ def probe_leftovers(
     active_names: list[str] = []
     probe_errors: list[str] = []
     for member, task_result in zip(resources, task_results):
-        object_names, problem_text = ((), task_result.problem) if task_result.problem else task_result.value
+        object_names: Sequence[str] = ()
+        problem_text = task_result.problem
+        if not problem_text:
+            object_names, problem_text = task_result.value
         if problem_text:
             probe_errors.append(f"{member.rid} cannot tell ({problem_text})")
         elif object_names:

@@ -57,12 +57,12 @@ def _resource_lines(resources: Sequence[ResourceStatus], indent: str) -> list[st
 
 def _message_lines(resource: ResourceStatus, prefix: str) -> list[str]:
     level = message_level(resource)
-    return [
-        f"{COLOR_RESET}{prefix:<{LABEL_AT}}{line}"
-        for message in resource.messages
-        if message != "disabled"
-        for line in textwrap.wrap(sanitize(f"{level}: {message}"), COLUMNS - LABEL_AT, break_on_hyphens=False)
-    ]
+    lines = []
+    for message in resource.messages:
+        if message != "disabled":
+            text = sanitize(f"{level}: {message}")
+            lines += textwrap.wrap(text, COLUMNS - LABEL_AT, break_on_hyphens=False)
+    return [f"{COLOR_RESET}{prefix:<{LABEL_AT}}{line}" for line in lines]
 
 
 def render_table(rows: Sequence[ServiceRow], app_codes: Sequence[str], verbose: bool = False) -> str:

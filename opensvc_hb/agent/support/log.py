@@ -20,7 +20,10 @@ from typing import Callable, NamedTuple, Optional, Sequence
 from opensvc_hb.node.log_permissions import open_output
 from opensvc_hb.parsing.printable import sanitize, without_middle
 
-INFO, WARNING, ERROR = "INFO", "WARNING", "ERROR"  # levels, as printed
+# The levels, as printed.
+INFO = "INFO"
+WARNING = "WARNING"
+ERROR = "ERROR"
 
 ROTATE_BYTES = 5 * 1024 * 1024
 OLD_LOGS_MAX = 5

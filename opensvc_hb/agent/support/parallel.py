@@ -184,10 +184,11 @@ class _ChildPool:
 
     def _kill_overdue(self) -> None:
         now = boottime()
-        for child in self._busy_children() if self._limit_s is not None else ():
-            if child.deadline <= now and child.index is not None:
-                self._results[child.index] = TaskResult(problem=f"no answer within {self._limit_s:g} s")
-                self._reap_child(child, kill=True)
+        if self._limit_s is not None:
+            for child in self._busy_children():
+                if child.deadline <= now and child.index is not None:
+                    self._results[child.index] = TaskResult(problem=f"no answer within {self._limit_s:g} s")
+                    self._reap_child(child, kill=True)
 
     def _reap_child(self, child: _Child, kill: bool = False) -> Optional[int]:
         """Return the child's exit status, None if it did not end in time."""
@@ -196,9 +197,11 @@ class _ChildPool:
         os.close(child.request_fd)
         os.close(child.result_fd)
         if kill:
-            for send_signal in (os.kill,) if self._limit_s is None else (os.killpg, os.kill):
+            if self._limit_s is not None:
                 with contextlib.suppress(ProcessLookupError):
-                    send_signal(child.pid, signal.SIGKILL)
+                    os.killpg(child.pid, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(child.pid, signal.SIGKILL)
         ended_within(child.pid, _KILL_WAIT_S)
         reaped_pid, wait_status = os.waitpid(child.pid, os.WNOHANG)
         return os.waitstatus_to_exitcode(wait_status) if reaped_pid else None

@@ -60,7 +60,8 @@ class TerminalProgress(Progress):
     @contextlib.contextmanager
     def step(self, label: str) -> Iterator[None]:
         previous_step = (self._step_label, self._step_started_at)
-        self._step_label, self._step_started_at = label, self._clock()
+        self._step_started_at = self._clock()
+        self._step_label = label
         try:
             yield
         finally:

@@ -165,13 +165,17 @@ class _SyncRun:
                 skip_reasons.append("service up on drp node, sync disabled")
         reasons = [skip_reason for skip_reason in skip_reasons if skip_reason]
         self._was_refused = self._was_refused or any(not reason.startswith(TOO_SOON) for reason in reasons)
-        for skip_reason in reasons if not self.quiet else ():
-            resource.context.info(skip_reason)
+        if not self.quiet:
+            for skip_reason in reasons:
+                resource.context.info(skip_reason)
         return not reasons
 
     def _sync_to(self, target_kind: str, resources: Sequence[ServiceResource]) -> None:
         """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
-        nodes = sorted({node for member in resources for node in _as_sync(member).targets(target_kind)})
+        all_targets: set[str] = set()
+        for member in resources:
+            all_targets.update(_as_sync(member).targets(target_kind))
+        nodes = sorted(all_targets)
         if self.options.dry_run:
             for member in resources:
                 self._run_triggers("pre", target_kind, member)

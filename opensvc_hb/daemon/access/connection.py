@@ -94,7 +94,10 @@ class ClientConnection:
         # Raises OSError if nothing arrives for `idle_timeout_s`, or the rest of a line takes over
         # `line_timeout_s`.
         deadline = time.monotonic() + (line_timeout_s if self._read_buffer else idle_timeout_s)
-        while (newline_index := self._read_buffer.find(b"\n")) < 0 and len(self._read_buffer) <= max_bytes:
+        while True:
+            newline_index = self._read_buffer.find(b"\n")
+            if newline_index >= 0 or len(self._read_buffer) > max_bytes:
+                break
             if not self._read_buffer:
                 self.idle_since = time.monotonic()
             self.socket.settimeout(max(0.001, deadline - time.monotonic()))

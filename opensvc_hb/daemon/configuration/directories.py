@@ -95,7 +95,9 @@ def make_folders(root: Root) -> None:
         try:
             if folder != root.outputs:
                 folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-            elif moved_note := own_folder(folder):
+                continue
+            moved_note = own_folder(folder)
+            if moved_note:
                 log.warning("%s", moved_note)
         except OSError as error:
             log.error("%s: cannot be made: %s", folder, error.strerror)
@@ -125,7 +127,10 @@ def _move_file(old_path: Path, new_path: Path) -> None:
             _copy_file(str(old_path), str(temp_path))
         temp_path.replace(new_path)
         sync_directory(new_path.parent)
-        shutil.rmtree(old_path) if old_path.is_dir() else old_path.unlink()
+        if old_path.is_dir():
+            shutil.rmtree(old_path)
+        else:
+            old_path.unlink()
     sync_directory(new_path.parent)
 
 

@@ -133,7 +133,8 @@ class _UnknownAccountError(ValueError):
 
 def _account(kind: str, name: str) -> str:
     """Return the name of a user or a group, if it is empty or the name service knows it."""
-    resolve_id, nss_database = (gid_of, "group") if kind == "group" else (uid_of, "passwd")
+    resolve_id = gid_of if kind == "group" else uid_of
+    nss_database = "group" if kind == "group" else "passwd"
     missing_text = "has no rights yet" if kind == "group" else "is not known yet"
     try:
         if name:

@@ -30,7 +30,9 @@ def _state_change_facts(record: JournalRecord, match: Match[str]) -> Facts:
     """Return the facts of a local state change; for a takeover, they include the silent peer."""
     facts = Facts(before=match[1], after=match[2])
     inputs = dict(record.inputs)
-    for name, state in record.inputs if facts.after == "STARTING" else ():
+    if facts.after != "STARTING":
+        return facts
+    for name, state in record.inputs:
         peer = name[: -len(" state")]
         if name.endswith(" state") and state in _RUNNING_STATES and inputs.get(peer, "alive") != "alive":
             return Facts(peer, "", match[1], match[2], _silence_s(record))
@@ -53,6 +55,11 @@ def _link_facts(record: JournalRecord, match: Match[str]) -> Facts:
     return Facts(match[2], match[1], after=match[3], seconds=_parse_age_s(record.reason))
 
 
+def _target_facts(record: JournalRecord, _match: Match[str]) -> Facts:
+    user = _USER_PATTERN.fullmatch(record.reason)
+    return Facts(who=user[1] if user else "")
+
+
 _Form = tuple[str, Callable[[JournalRecord, Match[str]], Facts]]  # a regular expression and its parser
 _STATE_CHANGE: _Form = (r"([A-Z_]+) -> ([A-Z_]+)", _state_change_facts)
 _RESOURCE: _Form = (r"(?s)(\S+) is (up|down|unknown)(?: .*|:.*)?", lambda _, m: Facts(part=m[1], after=m[2]))
@@ -67,7 +74,7 @@ _PATTERNS_BY_KIND: Mapping[str, list[_Form]] = {
     ],
     "action": [(r"(\w+) (.+) in ([\d.]+) s", lambda _, m: Facts(part=m[1], after=m[2], seconds=float(m[3])))],
     "operator": [_STATE_CHANGE, (r"(\S+) by (.+)", lambda _, m: Facts(part=m[1], who=m[2]))],
-    "wish": [(r".*", lambda r, _m: Facts(who=m[1] if (m := _USER_PATTERN.fullmatch(r.reason)) else ""))],
+    "wish": [(r".*", _target_facts)],
     "monitor": [_RESOURCE],
     "alarm": [_STATE_CHANGE, _RESOURCE],
 }

@@ -53,7 +53,10 @@ def _open_journal_files(path: Path, exit_stack: contextlib.ExitStack) -> list[Bi
 def _lines_of(file: BinaryIO) -> Iterator[bytes]:
     """Yield the lines of a file, up to a size limit, because an operator may name an endless file."""
     bytes_left = FILE_BYTES_MAX
-    while line := file.readline(bytes_left + 1):
+    while True:
+        line = file.readline(bytes_left + 1)
+        if not line:
+            break
         bytes_left -= len(line)
         if bytes_left < 0:
             raise OSError(errno.EFBIG, f"it is longer than {FILE_BYTES_MAX >> 20} MiB, as no journal is")

@@ -163,7 +163,8 @@ class JournalWriter:
 
     def _grant_read_access(self) -> None:
         """Give only the configured groups read access to the journal, including its rotated files."""
-        for path in [self.path] if self._is_acl_set else journal_files(self.path):
+        paths = [self.path] if self._is_acl_set else journal_files(self.path)
+        for path in paths:
             try:
                 restrict_access(path, self.readers, READ_BIT)
             except FileNotFoundError:

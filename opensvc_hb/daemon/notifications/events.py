@@ -19,7 +19,8 @@ from opensvc_hb.parsing.printable import printable, without_middle
 
 EVENT_FORMAT_VERSION = 1
 TEXT_CHARS_MAX = 2000  # characters in an event's text, which is one line
-SUBJECT_CHARS_MAX, DETAILS_CHARS_MAX = 60, 30_000  # characters in a summary's text, and in its details
+SUBJECT_CHARS_MAX = 60  # in a summary's text
+DETAILS_CHARS_MAX = 30_000  # in a summary's details
 STATE_EVENT = "state"
 ALARM = "alarm"
 ALARM_OVER_EVENT = "alarm-over"

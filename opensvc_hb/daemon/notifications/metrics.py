@@ -106,41 +106,52 @@ def _link_samples(links: Iterable[LinkStatus]) -> dict[str, MetricSamples]:
         ({"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}, link)
         for link in links
     ]
+    rejections = []
+    for labels, link in labelled_rows:
+        for reason, count in sorted(link["rejected"].items()):
+            rejections.append(({**labels, "reason": reason}, count))
     return {
         "link_up": [(labels, link["status"] == "UP") for labels, link in labelled_rows],
         "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in labelled_rows],
-        "link_rejected_total": [
-            ({**labels, "reason": reason}, count)
-            for labels, link in labelled_rows
-            for reason, count in sorted(link["rejected"].items())
-        ],
+        "link_rejected_total": rejections,
         "link_errors_total": [(labels, link["errors"]) for labels, link in labelled_rows],
     }
 
 
 def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[str, MetricSamples]:
-    labelled_rows = [
-        ({"service": name, "nodes": " ".join(svc["nodes"])}, svc["instances"][node]["state"], svc["wish"])
-        for name, svc in services.items()
-    ]
-    homes = [(name, svc["nodes"][0]) for name, svc in services.items() if node in runs_on(svc)]
-    move_rules = [(name, move["id"]) for name, svc in services.items() if (move := svc.get("placement"))]
-    checks = [(name, *check) for name, svc in services.items() for check in svc.get("checks", {}).items()]
+    running = []
+    wanted = []
+    relations = []
+    states = []
+    on_first_node = []
+    moves = []
+    checks = []
+    for name, service in services.items():
+        labels = {"service": name, "nodes": " ".join(service["nodes"])}
+        state = service["instances"][node]["state"]
+        target = service["wish"]
+        is_wanted = state != "FROZEN_STOP" if target is None else target["word"] == "on"
+        running.append((labels, state in UP))
+        wanted.append((labels, is_wanted))
+        states.append(({**labels, "state": state}, 1))
+        for relation in service.get("relations", ()):
+            relation_labels = {"service": name, "keyword": relation["keyword"], "other": relation["service"]}
+            relations.append((relation_labels, relation["holds"]))
+        if node in runs_on(service):
+            on_first_node.append(({"service": name}, node == service["nodes"][0]))
+        move = service.get("placement")
+        if move and move["id"]:
+            moves.append(({"service": name, "rule": move["id"]}, 1))
+        for rid, result in service.get("checks", {}).items():
+            checks.append(({"service": name, "check": rid}, result == "up"))
     return {
-        "service_running": [(labels, state in UP) for labels, state, _target in labelled_rows],
-        "service_wanted": [
-            (labels, state != "FROZEN_STOP" if target is None else target["word"] == "on")
-            for labels, state, target in labelled_rows
-        ],
-        "service_relation_holds": [
-            ({"service": name, "keyword": rel["keyword"], "other": rel["service"]}, rel["holds"])
-            for name, svc in services.items()
-            for rel in svc.get("relations", ())
-        ],
-        "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled_rows],
-        "service_on_first_node": [({"service": name}, node == first_node) for name, first_node in homes],
-        "service_move": [({"service": name, "rule": rule}, 1) for name, rule in move_rules if rule],
-        "check_passes": [({"service": name, "check": rid}, result == "up") for name, rid, result in checks],
+        "service_running": running,
+        "service_wanted": wanted,
+        "service_relation_holds": relations,
+        "service_state": states,
+        "service_on_first_node": on_first_node,
+        "service_move": moves,
+        "check_passes": checks,
     }
 
 

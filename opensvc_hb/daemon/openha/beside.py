@@ -76,7 +76,9 @@ def openha_warnings(root: Root, programs: Programs, our_daemon_runs: bool = True
         text = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
         remedy = "end its daemons, which stops no service:"
         warnings.append(Alarm("openha-runs", f"{text}: {remedy}", f"kill {pids_text}"))
-    links = [path for pattern in INIT_GLOBS for path in sorted(root.top.glob(pattern))]
+    links: list[Path] = []
+    for pattern in INIT_GLOBS:
+        links += sorted(root.top.glob(pattern))
     program_dirs = program_directories(root)
     enabled_dirs = [directory for directory in program_dirs if has_executable_daemon(directory)]
     if links and enabled_dirs:

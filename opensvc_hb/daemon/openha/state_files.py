@@ -34,8 +34,9 @@ def states_to_write(state: NodeState) -> Mapping[ServiceNode, State]:
     states: dict[ServiceNode, State] = {}
     for name, instance in state.instances.items():
         service = state.config.services.get(name)
-        for node in service.nodes if service is not None else ():
-            states[name, node] = shown_state(state, instance, node)
+        if service is not None:
+            for node in service.nodes:
+                states[name, node] = shown_state(state, instance, node)
     return states
 
 

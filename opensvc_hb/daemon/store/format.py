@@ -102,7 +102,8 @@ def _target_as_json(target_order: TargetOrder, max_chars: Optional[int]) -> dict
 
 
 def _truncated_fields(record: object, field_names: Iterable[str], max_chars: Optional[int]) -> dict[str, str]:
-    return {name: text for name in field_names if (text := getattr(record, name)[:max_chars])}
+    texts = {name: getattr(record, name)[:max_chars] for name in field_names}
+    return {name: text for name, text in texts.items() if text}
 
 
 def _target_from_json(json_fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:

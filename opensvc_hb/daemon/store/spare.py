@@ -34,7 +34,9 @@ DISK_RETRY_S = 10.0  # the delay before a failed disk is tried again: each attem
 
 def read_newest_state(path: Path, spare_path: Path) -> Stored:
     """Return the newest record in a store or its spare, or an empty record; changes no file."""
-    store_copies = [copy for file in (path, spare_path) for copy in valid_copies(bytes_of(file))]
+    store_copies = []
+    for file in (path, spare_path):
+        store_copies += valid_copies(bytes_of(file))
     return max(store_copies, key=lambda copy: copy.generation).stored if store_copies else Stored()
 
 
@@ -61,7 +63,8 @@ class SpareStore:
         is_store_missing = not self.path.exists()
         self.disk_problem = self._open_disk_store()  # why the disk cannot be written, "" if it can
         if self._disk_store is not None:
-            self.damaged, self._stored_state = self._disk_store.damaged, self._disk_store.read()
+            self.damaged = self._disk_store.damaged
+            self._stored_state = self._disk_store.read()
             self._generation = self._disk_store.generation
             self._on_disk = [self._stored_state]
             if is_store_missing:  # an operator who deletes the store wants the spare's states forgotten too

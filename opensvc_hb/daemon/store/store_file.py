@@ -141,7 +141,8 @@ class Store:
             self._generation = on_disk.copy.generation
             self._stored_state = on_disk.copy.stored
         if not on_disk.has_right_size:
-            stored, old_size = (on_disk.copy.stored, on_disk.copy_size) if on_disk.copy else (None, 0)
+            stored = on_disk.copy.stored if on_disk.copy else None
+            old_size = on_disk.copy_size if on_disk.copy else 0
             self._replace_file(max(copy_size_for(service_count), old_size), stored)
             return
         if on_disk.damaged is not None:

@@ -12,7 +12,7 @@ import logging
 import threading
 import time
 from dataclasses import dataclass
-from typing import Callable, Optional
+from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
 from opensvc_hb.core.model.events import Event, StatesStored
@@ -25,6 +25,20 @@ log = logging.getLogger("store")
 
 SLOW_WRITE_S = 0.1  # a longer write is logged, because decisions had to wait for it
 THREAD_NAME = "store"
+
+
+class _Write(NamedTuple):
+    """A state that waits to be written."""
+
+    number: int
+    state: Stored
+
+
+class _WriteNumbers(NamedTuple):
+    """How far the writes have come."""
+
+    stored: int  # the number of the last write that has succeeded
+    failed: int  # the number of the last write if that has failed; otherwise 0
 
 
 @dataclass(eq=False)
@@ -41,11 +55,11 @@ class StoreThread:
         # why the previous daemon's store was unreadable, as one line; "" if it was readable
         self.damaged = self.store.damaged or ""
         self._changed = threading.Condition()
-        self._to_write: Optional[tuple[int, Stored]] = None
+        self._to_write: Optional[_Write] = None
         self._reserve_count: Optional[int] = None
         self._writing_since: Optional[float] = None
         self._has_waiter = False
-        self._write_seqs = (0, 0)
+        self._write_numbers = _WriteNumbers(stored=0, failed=0)
         self._write_error = ""
         self._is_closing = False
         self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
@@ -71,17 +85,17 @@ class StoreThread:
     def answer(self) -> tuple[int, int]:
         """Return the number of the last stored record, and that of the latest write if it failed, else 0."""
         with self._changed:
-            return self._write_seqs
+            return self._write_numbers
 
     def write(self, write_number: int, stored_state: Stored) -> None:
         """Queue a record for writing, and wait briefly for the write."""
         with self._changed:
-            self._to_write = (write_number, stored_state)
+            self._to_write = _Write(write_number, stored_state)
             self._changed.notify_all()
             if self._writing_since is not None:
                 return
             self._has_waiter = True
-            self._changed.wait_for(lambda: write_number in self._write_seqs, self.write_wait_s)
+            self._changed.wait_for(lambda: write_number in self._write_numbers, self.write_wait_s)
             self._has_waiter = False
 
     def flush(self, limit_s: float = 1.0) -> None:
@@ -93,7 +107,7 @@ class StoreThread:
         """Queue the stored record for writing again, to detect a disk that no longer accepts writes."""
         with self._changed:
             if self._to_write is None and self._writing_since is None:
-                self._to_write = (self._write_seqs[0], stored_state)
+                self._to_write = _Write(self._write_numbers.stored, stored_state)
                 self._changed.notify_all()
 
     def request_capacity(self, service_count: int) -> None:
@@ -123,7 +137,7 @@ class StoreThread:
                 self._writing_since = write_began_at = self.clock()
             if service_count is not None:
                 self._reserve_space(service_count)
-            problem = self._write_record(queued_write[1]) if queued_write is not None else self._write_error
+            problem = self._write_record(queued_write.state) if queued_write else self._write_error
             elapsed_s = self.clock() - write_began_at
             if elapsed_s > SLOW_WRITE_S:
                 log_format = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
@@ -133,9 +147,12 @@ class StoreThread:
                 if queued_write is None:
                     continue
                 self._log_problem(problem)
-                if queued_write[0] == self._write_seqs[0]:
+                if queued_write.number == self._write_numbers.stored:
                     continue  # the same record was only rewritten, so there is nothing to report
-                self._write_seqs = (self._write_seqs[0], queued_write[0]) if problem else (queued_write[0], 0)
+                if problem:
+                    self._write_numbers = self._write_numbers._replace(failed=queued_write.number)
+                else:
+                    self._write_numbers = _WriteNumbers(stored=queued_write.number, failed=0)
                 self._changed.notify_all()
                 should_post_event = not self._has_waiter and not problem  # a heartbeat retries a failed write
             if should_post_event:

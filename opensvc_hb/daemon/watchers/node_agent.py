@@ -68,7 +68,8 @@ class NodeAgent:
         flag_dirs = tuple(dict.fromkeys(flag.parent for flag in flag_files if flag.parent.is_dir()))
         if flag_dirs != self._watched_dirs:
             self.close()
-            self._watched_dirs, self._inotify = flag_dirs, DirectoryWatch(flag_dirs, self._report_frozen)
+            self._inotify = DirectoryWatch(flag_dirs, self._report_frozen)
+            self._watched_dirs = flag_dirs
             self._inotify.start()
         self._report_frozen()
 

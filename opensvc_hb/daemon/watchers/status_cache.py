@@ -118,7 +118,10 @@ class StatusCache:
 
     def alarms(self) -> list[Alarm]:
         """Return the problems that the resources of all services report."""
-        return [alarm for _svcname, cached in sorted(self._snapshot.items()) for alarm in cached.alarms]
+        alarms: list[Alarm] = []
+        for _svcname, cached in sorted(self._snapshot.items()):
+            alarms += cached.alarms
+        return alarms
 
     def close(self) -> None:
         """Stop the thread; running checks continue until their timeout, and their results are ignored."""
@@ -136,7 +139,10 @@ class StatusCache:
 
     def _run_once(self) -> bool:
         """Start the due checks, then wait for results and process them; return False to stop."""
-        while (due_at := self._schedule.next_at()) is not None and due_at <= self.clock():
+        while True:
+            due_at = self._schedule.next_at()
+            if due_at is None or due_at > self.clock():
+                break
             self.request_status(self._schedule.take_due(self.clock()), self._on_answer, self.limit_s)
         with contextlib.suppress(queue.Empty):
             task = self._tasks.get(timeout=None if due_at is None else max(0.0, due_at - self.clock()))

@@ -71,8 +71,8 @@ def placement_notes(
     colocated = [host for host in hosts if host in local_ips or host in node_hosts]
     if loopbacks:
         notes.append(
-            f"etcd at {loopbacks[0]}: each node asks its own machine, so both must be members of one etcd, with "
-            "a third machine"
+            f"etcd at {loopbacks[0]}: each node asks its own machine, so both must be members of one etcd, "
+            "with a third machine"
         )
     elif colocated and 2 * len(colocated) >= len(hosts):
         host_text = "this node" if colocated[0] in local_ips or colocated[0] == node else "one of the nodes"

@@ -130,7 +130,8 @@ class EtcdIdentity:
 
     def _record_replacement(self, change_text: str, is_first: bool = True) -> None:
         self._forget_etcd()
-        self._replacement_text, self._replaced_at = change_text, self._clock()
+        self._replaced_at = self._clock()
+        self._replacement_text = change_text
         if is_first:  # only the first link that notices a replacement counts it
             self._endpoint.replacement_count += 1
             self._endpoint.set_doubted(True)

@@ -135,7 +135,8 @@ class DatagramCarrier(SocketCarrier):
         if sock is None:
             return 0
         try:
-            old_drop_count, self._drop_count = self._drop_count, socket_filter.drop_count(sock)
+            old_drop_count = self._drop_count
+            self._drop_count = socket_filter.drop_count(sock)
             if dropped_kinds is None:
                 socket_filter.detach_filter(sock)
                 return (self._drop_count - old_drop_count) % (1 << 32)

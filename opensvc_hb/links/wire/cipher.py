@@ -20,7 +20,8 @@ from typing import Any, Callable, Optional, Protocol
 KEY_BYTES = 32
 TAG_BYTES = 16
 NONCE_BYTES = 12
-_GET_TAG, _SET_TAG = 0x10, 0x11  # EVP_CTRL_AEAD_GET_TAG and EVP_CTRL_AEAD_SET_TAG of openssl/evp.h
+_GET_TAG = 0x10  # EVP_CTRL_AEAD_GET_TAG of openssl/evp.h
+_SET_TAG = 0x11  # EVP_CTRL_AEAD_SET_TAG
 
 # Test case 16 of the GCM specification (McGrew and Viega, 2005).
 _EXAMPLE_KEY = bytes.fromhex("feffe9928665731c6d6a8f9467308308" * 2)

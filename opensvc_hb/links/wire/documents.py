@@ -41,7 +41,8 @@ class Documents:
 
     def publish(self, document: Any) -> bool:
         """Replace this node's document; return False, and change nothing, if the new one is too large."""
-        zipped_doc = zlib.compress(plaintext := json.dumps(document).encode())
+        plaintext = json.dumps(document).encode()
+        zipped_doc = zlib.compress(plaintext)
         fits_limits = len(zipped_doc) <= COMPRESSED_MAX_BYTES and len(plaintext) <= TABLE_MAX_BYTES
         self.own = (self.own[0] + 1, zipped_doc) if fits_limits and zipped_doc != self.own[1] else self.own
         return fits_limits

@@ -40,7 +40,10 @@ def sector_conflict(slot: Extent, other_slots: Sequence[Extent], sector_bytes: i
 def next_free_offset(slot: Extent, other_slots: Sequence[Extent], sector_bytes: int) -> int:
     """Return the lowest offset, at or after the slot's own, where the slot would share no sector."""
     slot_blocks = slot.end - slot.start
-    while (other_slot := sector_conflict(slot, other_slots, sector_bytes)) is not None:
+    while True:
+        other_slot = sector_conflict(slot, other_slots, sector_bytes)
+        if other_slot is None:
+            break
         start_block = whole_sectors(other_slot, sector_bytes).end
         slot = Extent(start_block, start_block + slot_blocks)
     return slot.start

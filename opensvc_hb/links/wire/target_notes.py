@@ -53,7 +53,11 @@ class NotesEncoder:
         """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
         orders = [entry.target for entry in table]
         if orders != self._last_targets:
-            self._notes = [note for index, goal in enumerate(orders) if goal for note in _encode(index, goal)]
+            notes: list[bytes] = []
+            for index, goal in enumerate(orders):
+                if goal:
+                    notes += _encode(index, goal)
+            self._notes = notes
             self._last_targets = orders
         file_digests = "".join([entry.file_digest or _NO_DIGEST for entry in table])
         field_texts = (_format_lines(map(attrgetter(name), table)) for name in _LINE_FIELDS)

@@ -96,11 +96,10 @@ def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
         cgroup = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
         return "/user.slice/" not in cgroup and any(found_id in ids for found_id in _CTR_ID.findall(cgroup))
 
-    return (
-        tuple(proc for proc in list_processes().values() if proc.alive and in_container(proc.pid))
-        if ids
-        else ()
-    )
+    if not ids:
+        return ()
+    processes = list_processes().values()
+    return tuple(process for process in processes if process.alive and in_container(process.pid))
 
 
 class Containers(ExternallyManaged):
@@ -178,9 +177,8 @@ class Containers(ExternallyManaged):
             containers = list(filter(self._affects_state, self.existing()))
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
-        self.was_stopped = all(
-            container.is_alive or container.may_have_been_stopped for container in containers
-        )
+        ended = [container for container in containers if not container.is_alive]
+        self.was_stopped = all(container.may_have_been_stopped for container in ended)
         failed_containers = [
             container for container in containers if container.has_failed and container.finished_at >= since
         ]
@@ -271,9 +269,11 @@ class Containers(ExternallyManaged):
         """
         live_containers = [container for container in self.existing() if container.is_alive]
         now = boottime()
-        in_grace = [
-            c for c in live_containers if now < min(self._grace_ends.get(c.id, math.inf), self._halfway_at)
-        ]
+        in_grace = []
+        for container in live_containers:
+            grace_ends_at = min(self._grace_ends.get(container.id, math.inf), self._halfway_at)
+            if now < grace_ends_at:
+                in_grace.append(container)
         for container in live_containers:
             has_dependents = any(_depends_on(dependent, container) for dependent in in_grace)
             if has_dependents or (container.id, container.started_at) in self._signalled:
@@ -304,7 +304,9 @@ class Containers(ExternallyManaged):
 
 def _orphaned_containers() -> Iterator[Container]:
     """Yield the containers that have outlived the system's docker daemon; raises ActionError if unknown."""
-    for cid in (cid for cid in names_in(_RUNC_STATE) if processes_of({cid})):
+    for cid in names_in(_RUNC_STATE):
+        if not processes_of({cid}):
+            continue
         with parsing_docker_reply():
             data_root = json.loads(bytes_of(_DAEMON_JSON) or "{}").get("data-root", "/var/lib/docker")
             config: Mapping[str, Any] = json.loads(bytes_of(f"{data_root}/containers/{cid}/config.v2.json"))

@@ -45,7 +45,10 @@ def firmware_files(domain_xml: str) -> Iterator[str]:
 
 def disk_files(domain_xml: str) -> list[str]:
     """Return the paths of the disk image files in a libvirt machine definition."""
-    return [path for disk_xml in _DISK_TAG.findall(domain_xml) for path in _SOURCE_FILE.findall(disk_xml)[:1]]
+    paths: list[str] = []
+    for disk_xml in _DISK_TAG.findall(domain_xml):
+        paths += _SOURCE_FILE.findall(disk_xml)[:1]
+    return paths
 
 
 def disk_devices(domain_xml: str) -> list[str]:

@@ -123,7 +123,10 @@ def _file_names(name: str) -> tuple[str, ...]:
 
 
 def _unit_files(name: str, folders: Sequence[str]) -> list[str]:
-    paths = (f"{folder}/{file_name}" for file_name in _file_names(name) for folder in folders)
+    paths = []
+    for file_name in _file_names(name):
+        for folder in folders:
+            paths.append(f"{folder}/{file_name}")
     return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
 
 
@@ -145,7 +148,10 @@ class Unit(external_manager.ExternallyManaged):
             return ManagerReply(ReportedState.UNKNOWN, str(error))
 
     def processes(self) -> tuple[Process, ...]:
-        return tuple(process for unit in self.names for process in unit_groups.processes_of(unit))
+        processes: list[Process] = []
+        for unit in self.names:
+            processes += unit_groups.processes_of(unit)
+        return tuple(processes)
 
     def properties(self) -> Mapping[str, str]:
         """Return the properties of this unit; raises HbError after retries."""

@@ -65,7 +65,9 @@ class UnitGraph:
     def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
         self.fetch([unit])
-        prop_words = (word for key in property_names for word in self._unit_props[unit].get(key, "").split())
+        prop_words: list[str] = []
+        for key in property_names:
+            prop_words += self._unit_props[unit].get(key, "").split()
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in prop_words]
 
     def settings_of(self, unit: str) -> unit_settings.UnitSettings:
@@ -92,7 +94,10 @@ class UnitGraph:
 
     def boot_units(self, own_units: Sequence[str], node_units: Collection[str]) -> list[str]:
         """Return the units that `own_units` pull in, and that only the boot makes the node's."""
-        next_units = dict.fromkeys(name for unit in own_units for name in self.values_of(unit, *_DEP_KEYS))
+        dependencies: list[str] = []
+        for unit in own_units:
+            dependencies += self.values_of(unit, *_DEP_KEYS)
+        next_units = dict.fromkeys(dependencies)
         return [unit for unit in next_units if unit not in own_units and self._may_be_ours(unit, node_units)]
 
     def is_enabled(self, unit: str) -> bool:
@@ -141,7 +146,10 @@ class UnitGraph:
         frontier = list(units)
         while frontier:
             self.fetch(frontier)
-            linked_units = dict.fromkeys(name for unit in frontier for name in self.values_of(unit, *keys))
+            neighbours: list[str] = []
+            for unit in frontier:
+                neighbours += self.values_of(unit, *keys)
+            linked_units = dict.fromkeys(neighbours)
             unseen_units = [name for name in linked_units if name not in seen_units]
             seen_units.update(unseen_units)
             self.fetch(name for name in unseen_units if not has_node_unit_name(name))

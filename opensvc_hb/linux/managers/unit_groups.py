@@ -73,8 +73,10 @@ def owner_of(cgroup: str, owner_by_unit: Mapping[str, str]) -> str:
 
 def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
     """Return the living processes in a unit's control group and its subgroups."""
-    cgroup_dirs = (procs for path in (tree, f"{tree}/systemd") for procs in _cgroups_of(unit, path))
-    pids = {pid for folder in cgroup_dirs for pid in _pids_in_cgroup(folder)}
+    pids: set[int] = set()
+    for hierarchy in (tree, f"{tree}/systemd"):
+        for folder in _cgroups_of(unit, hierarchy):
+            pids.update(_pids_in_cgroup(folder))
     procs = (read_pid(pid) for pid in sorted(pids))
     return tuple(process for process in procs if process is not None and process.alive)
 
@@ -101,5 +103,7 @@ def _cgroups_of(unit: str, cgroup_root: str) -> list[str]:
 
 def _pids_in_cgroup(folder: str) -> list[int]:
     # A cgroup may yield no pids: it may have vanished, or its parent may list its members.
-    pids = (word for path, _, _ in os.walk(folder) for word in text_of(f"{path}/{_PROCS_FILE}").split())
+    pids: list[str] = []
+    for path, _, _ in os.walk(folder):
+        pids += text_of(f"{path}/{_PROCS_FILE}").split()
     return [pid for pid in map(int, pids) if pid]

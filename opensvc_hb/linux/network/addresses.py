@@ -188,7 +188,9 @@ def remove_record(path: Path) -> None:
 
 
 def all_records(runtime_dir: str) -> Iterator[IpRecord]:
-    for records_dir in (name for name in names_in(runtime_dir) if name.endswith(_RECORDS_SUFFIX)):
+    for records_dir in names_in(runtime_dir):
+        if not records_dir.endswith(_RECORDS_SUFFIX):
+            continue
         for rid in names_in(f"{runtime_dir}/{records_dir}"):
             ip_record = None if rid.startswith(".") else read_record(Path(runtime_dir, records_dir, rid))
             if ip_record is not None:

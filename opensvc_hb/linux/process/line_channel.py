@@ -33,7 +33,11 @@ class LineSplitter:
         max_bytes = self._max_bytes
         if max_bytes is None:
             return lines
-        lines = [line[i : i + max_bytes] for line in lines for i in range(0, len(line) or 1, max_bytes)]
+        pieces = []
+        for line in lines:
+            for offset in range(0, len(line) or 1, max_bytes):
+                pieces.append(line[offset : offset + max_bytes])
+        lines = pieces
         while len(self._partial_line) > max_bytes:
             lines.append(bytes(self._partial_line[:max_bytes]))
             del self._partial_line[:max_bytes]

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import (
     Program,
@@ -25,7 +25,7 @@ _UNLIMITED = 2**64 - 1  # systemd's value for "no limit"
 
 def under_systemd() -> bool:
     """Tell whether systemd runs this node and started this process's daemon."""
-    return Path("/run/systemd/system").is_dir() and "INVOCATION_ID" in os.environ
+    return is_run_by_systemd() and "INVOCATION_ID" in os.environ
 
 
 def enter_scope(
@@ -71,11 +71,8 @@ def move_to_scope(
         if reply.status != 0:
             error_lines = reply.stderr.strip().splitlines()
             return error_lines[0] if error_lines else f"status {reply.status}"
-        give_up_at = boottime() + _SCOPE_TIMEOUT_S
-        while not read_cgroup().rstrip().endswith(name):
-            if boottime() >= give_up_at:
-                return f"systemd did not move process {pid} in {_SCOPE_TIMEOUT_S:g} s"
-            time.sleep(0.01)
+        if not wait_until(lambda: read_cgroup().rstrip().endswith(name), _SCOPE_TIMEOUT_S, poll_s=0.01):
+            return f"systemd did not move process {pid} in {_SCOPE_TIMEOUT_S:g} s"
     except (OSError, subprocess.SubprocessError) as error:
         return str(error)
     return ""

@@ -10,11 +10,10 @@ import contextlib
 import os
 import select
 import signal
-from pathlib import Path
 from typing import Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import command_line
+from opensvc_hb.linux.kernel_files import bytes_of, command_line
 from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, with_descendants
 
 LOGGED_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
@@ -54,10 +53,7 @@ def kill_offspring(pid: int, mark: str) -> None:
 
 
 def _has_mark(pid: int, mark: str) -> bool:
-    try:
-        return mark.encode() in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    except OSError:
-        return False
+    return mark.encode() in bytes_of(f"/proc/{pid}/environ").split(b"\0")
 
 
 def signal_pidfds(pidfds: Iterable[int], signum: int) -> None:
@@ -87,8 +83,9 @@ def _signal_and_wait(find: Callable[[], Sequence[Process]], signum: int, limit_s
     deadline = boottime() + limit_s
     survivors = find()
     while survivors:
-        for process in survivors if signum else ():
-            signal_process(process, signum)
+        if signum:
+            for process in survivors:
+                signal_process(process, signum)
         wait_for_exit(survivors, deadline - boottime())
         survivors = find()
         if boottime() >= deadline:
@@ -122,7 +119,10 @@ def program_name(argv: Sequence[str]) -> str:
     """Return the program of a command line without its arguments, which may contain passwords."""
     args = [arg for arg in argv if arg]
     is_script = len(args) > 1 and args[1].startswith("/") and args[0].rpartition("/")[2] in _INTERPRETERS
-    return args[is_script][:PROGRAM_CHARS] if args else ""
+    if not args:
+        return ""
+    program = args[1] if is_script else args[0]
+    return program[:PROGRAM_CHARS]
 
 
 def is_our_cmd(argv: Sequence[str]) -> bool:

@@ -23,7 +23,7 @@ from typing import Callable, Iterator, Optional, TypeVar
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage import disk_names
 from opensvc_hb.linux.storage.disk_names import device_number
@@ -95,10 +95,7 @@ class MountLock:
             yield True
             return
         try:
-            deadline = boottime() + self.wait_s
-            while not try_lock(lock_fd, kind) and boottime() < deadline:
-                time.sleep(_LOCK_STEP_S)
-            yield try_lock(lock_fd, kind)
+            yield lock_within(lock_fd, self.wait_s, _LOCK_STEP_S, kind)
         finally:
             fcntl.flock(lock_fd, fcntl.LOCK_UN)  # a forked child may still have the descriptor
             os.close(lock_fd)
@@ -124,7 +121,10 @@ class DeviceProbe:
         if name is None:
             return self.uses(dev)
         paths = disk_names.disks_with(run, name, self.sys_path, trusts_udev=True)
-        return tuple(use for path in paths for use in self.uses(path))
+        uses: list[str] = []
+        for path in paths:
+            uses += self.uses(path)
+        return tuple(uses)
 
     def uses(self, path: str) -> tuple[str, ...]:
         """Return a message with the holders for each device that is in use; () is the proof of release."""

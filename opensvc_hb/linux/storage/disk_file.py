@@ -96,7 +96,10 @@ def _serve_requests(socket_fd: int) -> None:
     disk_file = DiskFile()
     request_buffer = memoryview(bytearray(MESSAGE_BYTES_MAX))
     try:
-        while size_bytes := connection.recv_into(request_buffer):
+        while True:
+            size_bytes = connection.recv_into(request_buffer)
+            if not size_bytes:
+                break
             connection.send(_handle_request(disk_file, request_buffer[:size_bytes]))
     except OSError:
         pass  # the client has closed its socket

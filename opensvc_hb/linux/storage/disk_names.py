@@ -72,7 +72,9 @@ def disks_with(
 def _claiming_devices(name: DiskName) -> set[str]:
     """Return the numbers of the devices with this udev link; systemd 253 renamed its folder."""
     db_name = str(Path(*Path(name.link).parts[2:])).replace("\\", r"\x5c").replace("/", r"\x2f")
-    devs = [dev_id for folder in (db_name, rf"\x2f{db_name}") for dev_id in names_in(UDEV_CLAIMS / folder)]
+    devs: list[str] = []
+    for folder in (db_name, rf"\x2f{db_name}"):
+        devs += names_in(UDEV_CLAIMS / folder)
     return {dev_id[1:] for dev_id in devs if dev_id[0] == "b"}
 
 

@@ -107,4 +107,7 @@ def shell_in(holdings: Iterable[Holding]) -> str:
 
 def _mounts_of(holdings: Iterable[Holding], mount_list: Sequence[Mount]) -> Sequence[Mount]:
     mnt_dirs = (holding.name for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT)
-    return unmount_order(mount_list, [mount for path in mnt_dirs for mount in mounts_at(mount_list, path)])
+    found: list[Mount] = []
+    for path in mnt_dirs:
+        found += mounts_at(mount_list, path)
+    return unmount_order(mount_list, found)

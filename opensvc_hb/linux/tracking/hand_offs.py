@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.containers.commands import container_command, parse_variables
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 
@@ -51,7 +52,6 @@ _RUN_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(
 _SHELL_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 # The paths of packaged scripts. We do not scan those: they have branches that never run under systemd.
 _PACKAGE_PATH = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
-_SYSTEMD_RUN_DIR = Path("/run/systemd/system")
 _SCRIPT_BYTES_MAX = 1 << 18
 _SCRIPT_DEPTH_MAX = 5
 
@@ -87,7 +87,7 @@ class HandOffScanner:
             yield from self._scan_container_cmd(argv)
         elif program in _MANAGER_PATTERNS:
             yield from self._scan_manager(program, arguments)
-        elif argv[0].startswith("/etc/init.d/") and not self._is_unit and _SYSTEMD_RUN_DIR.is_dir():
+        elif argv[0].startswith("/etc/init.d/") and not self._is_unit and is_run_by_systemd():
             yield from self._scan_manager("service", f"{program} {arguments}")
         elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
             outer_source = self._caller
@@ -115,7 +115,9 @@ class HandOffScanner:
         return _SHELL_VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
 
     def _scan_container_cmd(self, argv: Sequence[str]) -> Iterator[HandOff]:
-        args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
+        args: list[str] = []
+        for word in argv:
+            args += word.split() if word.startswith("-") else [word]
         cmd = container_command(args, self._variables)
         if cmd is None:
             if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
@@ -139,7 +141,9 @@ class HandOffScanner:
         if holding_kind is None or "--user" in arguments:
             yield HandOff(self._caller, program)
             return
-        for name in (word for word in match[match.lastindex or 0].split() if not word.startswith("-")):
+        for name in match[match.lastindex or 0].split():
+            if name.startswith("-"):
+                continue
             lacks_suffix = holding_kind is HoldingKind.UNIT and not name.endswith((*UNIT_SUFFIXES, ".target"))
             holding = Holding(holding_kind, f"{name}.service" if lacks_suffix else name.rstrip("/"))
             if "$" in name:

@@ -111,11 +111,12 @@ class NodeHoldings:
         devices = [entry for entry in (self._sys_dir / "block").iterdir() if entry.name.startswith("md")]
         active_mds = {md.name for md in devices if text_of(md / "md/array_state") not in ("", "clear")}
         by_id_dir = self._dev_dir / "disk/by-id"
-        md_uuids = {
-            os.path.basename(os.path.realpath(by_id_dir / name)): name[len(_MD_UUID_PREFIX) :]  # noqa: PTH119
-            for name in (names_in(str(by_id_dir)) if active_mds else ())
-            if name.startswith(_MD_UUID_PREFIX)
-        }
+        md_uuids = {}
+        if active_mds:
+            for link_name in names_in(by_id_dir):
+                if link_name.startswith(_MD_UUID_PREFIX):
+                    array_path = Path(os.path.realpath(by_id_dir / link_name))
+                    md_uuids[array_path.name] = link_name.removeprefix(_MD_UUID_PREFIX)
         return frozenset(md_uuids[device] for device in active_mds) if active_mds <= md_uuids.keys() else None
 
     def _loop_files(self) -> Names:

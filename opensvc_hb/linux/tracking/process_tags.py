@@ -118,7 +118,11 @@ def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[],
     """Forget a service's old tags, so that its next start gets new ones; not if `unless` returns True."""
     tag_dir = f"{runtime}/{FOLDER}"
     paths = [f"{tag_dir}/{_OWNER_PREFIX}{svcname} {rid}" for rid in ("", *rids)]
-    stale_allocs = {path: alloc for path in paths if path not in _new_tags and (alloc := _read_alloc(path))}
+    stale_allocs = {}
+    for path in paths:
+        alloc = None if path in _new_tags else _read_alloc(path)
+        if alloc:
+            stale_allocs[path] = alloc
     if stale_allocs and not unless():
         for path, alloc in stale_allocs.items():
             with contextlib.suppress(OSError):
@@ -257,7 +261,10 @@ class TagReader:
     def _tokens_of(self, svcname: str) -> Iterator[str]:
         self._link_names = self._link_names or names_in(self._folder)
         names = (name for name in self._link_names if name.startswith(f"{_OWNER_PREFIX}{svcname} "))
-        return (alloc.token for name in names if (alloc := _decode_allocation(self._link_target(name))))
+        for name in names:
+            alloc = _decode_allocation(self._link_target(name))
+            if alloc:
+                yield alloc.token
 
     def belongs_to(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
         """Tell whether either tag shows that the service's start created a process; `reload` first."""
@@ -322,10 +329,11 @@ def running_resources(runtime_dir: str) -> dict[str, set[str]]:
     """Return, for each service, the resources whose start has left a living process."""
     tag_reader = TagReader(runtime_dir)
     rids_by_service: dict[str, set[str]] = {}
-    for pid in all_pids() if tag_reader.reload() else ():
-        tag = tag_reader.from_timer_slack(pid)
-        if tag is not None and not tag.by_stop:
-            rids_by_service.setdefault(tag.svcname, set()).add(tag.rid)
+    if tag_reader.reload():
+        for pid in all_pids():
+            tag = tag_reader.from_timer_slack(pid)
+            if tag is not None and not tag.by_stop:
+                rids_by_service.setdefault(tag.svcname, set()).add(tag.rid)
     return rids_by_service
 
 

@@ -137,12 +137,13 @@ class ServiceProcesses:
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> ServiceProcs:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
-        units = units_of(holding for name in svcnames for holding in self._holdings_by_name.get(name, ()))
+        units = units_of(holding for _, holding in self._holdings_of(svcnames))
         withdraw(self.runtime, units)
         paused_procs: dict[tuple[int, int], ServiceProcess] = {}
         for _ in range(KILL_ROUNDS_MAX):
-            procs = self.find(svcnames)
-            target_procs = (p for group in procs.values() for p in group if with_stops or not p.is_stop)
+            target_procs = []
+            for group in self.find(svcnames).values():
+                target_procs += [proc for proc in group if with_stops or not proc.is_stop]
             new_procs = [proc for proc in target_procs if _process_key(proc) not in paused_procs]
             for proc in new_procs:
                 paused_procs[_process_key(proc)] = proc
@@ -178,7 +179,9 @@ class ServiceProcesses:
     ) -> Optional[_Ownership]:
         """Return a process's service by its control group."""
         cgroup_text = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
-        owner = next((svcname for line in cgroup_text.splitlines() if (svcname := owner_of(line, units))), "")
+        owner = ""
+        for line in cgroup_text.splitlines():
+            owner = owner or owner_of(line, units)
         if not owner and _USER_SLICE not in cgroup_text:
             match = _SCOPE_PATTERN.search(cgroup_text) if self.has_scopes and with_scopes else None
             if match is not None:
@@ -190,9 +193,13 @@ class ServiceProcesses:
     def _recorded_containers(self, svcnames: frozenset[str]) -> Iterator[tuple[str, str]]:
         """Yield the containers that drivers have started, such as those of a private docker daemon."""
         # Skip the records that release 0.2.0 only guessed: those that hold a rid, or cover a whole script.
-        for name in svcnames if self.runtime else ():
+        if not self.runtime:
+            return
+        for name in svcnames:
             folder = ownership.container_notes(self.runtime, name)
-            for file_name in () if WHOLE_SCRIPT in self._holdings_by_name.get(name, ()) else names_in(folder):
+            if WHOLE_SCRIPT in self._holdings_by_name.get(name, ()):
+                continue
+            for file_name in names_in(folder):
                 if b"#" not in bytes_of(folder / file_name):
                     yield file_name, name
 
@@ -200,7 +207,8 @@ class ServiceProcesses:
         """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""
         lock_pids = flock_holders(bytes_of("/proc/locks").decode(errors="replace"))
         pids = [pid for pid, process in processes.items() if pid in lock_pids or process.session in lock_pids]
-        return {pid: svcname for pid in pids if (svcname := self._service_locked_by(pid))}
+        locked_services = {pid: self._service_locked_by(pid) for pid in pids}
+        return {pid: svcname for pid, svcname in locked_services.items() if svcname}
 
     def _service_locked_by(self, pid: int) -> str:
         for _link, link_target in open_files(pid):

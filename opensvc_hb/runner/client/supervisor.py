@@ -161,8 +161,10 @@ class Supervisor:
             self._watch_channel(self._runner)
         for key, _mask in self._selector.select(self._select_timeout_s()):
             key.data()
-        if self._runner is not None and (reason := self._runner.check(self.clock(), bool(self._requests))):
-            self._on_runner_lost(reason)
+        if self._runner is not None:
+            reason = self._runner.check(self.clock(), bool(self._requests))
+            if reason:
+                self._on_runner_lost(reason)
         self._terminate_orphans()
 
     def _select_timeout_s(self) -> Optional[float]:

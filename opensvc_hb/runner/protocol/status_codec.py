@@ -41,7 +41,8 @@ def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReport
     health = health_of(probes_of(document))
     is_in_action = document.get("in_hand")
     reports = resource_reports(document)
-    failures, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
+    failures = None if is_in_action else health.failed
+    missing = None if is_in_action else str(document.get("lacks", ""))
     check_rows = document.get("checks", ())
     checks = None
     if check_rows is not None:

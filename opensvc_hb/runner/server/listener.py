@@ -74,7 +74,10 @@ class WorkerListener:
         while self._read_reports(worker):
             pass
         total_bytes = 0
-        while total_bytes < _DRAIN_BYTES_MAX and (byte_count := self._read_output(worker)):
+        while total_bytes < _DRAIN_BYTES_MAX:
+            byte_count = self._read_output(worker)
+            if not byte_count:
+                break
             total_bytes += byte_count
         partial_line = worker.output_lines.take_partial()
         if partial_line:
@@ -83,7 +86,8 @@ class WorkerListener:
     def close(self, worker: Worker) -> None:
         """Close a worker's pipes; only its exit is still watched."""
         self._forget_worker(worker)
-        worker.output, worker.result = self._close_pipe(worker.output), self._close_pipe(worker.result)
+        worker.output = self._close_pipe(worker.output)
+        worker.result = self._close_pipe(worker.result)
 
     def _forget_worker(self, worker: Worker) -> None:
         self._stream_due_by_pid.pop(worker.pid, None)

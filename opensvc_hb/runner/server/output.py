@@ -82,9 +82,8 @@ class OutputForwarder:
         self.flush_if_due(is_quiet=False)
         dropped_count = self._dropped_line_counts.pop(job.request.label, 0)
         if dropped_count:
-            drop_message = (
-                f"({dropped_count} lines of output were dropped: the daemon did not take them in time)"
-            )
+            reason = "the daemon did not take them in time"
+            drop_message = f"({dropped_count} lines of output were dropped: {reason})"
             self._channel.send(Printed(job.request.label, (drop_message,)))
 
     def send_rejection(self, request: Request, outcome: ActionResult, detail_text: str = "") -> None:

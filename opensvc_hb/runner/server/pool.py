@@ -57,7 +57,10 @@ class WorkerRequestQueue:
         """Return the ids of the requests that a dead worker had not taken."""
         request_ids: set[int] = set()
         with contextlib.suppress(BlockingIOError):
-            while packet := self._worker_end.recv(REQUEST_BYTES_MAX, socket.MSG_DONTWAIT):
+            while True:
+                packet = self._worker_end.recv(REQUEST_BYTES_MAX, socket.MSG_DONTWAIT)
+                if not packet:
+                    break
                 request = decode(packet)
                 assert isinstance(request, Request), "nothing else is given"
                 request_ids.add(request.request_id)

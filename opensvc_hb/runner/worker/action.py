@@ -150,8 +150,10 @@ def _change_and_probe(
 
 def _run_state_change(request: Request, adapter: AgentAdapter, settings: WorkerSettings) -> RunResult:
     thaw_wait_s = min(THAW_WAIT_S, 1 + request.limit_s / 20)  # leave most of the time limit for the stop
-    if request.checks_first and (stop_blockers := adapter.stop_obstacles(request.svcname, thaw_wait_s)):
-        return RunResult(WorkerReport(late=True, because="; ".join(stop_blockers)))
+    if request.checks_first:
+        stop_blockers = adapter.stop_obstacles(request.svcname, thaw_wait_s)
+        if stop_blockers:
+            return RunResult(WorkerReport(late=True, because="; ".join(stop_blockers)))
     if request.verb is ActionVerb.STOP:
         time.sleep(request.pause_s)
         if request.is_guarded and not may_still_begin(settings.permit, request):
