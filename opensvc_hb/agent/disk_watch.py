@@ -97,6 +97,12 @@ def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
     return check_replicas
 
 
+def _urgency(result: tuple[bool, str]) -> tuple[bool, bool]:
+    """Rank the result of a check: a changed owner counts more than a problem."""
+    has_owner_changed, problem = result
+    return has_owner_changed, bool(problem)
+
+
 class ServiceWatcher:
     """One service being watched, in a thread of its own."""
 
@@ -138,9 +144,7 @@ class ServiceWatcher:
                 check_results = [(False, plain_text(error))]
             self._check_started_at = None
             if not self._is_stopped:
-                worst = max(
-                    check_results, key=lambda result: (result[0], bool(result[1])), default=(False, "")
-                )
+                worst = max(check_results, key=_urgency, default=(False, ""))
                 self._notify(*worst)
             time.sleep(CHECK_PAUSE_S)
             self._wakeup.wait(self.every_s)

@@ -275,8 +275,8 @@ def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
 def _check_driver_attrs(driver: type[Resource]) -> str:
     """Return an error if a driver's malformed attributes would break the driver search, else ""."""
     for name in ("types", "sections"):
-        attr_values = getattr(driver, name)
-        if not isinstance(attr_values, tuple) or not all(isinstance(text, str) for text in attr_values):
+        values = getattr(driver, name)
+        if not isinstance(values, tuple) or not all(isinstance(text, str) for text in values):
             return f'{name} must be a tuple of texts, such as ("flag",)'
     if not all(isinstance(keyword, Keyword) for keyword in driver.keywords or ()):
         return "keywords must be a tuple of Keyword"

@@ -42,10 +42,10 @@ class ReleasedImports:
         current_module = importlib.import_module(f"{NEW_PKG}.{renames.pop('module')}")
         vars(module).update({name: value for name, value in vars(current_module).items() if name[:2] != "__"})
         for old_name, new_name in sorted(renames.items(), key=lambda pair: "." in pair[0]):
-            class_name, _, attr_name = old_name.rpartition(".")
+            class_name, _, attribute_name = old_name.rpartition(".")
             new_module, _, name = new_name.rpartition(":")
             if class_name:
-                setattr(getattr(module, class_name), attr_name, _RenamedAttribute(name))
+                setattr(getattr(module, class_name), attribute_name, _RenamedAttribute(name))
             else:
                 src_mod = importlib.import_module(f"{NEW_PKG}.{new_module}") if new_module else current_module
                 vars(module).update(dict.fromkeys((old_name, name), getattr(src_mod, name)))

@@ -111,7 +111,8 @@ def _container_failure(unit: Unit) -> str:
     """Return which container of an active unit has failed, "" for none."""
     if unit.query().state is not ReportedState.UP:
         return ""
-    return _belongings(unit).crash_report(_svcname_of(Path.cwd() / sys.argv[0]), not unit.processes())[0]
+    svcname = _svcname_of(Path.cwd() / sys.argv[0])
+    return _belongings(unit).crash_report(svcname, must_run=not unit.processes()).reason
 
 
 def _stop_unit(unit: Unit, svcname: str) -> None:

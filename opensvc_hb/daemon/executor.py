@@ -128,7 +128,8 @@ class EffectExecutor:
         """Carry out a turn's effects: first those on nodes and services, then messages for users."""
         effect_list: list[fx.Effect] = list(effects)
         self._poll_store()
-        if self._write_barrier.has_write_failed and not any(isinstance(e, fx.Persist) for e in effect_list):
+        stores_state = any(isinstance(effect, fx.Persist) for effect in effect_list)
+        if self._write_barrier.has_write_failed and not stores_state:
             self._persist_state(self._last_stored_state)
         has_backlog = bool(self._deferred) or len(effect_list) > SLICE
         if not self._deferred:

@@ -86,5 +86,6 @@ class PublishedState:
         state = self.state
         if state is None:
             return False
-        runs_elsewhere = any(p.table[name].state in RUNNING for p in state.peers.values() if name in p.table)
+        entries = [peer.table[name] for peer in state.peers.values() if name in peer.table]
+        runs_elsewhere = any(entry.state in RUNNING for entry in entries)
         return runs_elsewhere or has_run(state.instances.get(name) or state.orphans.get(name))

@@ -107,7 +107,8 @@ def parse_metadata(agent: str, xml_text: str) -> Description:
     for element in xml_root.iter("parameter"):
         value_tag = element.find("content")
         attributes = {} if value_tag is None else value_tag.attrib
-        choices = () if value_tag is None else tuple(str(o.get("value")) for o in value_tag.iter("option"))
+        option_tags = () if value_tag is None else value_tag.iter("option")
+        choices = tuple(str(option_tag.get("value")) for option_tag in option_tags)
         parameters[str(element.get("name"))] = AgentParameter(
             str(element.get("name")),
             " ".join((element.findtext("shortdesc") or "").split()),
@@ -175,7 +176,8 @@ def off_limit_s(device: Device, run_agent: Callable[..., Result] = run) -> float
     except AgentError:
         return 0.0
     options = {**{name: parameter.default for name, parameter in parameters.items()}, **dict(device.options)}
-    return sum(float(options.get(opt, "")) for opt in _TIMEOUT_OPTIONS if options.get(opt, "").isdigit())
+    timeouts = [options.get(option, "") for option in _TIMEOUT_OPTIONS]
+    return sum(float(timeout) for timeout in timeouts if timeout.isdigit())
 
 
 def agent_errors(device: Device, description: Description, runner: Callable[..., Result] = run) -> list[str]:

@@ -71,7 +71,10 @@ class Device:
 
     @property
     def secret_options(self) -> tuple[str, ...]:
-        return tuple(o for o, _ in self.options if _SECRET_NAME.search(o) and not _SECRET_LOCATION.search(o))
+        names = [name for name, _ in self.options]
+        return tuple(
+            name for name in names if _SECRET_NAME.search(name) and not _SECRET_LOCATION.search(name)
+        )
 
     def agent_input(self, action: str) -> str:
         return "".join(f"{name}={value}\n" for name, value in self.options) + f"action={action}\n"
@@ -216,7 +219,8 @@ def reject_shared_devices(devices: Sequence[Device]) -> tuple[Device, ...]:
             nodes_by_device.setdefault(identity(device), {}).setdefault(device.node, device.section)
     checked_devices = []
     for device in devices:
-        other_nodes = {n: s for n, s in nodes_by_device.get(identity(device), {}).items() if n != device.node}
+        sharing = nodes_by_device.get(identity(device), {})
+        other_nodes = {node: section for node, section in sharing.items() if node != device.node}
         if other_nodes and not device.wrong:
             node, section = next(iter(other_nodes.items()))
             text = f"this is the device of {node}, too ({section}): {device.node} has another plug or address"
@@ -244,7 +248,11 @@ def power_off_limit_s(devices: Sequence[Device]) -> float:
 
 def identity(device: Device) -> tuple[str, tuple[tuple[str, str], ...]]:
     """Return the agent and the options that identify a device."""
-    options = [(k, v) for k, v in device.options if not (_ACCESS_OPTION.search(k) or _SECRET_NAME.search(k))]
+    options = [
+        (name, value)
+        for name, value in device.options
+        if not (_ACCESS_OPTION.search(name) or _SECRET_NAME.search(name))
+    ]
     return device.agent, tuple(sorted(options))
 
 

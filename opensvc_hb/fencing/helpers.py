@@ -30,9 +30,9 @@ _RED_HAT_PACKAGES = {"snmp": "net-snmp-utils", "openssh-client": "openssh-client
 def missing_helper_errors(options: Mapping[str, str]) -> list[str]:
     """Return one line with a remedy for each missing package whose programs the agent would call."""
     # `values` has each parameter's configured value, or else its default.
-    on_opts = {name for name in ("ssh", "secure", "use_sudo") if options.get(name, "").lower() in _TRUE_WORDS}
-    uses_ssh = "ssh" in on_opts or "secure" in on_opts
-    is_helper_used = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in on_opts}
+    enabled = {name for name in ("ssh", "secure", "use_sudo") if options.get(name, "").lower() in _TRUE_WORDS}
+    uses_ssh = "ssh" in enabled or "secure" in enabled
+    is_helper_used = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}
     missing_programs: dict[str, str] = {}
     for parameter, package in _HELPER_PACKAGES.items():
         path = options.get(parameter, "")

@@ -68,7 +68,11 @@ def within_advice(device: Device, took_s: float) -> str:
 
 def first_level_devices(devices: Sequence[Device]) -> list[Device]:
     """Return the devices of each node's first level, which are the ones that `--off` tests."""
-    return [d for d in devices if d.level == min(other.level for other in devices if other.node == d.node)]
+    lowest = []
+    for device in devices:
+        if device.level == min(other.level for other in devices if other.node == device.node):
+            lowest.append(device)
+    return lowest
 
 
 class FenceLog:

@@ -45,7 +45,9 @@ def perform(operation: str, devices: Sequence[Device], token: Optional[CancelTok
         return PowerState(False, "\n".join(errors), is_known=not errors)
     if operation != "check":
         return switch.is_off()
-    return replace(switch.query(config_errors), needs_s={d.name: off_limit_s(d) for d in devices if d.agent})
+    power_state = switch.query(config_errors)
+    needs_s = {device.name: off_limit_s(device) for device in devices if device.agent}
+    return replace(power_state, needs_s=needs_s)
 
 
 def main() -> None:

@@ -94,16 +94,16 @@ class LeftoverScanner:
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> ServiceProcs:
         """Kill the processes of these services, and return them."""
-        procs_by_name = self.processes.kill(svcnames, with_stops)
-        self._record_rids(procs_by_name)
-        for svcname, procs in procs_by_name.items():
-            if not all(proc.is_stop for proc in procs):
+        processes_by_name = self.processes.kill(svcnames, with_stops)
+        self._record_rids(processes_by_name)
+        for svcname, processes in processes_by_name.items():
+            if not all(process.is_stop for process in processes):
                 self._killed_at[svcname] = self.clock()
-        return procs_by_name
+        return processes_by_name
 
-    def _record_rids(self, procs_by_name: ServiceProcs) -> None:
-        for svcname, procs in procs_by_name.items():
-            rids = {proc.rid for proc in procs if not proc.is_stop and proc.rid is not None}
+    def _record_rids(self, processes_by_name: ServiceProcs) -> None:
+        for svcname, processes in processes_by_name.items():
+            rids = {process.rid for process in processes if not process.is_stop and process.rid is not None}
             self._started_rids[svcname] = self._started_rids.get(svcname, frozenset()) | rids
 
     def forget_others(self, svcnames: frozenset[str]) -> None:
@@ -113,7 +113,7 @@ class LeftoverScanner:
 
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Leftovers]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
-        procs_by_name = self.processes.find(svcnames)
+        processes_by_name = self.processes.find(svcnames)
         risky_items = []
         for name in svcnames:
             for item in self._holdings_of(name):
@@ -124,12 +124,13 @@ class LeftoverScanner:
         escaped = escaped_from(set(chain.from_iterable(units.values())))
         leftovers_by_name = {}
         for name in svcnames:
-            procs = procs_by_name.get(name, ())
-            living = [proc for proc in procs if not proc.is_stop]
+            processes = processes_by_name.get(name, ())
+            living = [proc for proc in processes if not proc.is_stop]
             held = [holding for holding in self._holdings_of(name) if holding in still_held]
             active = (*held, *living, *(process for process in escaped if process.unit in units[name]))
             unverifiable = tuple(self._unverifiable_texts(name, max(since, self._killed_at.get(name, since))))
-            leftovers_by_name[name] = Leftovers(active, unverifiable, bool(living), len(living) < len(procs))
+            has_stop_action = len(living) < len(processes)
+            leftovers_by_name[name] = Leftovers(active, unverifiable, bool(living), has_stop_action)
         return self._with_devices(leftovers_by_name)
 
     def _with_devices(self, leftovers_by_name: Mapping[str, Leftovers]) -> dict[str, Leftovers]:

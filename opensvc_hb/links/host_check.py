@@ -118,7 +118,8 @@ class _MachineCheck:
         own_ips: set[str] = set()
         for addresses in self.machine.interfaces.values():
             own_ips.update(addresses)
-        if not link.type.is_unicast or link.address in own_ips or len({k.node for k in links}) < 3:
+        node_count = len({other.node for other in links})
+        if not link.type.is_unicast or link.address in own_ips or node_count < 3:
             return False
         return any(other_link.node == link.node and other_link.address in own_ips for other_link in links)
 

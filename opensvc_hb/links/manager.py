@@ -118,8 +118,9 @@ class Links:
         self._threads = [self._make_thread(link, self._context) for link in config.links]
         self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
         for link in former:
-            muted_ctx = self._context._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
-            self._threads.append(self._make_thread(link, muted_ctx))
+            own_decoders = {link.node: TableDecoder()}
+            muted_context = self._context._replace(put=lambda _event: None, decoders=own_decoders)
+            self._threads.append(self._make_thread(link, muted_context))
         self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
         for sender in self._senders:
             if sender.link.type.is_disk:

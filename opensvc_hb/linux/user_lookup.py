@@ -9,10 +9,11 @@ from __future__ import annotations
 import grp
 import pwd
 import threading
-from typing import Any, Callable
+from typing import Callable, Union
 
 WAIT_S = 0.5
 SHORT_WAIT_S = 0.05  # the wait while another lookup hangs: enough for an answer from local files
+_Answer = Union[int, str]  # an id or a name
 
 
 class LookupTimedOutError(Exception):
@@ -25,10 +26,10 @@ class LookupTimedOutError(Exception):
 class _Lookup(threading.Thread):
     """One lookup, and the thread that runs it."""
 
-    def __init__(self, do_lookup: Callable[[], Any]) -> None:
+    def __init__(self, do_lookup: Callable[[], _Answer]) -> None:
         super().__init__(name="names", daemon=True)
         self._do_lookup = do_lookup
-        self._result: Any = LookupTimedOutError()
+        self._result: Union[_Answer, Exception] = LookupTimedOutError()
         self.start()
 
     def run(self) -> None:
@@ -37,7 +38,7 @@ class _Lookup(threading.Thread):
         except KeyError as error:
             self._result = error
 
-    def result(self) -> Any:
+    def result(self) -> _Answer:
         """Return the result; raises KeyError for an unknown name, LookupTimedOutError if still pending."""
         if isinstance(self._result, Exception):
             raise self._result
@@ -67,7 +68,7 @@ def user_name(uid: int) -> str:
         return f"uid {uid}"
 
 
-def _look_up(database: str, name_or_id: object, do_lookup: Callable[[], Any]) -> Any:
+def _look_up(database: str, name_or_id: object, do_lookup: Callable[[], _Answer]) -> _Answer:
     lookup_key = (database, name_or_id)
     with _lookups_lock:
         is_any_pending = any(lookup.is_alive() for lookup in _pending_lookups.values())

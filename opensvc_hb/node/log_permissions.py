@@ -74,9 +74,13 @@ def restrict_files(paths: Iterable[Path]) -> None:
     """Remove other users' permissions from those of the files that this user owns."""
     for path in paths:
         try:
-            st = path.lstat()
-            if stat.S_ISREG(st.st_mode) and st.st_mode & _OTHERS_MODE_BITS and st.st_uid == os.geteuid():
-                path.chmod(stat.S_IMODE(st.st_mode) & LOG_MODE)
+            file_stat = path.lstat()
+            if (
+                stat.S_ISREG(file_stat.st_mode)
+                and file_stat.st_mode & _OTHERS_MODE_BITS
+                and file_stat.st_uid == os.geteuid()
+            ):
+                path.chmod(stat.S_IMODE(file_stat.st_mode) & LOG_MODE)
         except OSError:
             continue  # the file is gone, or the disk is read-only
 

@@ -147,12 +147,18 @@ def find_agent_service(path: Path, svcname: str, get_hb_name: Callable[[], str])
 def _line_index(path: Path) -> _LineIndex:
     """Return the valid lines, cached while the file is unchanged, because every start reads them."""
     try:
-        st = os.stat(path)  # noqa: PTH116  # faster than pathlib, and this runs at every start
+        file_stat = os.stat(path)  # noqa: PTH116  # faster than pathlib, and this runs at every start
     except OSError:
         return _LineIndex({}, {}, has_checks=False)
-    file_signature = st.st_dev, st.st_ino, st.st_size, st.st_mtime_ns, st.st_ctime_ns
+    file_signature = (
+        file_stat.st_dev,
+        file_stat.st_ino,
+        file_stat.st_size,
+        file_stat.st_mtime_ns,
+        file_stat.st_ctime_ns,
+    )
     # A file that changed a moment ago may change again and keep the same timestamps.
-    is_cacheable = time.time_ns() - st.st_ctime_ns >= _SETTLED_NS
+    is_cacheable = time.time_ns() - file_stat.st_ctime_ns >= _SETTLED_NS
     return _cached_index(path, file_signature) if is_cacheable else _read_index(path)
 
 

@@ -137,7 +137,11 @@ class Configuration:
     @functools.cached_property
     def keywords(self) -> frozenset[str]:
         """Return all keywords that the file uses, without their scopes."""
-        return frozenset(key.partition("@")[0] for entries in self.sections.values() for key in entries)
+        keywords = set()
+        for entries in self.sections.values():
+            for key in entries:
+                keywords.add(key.partition("@")[0])
+        return frozenset(keywords)
 
     @property
     def conflicting_repeats(self) -> tuple[Notice, ...]:
@@ -302,8 +306,8 @@ def _is_new_key(line_text: str, indent: int, key_indent: int, key: str, value: s
 def _split_assignment(line_text: str) -> tuple[str, str]:
     """Return the key and the value of a line; the key is "" if the line has none."""
     separator = _KEY_SEPARATOR.search(line_text)
-    separator_pos = 0 if separator is None else separator.start()
-    return line_text[:separator_pos].strip().lower(), line_text[separator_pos + 1 :].strip()
+    separator_position = 0 if separator is None else separator.start()
+    return line_text[:separator_position].strip().lower(), line_text[separator_position + 1 :].strip()
 
 
 def _shortened(line_text: str) -> str:

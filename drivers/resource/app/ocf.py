@@ -157,7 +157,8 @@ class OcfApp(SimpleApp):
             metadata = etree.fromstring(result.stdout.encode(), etree.XMLParser(resolve_entities=False))
         except etree.XMLSyntaxError:
             return
-        parameters = {param.get("name"): param.get("required") == "1" for param in metadata.iter("parameter")}
+        declared = metadata.iter("parameter")
+        parameters = {parameter.get("name"): parameter.get("required") == "1" for parameter in declared}
         given_params = set(self._agent_parameters())
         for name in sorted(given_params - parameters.keys()):
             yield f"{self.label} has no parameter {name}: it has {', '.join(sorted(parameters))}"
@@ -171,16 +172,16 @@ class OcfApp(SimpleApp):
 
     def _call_limit_s(self, verb: str) -> Optional[float]:
         """Return a call's time limit: the section's, else the service's, else the agent's own."""
-        svc_timeout_s = None if verb == "status" else self.context.default(f"{verb}_timeout")
-        time_s = super()._call_limit_s(verb) or svc_timeout_s
+        service_timeout_s = None if verb == "status" else self.context.default(f"{verb}_timeout")
+        time_s = super()._call_limit_s(verb) or service_timeout_s
         return float(time_s) if time_s else self._agent_limits_s.get("monitor" if verb == "status" else verb)
 
     @functools.cached_property
     def _agent_limits_s(self) -> dict[str, float]:
         """The timeout of each action in the agent's metadata; of several monitors the first."""
         timeouts_s: dict[str, float] = {}
-        for action_attrs in _ACTION_TAG.findall(self._script_text):
-            xml_attributes = dict(_XML_ATTRIBUTE.findall(action_attrs))
+        for action_attributes in _ACTION_TAG.findall(self._script_text):
+            xml_attributes = dict(_XML_ATTRIBUTE.findall(action_attributes))
             span = _DURATION.match(xml_attributes.get("timeout", ""))
             if span is not None:
                 timeouts_s.setdefault(xml_attributes.get("name", ""), int(span[1]) * _S_PER_UNIT[span[2]])
@@ -217,5 +218,5 @@ class OcfApp(SimpleApp):
     def _agent_parameters(self) -> dict[str, str]:
         """Return the parameters with their names spelt as in the agent, which may use capitals."""
         name_by_lower = {name.lower(): name for name in _PARAMETER_TAG.findall(self._script_text)}
-        param_pairs = ((name.removeprefix("ocf_"), value) for name, value in self.parameters.items())
-        return {name_by_lower.get(name, name): value for name, value in param_pairs}
+        parameter_pairs = ((name.removeprefix("ocf_"), value) for name, value in self.parameters.items())
+        return {name_by_lower.get(name, name): value for name, value in parameter_pairs}

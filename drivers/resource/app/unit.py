@@ -206,10 +206,11 @@ class UnitApp(ExternallyManagedResource):
         if properties.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
         unit_stop_s = timespan_s(properties.get("TimeoutStopUSec", ""))
-        svc_max_s = self._timeout_s("stop")
-        if unit_stop_s > svc_max_s:
+        service_max_s = self._timeout_s("stop")
+        if unit_stop_s > service_max_s:
             unit_max = "no limit" if unit_stop_s == float("inf") else f"{unit_stop_s:.0f} s"
-            yield f"systemd gives {name} {unit_max} to stop, the service {svc_max_s:.0f} s: then it is killed"
+            limits = f"systemd gives {name} {unit_max} to stop, the service {service_max_s:.0f} s"
+            yield f"{limits}: then it is killed"
 
     @property
     def _is_hb_managed(self) -> bool:

@@ -97,9 +97,14 @@ def port_conflicts(ports: Sequence[Port]) -> Iterator[str]:
     import psutil
 
     listeners = [
-        (conn.laddr[0], conn.laddr[1], "tcp" if conn.type == socket.SOCK_STREAM else "udp", conn.pid)
-        for conn in psutil.net_connections("inet")
-        if conn.laddr and not conn.raddr and conn.status in ("LISTEN", "NONE")
+        (
+            connection.laddr[0],
+            connection.laddr[1],
+            "tcp" if connection.type == socket.SOCK_STREAM else "udp",
+            connection.pid,
+        )
+        for connection in psutil.net_connections("inet")
+        if connection.laddr and not connection.raddr and connection.status in ("LISTEN", "NONE")
     ]
     for port in ports:
         for address, number, protocol, pid in listeners:

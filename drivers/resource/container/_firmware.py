@@ -63,11 +63,12 @@ class FirmwareCopies:
         with self.record.open("a", encoding="ascii") as record_file:
             fcntl.flock(record_file, fcntl.LOCK_EX)  # serialize transfers, so old data never arrive last
             result_by_node = self._read()
-            for n_left, node in zip(range(len(peer_nodes), 0, -1), sorted(peer_nodes)):
-                old_sum, err = result_by_node.get(node, ["", ""])
-                if old_sum != digest or err:
-                    err = self._send_files(paths, node, max(deadline - boottime(), 1.0) / n_left, not old_sum)
-                    result_by_node[node] = [old_sum if err else digest, err]
+            for nodes_left, node in zip(range(len(peer_nodes), 0, -1), sorted(peer_nodes)):
+                old_sum, error = result_by_node.get(node, ["", ""])
+                if old_sum != digest or error:
+                    limit_s = max(deadline - boottime(), 1.0) / nodes_left
+                    error = self._send_files(paths, node, limit_s, not old_sum)
+                    result_by_node[node] = [old_sum if error else digest, error]
             record_file.truncate(0)
             json.dump(result_by_node, record_file)
 

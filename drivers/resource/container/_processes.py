@@ -61,14 +61,14 @@ class EngineProcesses:
 
     def find(self) -> tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
-        procs = {pid: proc for pid, proc in list_processes().items() if proc.alive and pid != os.getpid()}
+        processes = {pid: proc for pid, proc in list_processes().items() if proc.alive and pid != os.getpid()}
         role_by_pid = {}
-        for pid in procs:
+        for pid in processes:
             role = self._role_of(pid)
             if role is not None:
                 role_by_pid[pid] = role
         children_by_pid: dict[int, list[int]] = {}
-        for process in procs.values():
+        for process in processes.values():
             children_by_pid.setdefault(process.parent, []).append(process.pid)
         pending_pids = [pid for pid, role in role_by_pid.items() if role in (Role.SHIM, Role.IN_CONTAINER)]
         while pending_pids:
@@ -76,7 +76,7 @@ class EngineProcesses:
                 if child_pid not in role_by_pid:
                     role_by_pid[child_pid] = Role.IN_CONTAINER
                     pending_pids.append(child_pid)
-        proc = (EngineProcess(role, procs[pid]) for pid, role in role_by_pid.items())
+        proc = (EngineProcess(role, processes[pid]) for pid, role in role_by_pid.items())
         return tuple(sorted(proc, key=lambda process: (process.role, process.process.pid)))
 
     def _role_of(self, pid: int) -> Optional[Role]:

@@ -45,8 +45,8 @@ def leftover_mounts(resources: Sequence[Resource], paths: DaemonPaths) -> tuple[
     engine_dirs = (paths.exec_root, *(f"{paths.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
     mount_points = [mount.mount_point for mount in read_mounts()]
     stale = [path for path in mount_points if any(_is_below(path, folder) for folder in engine_dirs)]
-    svc_mnts = [mount_dir for _, mount_dir in fs_mounts(resources) if _is_below(mount_dir, paths.data_root)]
-    stale = [path for path in stale if not any(path == mnt or _is_below(path, mnt) for mnt in svc_mnts)]
+    service_mounts = [folder for _, folder in fs_mounts(resources) if _is_below(folder, paths.data_root)]
+    stale = [path for path in stale if not any(path == mnt or _is_below(path, mnt) for mnt in service_mounts)]
     return tuple(sorted(stale, key=len, reverse=True))
 
 

@@ -273,7 +273,8 @@ class ComposeProject(ExternallyManagedResource):
         containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
         if self.options["project"]:
             return
-        project_names = {it.labels[PROJECT] for it in containers if str(path) in paths_of(it)}
+        of_this_file = [container for container in containers if str(path) in paths_of(container)]
+        project_names = {container.labels[PROJECT] for container in of_this_file}
         for rival in sorted(project_names - {self.managed.name}):
             text = f"the project {rival} was also made from {path}, and the service has other volumes"
             yield f"{text}: write project = {rival} or project = {self.managed.name}"

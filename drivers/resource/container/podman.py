@@ -15,7 +15,7 @@ import hashlib
 import json
 import re
 import shutil
-from typing import Any, Iterator, Mapping, Optional, Sequence
+from typing import Any, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -104,58 +104,58 @@ class ManagedContainer(ExternallyManaged):
         self._signalled_start: Optional[str] = None  # the start time of the run that has had its stop signal
         self.restart_warning = ""  # a warning if the last inspect found a restart policy, else ""
 
-    def inspect(self) -> Mapping[str, Any]:
-        """Return podman's record of the container, {} if there is none; raises ActionError."""
+    def inspect(self) -> Optional[_Inspection]:
+        """Return podman's record of the container, None if there is none; raises ActionError."""
         result = self._context.run(["podman", "container", "inspect", self.name], QUERY_LIMIT_S)
         if result.status != 0 and "no such container" in result.stderr.lower():
-            return {}
+            return None
         try:
             inspect_json: Mapping[str, Any] = json.loads(result.stdout)[0]
             if inspect_json["Name"] != self.name:
-                return {}  # another container: podman also matches a name against the beginning of an id
+                return None  # another container: podman also matches a name against the beginning of an id
             self._container_id = str(inspect_json["Id"])
             self.restart_warning = _restart_warning(inspect_json)
+            return _decode_inspection(inspect_json)
         except (LookupError, TypeError, ValueError):
             raise ActionError(f"podman does not tell of {self.name}: {result.error_text}") from None
-        return inspect_json
 
     def query(self) -> ManagerReply:
         """Return podman's state of the container; without processes it counts as down."""
         try:
-            inspect_json = self.inspect()
+            found = self.inspect()
         except ActionError as error:
             return reply_without_manager(self, str(error))
-        podman_state = _state_of(inspect_json)
+        podman_state = found.state if found else ""
         is_alive = bool(self.processes())
         if podman_state in _RUNNING_STATES:
             reason = "" if is_alive else f"podman calls it {podman_state}, and nothing of it runs"
             reported_state = ReportedState.UP if is_alive else ReportedState.DOWN
             return ManagerReply(reported_state, reason, is_stopping=podman_state == "stopping")
-        if inspect_json and is_alive:
+        if found and is_alive:
             return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_stopping=True)
-        exit_code = inspect_json["State"].get("ExitCode") if inspect_json else 0
+        exit_code = found.exit_code if found else 0
         return ManagerReply(ReportedState.DOWN, f"it is {podman_state} ({exit_code})" if exit_code else "")
 
     def processes(self) -> tuple[Process, ...]:
         """Return the container's processes, including its monitor process."""
         ids = self._container_ids()
-        return tuple(proc.process for proc in EngineProcesses("", "", ids).find()) if ids else ()
+        return tuple(process.process for process in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
         """Start the container; create it first if it is missing, outdated or unusable, or with `rm`."""
-        inspect_json = self.inspect()
+        found = self.inspect()
         recreate_reason = "rm = true" if self._always_recreate else ""
-        if inspect_json and _state_of(inspect_json) not in _STARTABLE_STATES:
-            recreate_reason = f"podman calls it {_state_of(inspect_json)}"
+        if found and found.state not in _STARTABLE_STATES:
+            recreate_reason = f"podman calls it {found.state}"
             # Remove twice (again by --replace): if conmon was killed, podman's first removal fails.
             self._context.run(["podman", "rm", "--force", self.name], COMMAND_LIMIT_S)
-        elif inspect_json and _labels_of(inspect_json).get(DIGEST_LABEL, self._digest) != self._digest:
+        elif found and found.labels.get(DIGEST_LABEL, self._digest) != self._digest:
             recreate_reason = "its section has changed"
-        if recreate_reason or not inspect_json:
-            if inspect_json:
+        if recreate_reason or not found:
+            if found:
                 self._context.info(f"{self.name} is replaced: {recreate_reason}")
             label_option = f"--label={DIGEST_LABEL}={self._digest}"
-            volumes = _kept_volumes(inspect_json, (*self._options, *self._args))
+            volumes = _kept_volumes(found, (*self._options, *self._args)) if found else ()
             options, env_vars = split_env_values(self._options)
             argv = ("podman", "create", "--replace", label_option, *volumes, *options, *self._args)
             run_ok(self._context, argv, limit_s, environment=env_vars)
@@ -165,13 +165,13 @@ class ManagedContainer(ExternallyManaged):
 
     def order_stop(self) -> None:
         """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""
-        inspect_json = self.inspect()
-        started_at = str(inspect_json.get("State", {}).get("StartedAt"))
+        found = self.inspect()
+        started_at = found.started_at if found else ""
         if started_at == self._signalled_start:  # after a second signal a program may not save
             return
-        if _state_of(inspect_json) == "paused":  # a paused container would not get the signal
+        if found and found.state == "paused":  # a paused container would not get the signal
             self._context.run(["podman", "unpause", self.name], COMMAND_LIMIT_S)
-        signal = str(inspect_json.get("Config", {}).get("StopSignal") or "TERM")
+        signal = found.stop_signal if found else "TERM"
         args = ("stop", "--time", str(STOP_GRACE_S)) if self.restart_warning else ("kill", "--signal", signal)
         result = self._context.run(["podman", *args, self.name], COMMAND_LIMIT_S)
         if result.status != 0:
@@ -379,17 +379,36 @@ def _restart_warning(inspect_json: Mapping[str, Any]) -> str:
     return f"podman itself starts {name} again (--restart={restart_policy}): {remedy}"
 
 
-def _state_of(inspect_json: Mapping[str, Any]) -> str:
-    return str(inspect_json["State"]["Status"]) if inspect_json else ""
+class _Inspection(NamedTuple):
+    """What podman reports of a container."""
+
+    state: str
+    exit_code: int
+    started_at: str
+    stop_signal: str
+    labels: Mapping[str, str]
+    anonymous_volumes: Mapping[str, str]  # the volume's name for each path in the container
 
 
-def _labels_of(inspect_json: Mapping[str, Any]) -> Mapping[str, str]:
-    return inspect_json.get("Config", {}).get("Labels") or {}
-
-
-def _kept_volumes(inspect_json: Mapping[str, Any], args: Sequence[str]) -> Iterator[str]:
-    """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
+def _decode_inspection(inspect_json: Mapping[str, Any]) -> _Inspection:
+    state = inspect_json["State"]
+    config = inspect_json.get("Config") or {}
+    anonymous_volumes = {}
     for mount in inspect_json.get("Mounts") or ():
-        path = str(mount.get("Destination"))
-        if _ANONYMOUS_VOLUME.fullmatch(str(mount.get("Name"))) and not any(path in arg for arg in args):
-            yield f"--volume={mount['Name']}:{path}"
+        if _ANONYMOUS_VOLUME.fullmatch(str(mount.get("Name"))):
+            anonymous_volumes[str(mount.get("Destination"))] = mount["Name"]
+    return _Inspection(
+        state=str(state["Status"]),
+        exit_code=state.get("ExitCode") or 0,
+        started_at=str(state.get("StartedAt")),
+        stop_signal=str(config.get("StopSignal") or "TERM"),
+        labels=config.get("Labels") or {},
+        anonymous_volumes=anonymous_volumes,
+    )
+
+
+def _kept_volumes(found: _Inspection, args: Sequence[str]) -> Iterator[str]:
+    """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
+    for path, volume in found.anonymous_volumes.items():
+        if not any(path in argument for argument in args):
+            yield f"--volume={volume}:{path}"

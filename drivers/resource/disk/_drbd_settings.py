@@ -44,13 +44,14 @@ def units_argv(name: str) -> Sequence[str]:
 def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
     """Yield problems with DRBD's units at boot or shutdown, each with whether it prevents a start."""
     units = parse_units(output)
-    drbd_svc = "drbd.service"
+    drbd_service = "drbd.service"
     target = f"drbd@{name}.target"
     promote_unit = f"drbd-promote@{name}.service"
     enabled_units = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
-    if drbd_svc in enabled_units:
+    if drbd_service in enabled_units:
         risk = "a boot waits until the other node is there, and a halt takes the disk away from the service"
-        yield f"{drbd_svc} is enabled: {risk}: systemctl disable {drbd_svc}; systemctl enable {target}", False
+        remedy = f"systemctl disable {drbd_service}; systemctl enable {target}"
+        yield f"{drbd_service} is enabled: {risk}: {remedy}", False
     elif units.get(target, {}).get("UnitFileState") and target not in enabled_units:
         yield f"after a boot the copies are apart until the daemon runs: systemctl enable {target}", False
     properties = units.get(promote_unit, {})

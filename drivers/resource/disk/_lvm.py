@@ -230,5 +230,5 @@ def _failure_reason(result: CommandResult) -> str:
 def _is_active(row: ReportRow) -> bool:
     """Tell whether a volume is active, by `lv_active` or, if that is "unknown", by its attributes."""
     lv_active = row.get("lv_active", "")
-    lv_attr = row.get("lv_attr", "")
-    return lv_active.startswith("active") or (len(lv_attr) > 4 and lv_attr[4] not in "-hX")
+    lv_attribute = row.get("lv_attr", "")
+    return lv_active.startswith("active") or (len(lv_attribute) > 4 and lv_attribute[4] not in "-hX")

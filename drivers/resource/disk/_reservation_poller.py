@@ -66,7 +66,7 @@ class ReservationPoller:
         return Poll(False, "; ".join(problems) or f"{disk.device} has no path")
 
     def _check_still_ours(self, disk: ScsiDisk, disk_state: ReservationState) -> Poll:
-        last_gen = self._generations.get(disk.name)
+        last_generation = self._generations.get(disk.name)
         if self._key in disk_state.keys:
             self._generations[disk.name] = disk_state.generation
             self._has_seen_key = True
@@ -74,13 +74,14 @@ class ReservationPoller:
                 return Poll(False, "")
             holder_name = "nobody" if disk_state.holder is None else self._owner_name(disk_state.holder)
             return Poll(False, f"{disk.device} is reserved by {holder_name}")
-        if last_gen is None and not self._was_reserved:
+        if last_generation is None and not self._was_reserved:
             return Poll(False, "")
         if disk_state.holder is not None:
-            had_own_key = last_gen is not None or (self._was_reserved and self._has_seen_key)
+            had_own_key = last_generation is not None or (self._was_reserved and self._has_seen_key)
             is_taken = had_own_key or disk_state.holder in self._others
             return Poll(is_taken, f"{disk.device} is reserved by {self._owner_name(disk_state.holder)}")
-        if last_gen is not None and disk_state.generation > last_gen + OWN_GEN_STEPS_MAX * len(disk.paths):
+        own_steps_max = OWN_GEN_STEPS_MAX * len(disk.paths)
+        if last_generation is not None and disk_state.generation > last_generation + own_steps_max:
             return Poll(True, f"{disk.device} was another node's meanwhile")
         return Poll(
             False, f"{disk.device} has no reservation of this node any more: stop and start the service"

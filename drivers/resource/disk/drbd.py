@@ -116,8 +116,9 @@ class DiskDrbd(Resource):
 
     def held(self) -> tuple[str, ...]:
         """Return the disk's name while it is primary; this works even while writes are suspended."""
-        primary_devs = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
-        return (f"replicated disk {self.name}",) if primary_devs is None or self.name in primary_devs else ()
+        primary_devices = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
+        may_be_primary = primary_devices is None or self.name in primary_devices
+        return (f"replicated disk {self.name}",) if may_be_primary else ()
 
     def files_to_push(self) -> tuple[str, ...]:
         return (f"/etc/drbd.d/{self.name}.res",)

@@ -289,15 +289,15 @@ class DiskScsireserv(Resource):
         if owners and not (self.context.cluster or self.context.force):
             self.context.error(f"{disk.device} belongs to {', '.join(owners)}")
             raise ActionError(f"{disk.device} is already reserved. use --force to override this safety net")
-        busy_devs = claimed_above(disk, self.sys_path, self.is_in_use)
+        busy_devices = claimed_above(disk, self.sys_path, self.is_in_use)
         is_key_valid = view.is_registered and (view.holder != self.key or view.is_held_by(self.key))
-        if busy_devs and not is_key_valid:
+        if busy_devices and not is_key_valid:
             # Refuse: another node may have written to the disk since, so our cached data are stale.
             raise ActionError(
-                f"{disk.device} is in use on this node ({', '.join(busy_devs)}) without its reservation: "
+                f"{disk.device} is in use on this node ({', '.join(busy_devices)}) without its reservation: "
                 "stop the service here first"
             )
-        reservations.acquire(disk, view, must_register=not busy_devs)
+        reservations.acquire(disk, view, must_register=not busy_devices)
         return True
 
     def _may_share_key(self, disk_view: DiskView) -> bool:
@@ -309,12 +309,12 @@ class DiskScsireserv(Resource):
         disk_view = reservations.view(disk)
         if self.key not in disk_view.keys:
             return
-        busy_devs = claimed_above(disk, self.sys_path, self.is_in_use)
+        busy_devices = claimed_above(disk, self.sys_path, self.is_in_use)
         reason = ""
         if disk_view.other_keys(self.key):
             reason = "another node is taking the disk"
-        elif busy_devs:
-            reason = f"{', '.join(busy_devs)} is in use on this node"
+        elif busy_devices:
+            reason = f"{', '.join(busy_devices)} is in use on this node"
         elif self._may_share_key(disk_view) and not self.context.force:
             reason = "another node may have the same prkey in node.conf: --force removes it anyway"
         if reason:

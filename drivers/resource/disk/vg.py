@@ -290,9 +290,9 @@ class DiskVg(Resource):
             results = [
                 run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in dm_names
             ]
-            prev_names = dm_names
+            previous_names = dm_names
             dm_names = lvm.active_devices(self.name, self.sys_path)
-            if len(dm_names) == len(prev_names):  # fail only if a round has removed no volume
+            if len(dm_names) == len(previous_names):  # fail only if a round has removed no volume
                 boot_warning = " ".join(result.error_text for result in results)
                 raise ActionError(f"{problem_text}: {', '.join(dm_names)}: {boot_warning}")
 

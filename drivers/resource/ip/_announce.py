@@ -117,7 +117,9 @@ def _announce_local_ips(records: Sequence[IpRecord]) -> tuple[IpRecord, ...]:
     """Announce the addresses that this node has; return those that another host also answers for."""
     with contextlib.suppress(OSError):
         network = addresses.read_network() if records else NetState((), ())
-        active_records = [rec for rec in records if network.entry_on(rec.address, rec.interface) is not None]
+        active_records = [
+            record for record in records if network.entry_on(record.address, record.interface) is not None
+        ]
         return tuple(_announce_and_listen(network, active_records)) if active_records else ()
     return ()
 

@@ -84,8 +84,9 @@ class ServiceAddress:
 
     def record_added(self, address: Address, is_new: bool = True) -> None:
         """Record that this resource has the address; unless `is_new`, a matching record is kept."""
-        rec = self.record()
-        if not is_new and rec is not None and rec.is_active and str(rec) == f"{address} on {self.interface}":
+        record = self.record()
+        place = f"{address} on {self.interface}"
+        if not is_new and record is not None and record.is_active and str(record) == place:
             return
         self._write(IpRecord(self.name, address, self.interface, sent_at=boottime()))
 
@@ -99,16 +100,19 @@ class ServiceAddress:
         elif deleted:
             self._write(IpRecord(self.name, deleted[0].address, deleted[0].interface, is_active=False))
 
-    def _write(self, rec: IpRecord) -> None:
+    def _write(self, record: IpRecord) -> None:
         try:
-            addresses.write_record(self._record_path, rec)
+            addresses.write_record(self._record_path, record)
         except OSError as error:
             reason = error.strerror or str(error)
-            self._context.warning(f"{self._record_path}: {reason}: a stop must find {rec} without this note")
+            consequence = f"a stop must find {record} without this note"
+            self._context.warning(f"{self._record_path}: {reason}: {consequence}")
 
     def recorded_entries(self, network: NetState) -> list[InterfaceAddress]:
-        rec = self.record()
-        ip_entry = network.entry_on(rec.address, rec.interface) if rec is not None and rec.is_active else None
+        record = self.record()
+        ip_entry = None
+        if record is not None and record.is_active:
+            ip_entry = network.entry_on(record.address, record.interface)
         return [] if ip_entry is None else [ip_entry]
 
     def entries(self, network: NetState) -> list[InterfaceAddress]:

@@ -97,11 +97,11 @@ def read_etab(etab_path: Path) -> tuple[Export, ...]:
 
 def missing_options(wanted_options: Sequence[str], current_options: Sequence[str]) -> tuple[str, ...]:
     """Return wanted options that an export lacks; of two contradictory options the last one counts."""
-    actual_opts = _effective_options(current_options)
+    actual_options = _effective_options(current_options)
     return tuple(
         f"{setting}={value}" if setting not in _SETTING_BY_OPTION.values() else value
         for setting, value in _effective_options(wanted_options).items()
-        if actual_opts.get(setting) != value
+        if actual_options.get(setting) != value
     )
 
 

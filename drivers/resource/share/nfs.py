@@ -228,7 +228,9 @@ class ShareNfs(Resource):
                 others.append(client)
         if path_mounts.mount_points:
             return tuple(
-                e for e in export_list if not any(exports.is_same_client(e.client, other) for other in others)
+                export
+                for export in export_list
+                if not any(exports.is_same_client(export.client, other) for other in others)
             )
         client_names = [export.client for export in self._per_client(export_list).values()]
         client_names += [etab_name for etab_name, _ in self._saved_clients()]
@@ -239,7 +241,8 @@ class ShareNfs(Resource):
 
     def _exports_of(self, location: PathMounts) -> tuple[exports.Export, ...]:
         """Return the exports of the directory, under its configured or its resolved path."""
-        return tuple(exp for exp in exports.read_etab(self.etab) if exp.path in (self.path, location.path))
+        paths = (self.path, location.path)
+        return tuple(export for export in exports.read_etab(self.etab) if export.path in paths)
 
     def _per_client(self, export_list: Sequence[exports.Export]) -> dict[str, exports.Export]:
         """Map each configured client to its export; etab lists clients by canonical name."""

@@ -78,11 +78,11 @@ class DockerImages(Rsync):
 
     def _image_id(self, argv: Sequence[str]) -> str:
         """Run a local or remote `docker image inspect`; return the image's id, "" if there is none."""
-        cmd_result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
-        if cmd_result.status == remote.SSH_FAILED:
-            raise ActionError(remote.reason_of(cmd_result.stderr, cmd_result.stdout, cmd_result.status))
-        output_words = cmd_result.stdout.split()
-        return output_words[-1] if cmd_result.status == 0 and output_words else ""
+        result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
+        if result.status == remote.SSH_FAILED:
+            raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
+        output_words = result.stdout.split()
+        return output_words[-1] if result.status == 0 and output_words else ""
 
     def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
         """Pipe `save_argv` into `load_argv`; return the error output of `load_argv`."""

@@ -109,25 +109,26 @@ class InternalSync(RsyncCopy):
 
     def send(self, peer: Peer) -> str:
         """Copy the files to a peer; return a message on those that were replaced there."""
-        opts = (*RELATIVE_FLAGS, *self.options["options"])
+        options = (*RELATIVE_FLAGS, *self.options["options"])
         if self.rid != "sync#i0":
             system_files = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
             destination = Path(peer.top) / "var/lib/opensvc" / self.context.node
             self._make_folder(peer, str(destination))
-            self.rsync(opts, system_files, f"{peer.node}:{destination}/")
+            self.rsync(options, system_files, f"{peer.node}:{destination}/")
             return ""
         peer_root = peer.top.rstrip("/")
         backup = f"{peer_root}/{BACKUP_FOLDER}"
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
-        opts += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
-        opts += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported
+        options += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
+        options += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported
         own = self._service_files()
         extra = self._driver_files()
         if not self.top and not peer_root:
-            return _backup_note(peer.node, backup, suffix, self.rsync(opts, [*own, *extra], f"{peer.node}:/"))
-        result = self.rsync(opts, own, f"{peer.node}:{peer_root}/")
+            rsync_output = self.rsync(options, [*own, *extra], f"{peer.node}:/")
+            return _backup_note(peer.node, backup, suffix, rsync_output)
+        result = self.rsync(options, own, f"{peer.node}:{peer_root}/")
         if extra:
-            self.rsync(opts, extra, f"{peer.node}:/")
+            self.rsync(options, extra, f"{peer.node}:/")
         return _backup_note(peer.node, backup, suffix, result)
 
     def _service_files(self) -> list[str]:
@@ -149,9 +150,9 @@ class InternalSync(RsyncCopy):
 
     def _make_folder(self, peer: Peer, folder: str) -> None:
         argv = remote.ssh_argv(peer.node, ("mkdir", "-p", folder))
-        cmd_result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
-        if cmd_result.status != 0:
-            raise ActionError(remote.reason_of(cmd_result.stderr, cmd_result.stdout, cmd_result.status))
+        result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
+        if result.status != 0:
+            raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
 
 
 _REPLACED_FILE = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # rsync's line for a file with changed content

@@ -188,8 +188,11 @@ def _verify_edit(
     before: str, new_text: str, changes: Mapping[tuple[str, str], str], gone: Container[tuple[str, str]] = ()
 ) -> str:
     """Return the new text; raises UnwritableError if it does not contain the requested change."""
-    expected = {addr: value for addr, value in _values(parse(before, "", KEYS)).items() if addr not in gone}
-    stripped = {addr: "\n".join(line.strip() for line in text.split("\n")) for addr, text in changes.items()}
+    old_values = _values(parse(before, "", KEYS))
+    expected = {address: value for address, value in old_values.items() if address not in gone}
+    stripped = {}
+    for address, text in changes.items():
+        stripped[address] = "\n".join(line.strip() for line in text.split("\n"))
     expected.update(stripped)
     try:
         actual_values = _values(parse(new_text, "", KEYS))

@@ -83,15 +83,15 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
         problem_text = f"'{text}' is not allowed (one of {', '.join(allowed_values)}){non_ascii_hint(text)}"
         errors.append(ConfigurationError(node_file.path, entry.line, f"{SECTION}.{keyword}", problem_text))
     key = None
-    key_err = next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
-    if key_err is None:
+    key_error = next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
+    if key_error is None:
         try:
             key = _reservation_key(node_file)
         except ConfigurationError as error:
-            key_err = error
+            key_error = error
             errors.append(error)
     config_fields: dict[str, Any] = {**settings, "is_environment_set": "environment" in settings}
-    return NodeConfiguration(**config_fields, reservation_key=key, errors=tuple(errors), key_error=key_err)
+    return NodeConfiguration(**config_fields, reservation_key=key, errors=tuple(errors), key_error=key_error)
 
 
 def _reservation_key(node_file: Configuration) -> Optional[int]:

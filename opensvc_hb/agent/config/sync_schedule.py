@@ -48,16 +48,17 @@ Schedule = tuple[Window, ...]  # a sync may run if any of its windows allows it
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     """Return why a sync is not due, "" if it is; `last_s` is when all nodes last received a copy."""
     local_time = time.localtime(now_s)
-    open_wins = [window for window in schedule if _in_periods(window.periods, local_time)]
-    if not open_wins:
+    open_windows = [window for window in schedule if _in_periods(window.periods, local_time)]
+    if not open_windows:
         periods: list[tuple[str, str]] = []
         for window in schedule:
             periods += window.periods
         return f"skip sync: not in allowed period ({_format_periods(periods)})"
-    todays_windows = [window for window in open_wins if not window.days or local_time.tm_wday in window.days]
+    today = local_time.tm_wday
+    todays_windows = [window for window in open_windows if not window.days or today in window.days]
     if not todays_windows:
         open_days: set[int] = set()
-        for window in open_wins:
+        for window in open_windows:
             open_days.update(window.days)
         allowed_days = sorted(open_days)
         return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in allowed_days]})"

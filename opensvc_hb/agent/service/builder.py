@@ -198,9 +198,9 @@ class ServiceBuilder:
         if reason.startswith("type must be set"):
             key_name = f"{section}.type"
             reason = f"type must be set in section {section}{reason.removeprefix('type must be set')}"
-        dup_key = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
-        if dup_key is not None and dup_key.differs:
-            reason += f". It says type on line {dup_key.first_line}, too: is a header missing between them?"
+        repeat = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
+        if repeat is not None and repeat.differs:
+            reason += f". It says type on line {repeat.first_line}, too: is a header missing between them?"
         self._error(type_entry.line if type_entry else line, key_name, reason)
         return None
 
@@ -209,8 +209,8 @@ class ServiceBuilder:
 
     def _implied_type(self, section: str) -> str:
         """Return `btrfs` if a section's mount options name a subvolume, else ""."""
-        mnt_opt = self.config.entry(section, _MOUNT_OPTIONS)
-        return "btrfs" if mnt_opt is not None and _SUBVOL_OPTION.search(mnt_opt.value) else ""
+        mnt_option = self.config.entry(section, _MOUNT_OPTIONS)
+        return "btrfs" if mnt_option is not None and _SUBVOL_OPTION.search(mnt_option.value) else ""
 
     def _make_resource(self, section: str, driver: type[Resource]) -> Optional[ServiceResource]:
         old_error_count = len(self.errors)
@@ -245,12 +245,12 @@ class ServiceBuilder:
 
     def _build_check(self, section: str) -> Optional[Check]:
         """Return the check of a section; None if it is disabled here."""
-        opts = self._read_section(section, declared_keywords.CHECK_SECTION)
-        problem = "timeout is at most 20" if opts["timeout"] > 20 else sections.section_name_error(section)
+        options = self._read_section(section, declared_keywords.CHECK_SECTION)
+        problem = "timeout is at most 20" if options["timeout"] > 20 else sections.section_name_error(section)
         if problem:  # the limit is 20 s so that a check and its retry fit into one status
             self._error(self.file.section_lines[section], section, problem)
-        check = Check(section, opts["check"], opts["timeout"], opts["optional"])
-        return None if self._is_disabled(opts) else check
+        check = Check(section, options["check"], options["timeout"], options["optional"])
+        return None if self._is_disabled(options) else check
 
     def _fence_command(self, section: str) -> tuple[str, ...]:
         """Return the fence command of a stonith section; () if the section is invalid or disabled."""

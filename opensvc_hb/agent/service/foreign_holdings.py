@@ -44,7 +44,7 @@ class ExternalUse(NamedTuple):
             for rid, app in self.applications.items():
                 with contextlib.suppress(ActionError):  # the next status tries again
                     app.protect(svcname)
-                    crash = "" if app.units else app.crash_report(svcname, must_run=False)[0]
+                    crash = "" if app.units else app.crash_report(svcname, must_run=False).reason
                     crash_reports.append((rid, crash))
         for rid, warning in (*self.dangers(), *crash_reports):
             if warning and rid in status_doc["resources"]:
@@ -53,7 +53,8 @@ class ExternalUse(NamedTuple):
 
     def probe_leftovers(self, root: Root, svcname: str) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""
-        risky = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
+        dangerous = [holding for holding in self.holdings if holding.kind.endangers]
+        risky = [holding for holding in dangerous if holding.kind is not HoldingKind.PULLED_UNIT]
         try:
             active_names = [str(holding) for holding in NodeHoldings().still_held(risky)]
             for app in self.applications.values():

@@ -37,8 +37,8 @@ class PrefetchCache:
     def take(self, loader: Loader, svcname: str) -> Optional[Service]:
         """Return a kept service and forget it; None if there is none, or it would be built otherwise now."""
         with contextlib.suppress(KeyError, HbError, OSError):  # the start reads the file, and reports errors
-            service, file_ver, drivers = self._services.pop(svcname)
-            if file_ver == _files_version(loader, svcname) and drivers == _drivers_version(loader, service):
+            service, files, drivers = self._services.pop(svcname)
+            if files == _files_version(loader, svcname) and drivers == _drivers_version(loader, service):
                 return service
         return None
 

@@ -23,7 +23,8 @@ from opensvc_hb.node.ownership import names_of
 
 
 def provided_by(resources: Sequence[Resource]) -> Provided:
-    disks = [it for it in resources if it.group == "disk" and it.type_name != SCSIRESERV_TYPE]
+    disk_group = [resource for resource in resources if resource.group == "disk"]
+    disks = [resource for resource in disk_group if resource.type_name != SCSIRESERV_TYPE]
     file_systems = [resource.options for resource in resources if resource.group == "fs"]
     mount_points = [str(options["mnt"]) for options in file_systems if options.get("mnt")]
     for resource in resources:

@@ -25,9 +25,9 @@ def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
             name, _, node = word.partition("@")
             found.append(Relation(kind, name + at_sign + namespace, node.lower()))
     relations = tuple(found)
-    for kind, other_svc, _ in relations:
-        if kind is RelationKind.WITH and Relation(RelationKind.APART, other_svc) in relations:
-            problem_text = f"{other_svc} is in hard_anti_affinity as well: remove one of them"
+    for kind, other_service, _ in relations:
+        if kind is RelationKind.WITH and Relation(RelationKind.APART, other_service) in relations:
+            problem_text = f"{other_service} is in hard_anti_affinity as well: remove one of them"
             raise ConfigurationError(config.file.path, 0, "DEFAULT.hard_affinity", problem_text)
     return relations
 
@@ -44,9 +44,9 @@ def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[Configur
         line = _line_of(config, finding.keyword)
         yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
     if relations[svcname]:
-        for other_svc in set(list_services(loader.root)) - {svcname}:
+        for other_service in set(list_services(loader.root)) - {svcname}:
             with contextlib.suppress(HbError):  # an unreadable file states no relation
-                relations[other_svc] = read_relations(loader.read_config(other_svc))
+                relations[other_service] = read_relations(loader.read_config(other_service))
     for cycle in make_graph(relations, {}).circles:
         if svcname in cycle:
             yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))

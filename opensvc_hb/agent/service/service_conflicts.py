@@ -166,9 +166,10 @@ def _enclosing_mount(mount_point: str, owners: _Owners) -> str:
 def _duplicate_conflict(senior: Claimant, junior: Claimant) -> Conflict:
     by_key = {(claim.role, claim.value): claim for claim in junior.claims}
     clashes = [(own, by_key[own.role, own.value]) for own in senior.claims if (own.role, own.value) in by_key]
-    own, dup = clashes[0]
+    own, duplicate = clashes[0]
     more_text = f", and {len(clashes) - 1} more" if len(clashes) > 1 else ""
-    text = f"{dup.location}: '{dup.value}' is {dup.role} of {senior.svcname}, too ({own.location}){more_text}"
+    problem = f"'{duplicate.value}' is {duplicate.role} of {senior.svcname}, too"
+    text = f"{duplicate.location}: {problem} ({own.location}){more_text}"
     return _make_conflict(text, senior, junior)
 
 
@@ -182,7 +183,10 @@ def _make_conflict(text: str, senior: Claimant, junior: Claimant) -> Conflict:
 
 def _are_distinguishable(senior: Claimant, junior: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
-    return all(any(claim.role in _DISTINGUISHING_ROLES for claim in svc.claims) for svc in (senior, junior))
+    for claimant in (senior, junior):
+        if not any(claim.role in _DISTINGUISHING_ROLES for claim in claimant.claims):
+            return False
+    return True
 
 
 _DISTINGUISHING_ROLES = (

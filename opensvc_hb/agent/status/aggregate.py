@@ -130,12 +130,23 @@ class ServiceStatus(NamedTuple):
         return tuple(resource.rid for resource in self.resources if not resource.known)
 
 
-_ResourceKey = tuple[str, str, Status, bool, bool]  # a resource's group, set_name, status, disable, encap
+class _ResourceKey(NamedTuple):
+    """All that the totals depend on of one resource."""
+
+    group: str
+    set_name: str
+    status: Status
+    is_disabled: bool
+    is_in_guest: bool
 
 
 def aggregate(resources: Iterable[ResourceStatus]) -> StatusTotals:
     """Merge resource statuses in display order: by set, by group, then all groups except sync and hb."""
-    return _cached_aggregate(tuple((r.group, r.set_name, r.status, r.disable, r.encap) for r in resources))
+    keys = tuple(
+        _ResourceKey(resource.group, resource.set_name, resource.status, resource.disable, resource.encap)
+        for resource in resources
+    )
+    return _cached_aggregate(keys)
 
 
 @functools.lru_cache(maxsize=64)
@@ -146,10 +157,11 @@ def _cached_aggregate(resource_keys: tuple[_ResourceKey, ...]) -> StatusTotals:
     shown = {group: status.shown for group, status in status_by_group.items()}
     if avail is Merged.STDBY_UP_WITH_UP:
         avail = Merged.UP
-        shown = {g: Status.UP if s is Status.STDBY_UP and g in AVAIL_GROUPS else s for g, s in shown.items()}
-    syncs = (
-        status for group, _, status, is_disabled, _ in resource_keys if group == "sync" and not is_disabled
-    )
+        shown = {
+            group: Status.UP if status is Status.STDBY_UP and group in AVAIL_GROUPS else status
+            for group, status in shown.items()
+        }
+    syncs = (key.status for key in resource_keys if key.group == "sync" and not key.is_disabled)
     return StatusTotals(avail.shown, overall_status(avail.shown, shown["hb"], syncs), shown)
 
 

@@ -20,7 +20,12 @@ _STATUS_OF_TEXT = {status.text: status for status in Status}
 def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any]:
     """Return the agents' status document; `mtime` is when the evaluation began."""
     status_doc: dict[str, Any] = {group: status.totals.groups[group].text for group in STATUS_GROUPS}
-    svc_info = {"type": status.service_type, "mode": status.mode, "app": status.app_code, "node": status.node}
+    service_info = {
+        "type": status.service_type,
+        "mode": status.mode,
+        "app": status.app_code,
+        "node": status.node,
+    }
     status_doc.update(
         avail=status.totals.avail.text,
         overall=status.totals.overall.text,
@@ -28,7 +33,7 @@ def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any
         frozen=status.frozen,
         mtime=wall_clock_s,
         resources={resource.rid: _resource_document(resource) for resource in status.resources},
-        service=svc_info,
+        service=service_info,
         stonith=Status.NA.text,
         task=Status.NA.text,
         unknown=list(status.unknown),
@@ -99,11 +104,11 @@ class ServiceRow(NamedTuple):
 
 def row_of_document(svcname: str, status_doc: Mapping[str, Any]) -> ServiceRow:
     """Convert a status document to a row; a status missing in another release's document is undef."""
-    svc_info = status_doc.get("service", {})
+    service_info = status_doc.get("service", {})
     return ServiceRow(
         svcname=svcname,
-        service_type=str(svc_info.get("type", "")),
-        mode=str(svc_info.get("mode", "hosted")),
+        service_type=str(service_info.get("type", "")),
+        mode=str(service_info.get("mode", "hosted")),
         statuses={group: str(status_doc.get(group, Status.UNDEF.text)) for group in STATUS_GROUPS},
         avail=str(status_doc.get("avail", Status.UNDEF.text)),
         overall=str(status_doc.get("overall", Status.UNDEF.text)),

@@ -138,9 +138,14 @@ class _SyncRun:
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
                 member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        sync_resources = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
+        sync_group = self.service.of_group("sync")
+        sync_resources = (member for member in sync_group if isinstance(member.resource, SyncResource))
         selected_syncs = filter(self.options.selects, sync_resources)
-        due = [m for m in selected_syncs if any(map(_as_sync(m).targets, target_kinds)) and self._may_send(m)]
+        due = []
+        for member in selected_syncs:
+            has_targets = any(_as_sync(member).targets(kind) for kind in target_kinds)
+            if has_targets and self._may_send(member):
+                due.append(member)
         if self._was_refused and not due and not self.quiet:
             return 1
         for target_kind in target_kinds:
@@ -283,8 +288,8 @@ class _SyncRun:
                     path.parent.mkdir(parents=True, exist_ok=True)
                     path.write_text(sync_stamp, encoding="ascii")
             destination = f"{peer.node}:{peer.top.rstrip('/')}/"
-            rsync_opts = ["-rR", "--no-implied-dirs", "--protect-args", "-e", " ".join(remote.SSH)]
-            self._run_tool(["rsync", *rsync_opts, "--", f"{temp_dir}/./{VAR}/sync", destination])
+            rsync_options = ["-rR", "--no-implied-dirs", "--protect-args", "-e", " ".join(remote.SSH)]
+            self._run_tool(["rsync", *rsync_options, "--", f"{temp_dir}/./{VAR}/sync", destination])
 
     def _stamp_path(self, node: str, rid: str) -> str:
         return f"sync/{node}/{stamp_name(self.service.name, rid)}"
@@ -294,10 +299,10 @@ class _SyncRun:
 
     def _run_tool(self, argv: Sequence[str]) -> str:
         """Run a short command, and return its output; raises ActionError if it fails."""
-        cmd_result = self.loader.run(argv, remote.ANSWER_LIMIT_S)
-        if cmd_result.status != 0:
-            raise ActionError(remote.reason_of(cmd_result.stderr, cmd_result.stdout, cmd_result.status))
-        return cmd_result.stdout
+        result = self.loader.run(argv, remote.ANSWER_LIMIT_S)
+        if result.status != 0:
+            raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
+        return result.stdout
 
     # -- helpers ----------------------------------------------------------------------------
 

@@ -78,7 +78,10 @@ def safety_notes(config: Config) -> list[str]:
         )
     if is_guarded:
         return notes
-    no_disk = [n for n in config.nodes if not any(link.type.is_slot for link in config.links_from(n))]
+    no_disk = []
+    for node in config.nodes:
+        if not any(link.type.is_slot for link in config.links_from(node)):
+            no_disk.append(node)
     nodes_text = "each node" if len(no_disk) in (0, len(config.nodes)) else f"{' and '.join(no_disk)}, too"
     remedy = f"add a disk or etcd line for {nodes_text}, name what switches each off ([fence#N] in hb.conf)"
     if config.protocol is not Protocol.NATIVE:

@@ -75,8 +75,8 @@ def read_cluster_files(
         errors.append(ConfigurationError(str(root.hb / "nodes"), 0, "", problem))
     elif links is not None and check_host:
         is_late = may_be_late or (lambda _link: False)
-        host_errs, warnings = check_machine(links, node, str(monitor), protocol=protocol, may_be_late=is_late)
-        errors.extend(host_errs)
+        faults, warnings = check_machine(links, node, str(monitor), protocol=protocol, may_be_late=is_late)
+        errors.extend(faults)
         notes = (*notes, *warnings)
     if nodes is None or links is None or settings is None:
         raise ConfigurationErrors(errors)

@@ -306,7 +306,7 @@ def read_settings(directory: Path, under_root: bool = False, allows_late: bool =
     # `under_root`: the node has its own root directory (OSVC_ROOT), and shares its machine. `allows_late`: an
     # unavailable group or certificate is no error, but goes into `late`. Raises ConfigurationErrors with
     # every error of all files, each with file, line and keyword.
-    values: dict[str, Any] = {opt.name: opt.convert(opt.default) for opt in OPTIONS}
+    values: dict[str, Any] = {option.name: option.convert(option.default) for option in OPTIONS}
     values.update(etcd=NO_ACCESS, fences=())
     errors: list[ConfigurationError] = []
     late: list[ConfigurationError] = []

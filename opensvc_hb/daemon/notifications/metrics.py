@@ -57,6 +57,7 @@ def metrics_text(status: NodeStatus, now_s: float) -> str:
     standby_nodes = status.get("standby", ())
     notify_stats: Mapping[str, object] = status.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
+    beat_ages = [({"peer": peer}, age) for peer, age in ages.items() if age is not None]
     return _render_metrics(
         {
             "up": [({}, 1)],
@@ -66,14 +67,16 @@ def metrics_text(status: NodeStatus, now_s: float) -> str:
             "alarms": [({}, len(status["alarms"]))],
             **_verdict_samples(status),
             "takeovers_total": [({}, status.get("takeovers", 0))],
-            "node_standby": [({"node": n}, n in standby_nodes) for n in (status["node"], *peers)],
+            "node_standby": [({"node": name}, name in standby_nodes) for name in (status["node"], *peers)],
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
-            "peer_last_beat_age_seconds": [({"peer": n}, age) for n, age in ages.items() if age is not None],
+            "peer_last_beat_age_seconds": beat_ages,
             "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],
             **_link_samples(status["links"]),
             **_service_samples(status["node"], status["services"]),
             "notifications_total": [
-                ({"result": result}, n) for result, n in notify_stats.items() if isinstance(n, int)
+                ({"result": result}, count)
+                for result, count in notify_stats.items()
+                if isinstance(count, int)
             ],
         }
     )

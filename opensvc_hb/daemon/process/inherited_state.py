@@ -60,7 +60,10 @@ class Inherited:
         started = DaemonStarted(config, self.stored, new_boot, *lease, loaded.complete, first_start=new_boot)
         action_reports = () if found_guardian is None else found_guardian.reports
         reset_events = () if self.reset is None else (self.reset,)
-        return (started, *reset_events, *(GuardianActed(r.services, r.what, r.alarm) for r in action_reports))
+        guardian_events = [
+            GuardianActed(report.services, report.what, report.alarm) for report in action_reports
+        ]
+        return (started, *reset_events, *guardian_events)
 
     def make_guardian(self, loaded: Loaded) -> Guardian:
         supervisor = self.supervisor

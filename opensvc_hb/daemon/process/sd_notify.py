@@ -134,6 +134,7 @@ class SystemdStatus:
 
 def _status_summary(state: NodeState, now: float) -> str:
     peer_text = ", ".join(f"{node} {peer.liveness.value}" for node, peer in state.peers.items()) or "no peers"
-    running_count = sum(inst.state.name in ("STARTED", "FROZEN_START") for inst in state.instances.values())
+    instances = state.instances.values()
+    running_count = sum(instance.state.name in ("STARTED", "FROZEN_START") for instance in instances)
     alarm_count = len(alarms(AlarmInput(state, now)))
     return f"{running_count} of {len(state.instances)} services run here; {peer_text}; {alarm_count} alarms"

@@ -72,7 +72,7 @@ def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
 def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> tuple[Device, ...]:
     """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
     # Each service with [stonith#N] adds a fencing level after those of hb.conf. One working level is enough.
-    peer_devs = [device for device in devices if device.node != node]
+    peer_devices = [device for device in devices if device.node != node]
     fenced_services = [service for service in services if service.fences]
     known_levels = set()  # services often have the same section, and a second try only lengthens a turn
     for level, service in enumerate(sorted(fenced_services, key=lambda service: service.name), STONITH_LEVEL):
@@ -80,8 +80,9 @@ def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]
             if peer == node or (peer, service.fences) in known_levels:
                 continue
             known_levels.add((peer, service.fences))
-            peer_devs += [device_of_service(peer, fence, service.svcname, level) for fence in service.fences]
-    return tuple(peer_devs)
+            for fence in service.fences:
+                peer_devices.append(device_of_service(peer, fence, service.svcname, level))
+    return tuple(peer_devices)
 
 
 class _PoweredOff(NamedTuple):

@@ -94,7 +94,10 @@ class NodeAgent:
     def _report_frozen(self) -> None:
         with self._lock:
             all_frozen = self._node_flag_path.exists() if self._agent is None else self._agent.is_node_frozen
-            frozen = (s.name for s in self._services.values() if all_frozen or self._flag(s.svcname).exists())
+            services = self._services.values()
+            frozen = (
+                service.name for service in services if all_frozen or self._flag(service.svcname).exists()
+            )
             event = AgentFlagsSeen(frozenset(frozen))
             if event != self._reported_flags:
                 self._reported_flags = event

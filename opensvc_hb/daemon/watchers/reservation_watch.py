@@ -79,7 +79,7 @@ class ReservationWatch:
     ) -> None:
         self._put_event = put_event
         self._last_inputs: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
-        self._svcs: list[str] = []
+        self._service_names: list[str] = []
         self._disks = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last request sent to the watcher process
         self._errors: Mapping[str, str] = {}
@@ -97,9 +97,13 @@ class ReservationWatch:
             return
         if state.config is not config:
             services = sorted(state.config.services.items())
-            self._svcs = [name for name, s in services if s.replicates or (s.reserves and len(s.nodes) > 1)]
+            self._service_names = [
+                name
+                for name, service in services
+                if service.replicates or (service.reserves and len(service.nodes) > 1)
+            ]
         self._last_inputs = (state.config, state.instances)
-        wanted_disks = disks_to_watch(state, self._svcs) if self._svcs else WatchedDisks()
+        wanted_disks = disks_to_watch(state, self._service_names) if self._service_names else WatchedDisks()
         if wanted_disks != self._disks:
             self._disks = wanted_disks
             self._watcher_process.wake()

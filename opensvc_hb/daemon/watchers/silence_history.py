@@ -91,11 +91,11 @@ class SilenceTracker:
                 self._last_beat_by_node.pop(node, None)
                 continue
             heard_at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
-            incarnation, prev_heard_at = self._last_beat_by_node.get(node, (peer.incarnation, heard_at))
-            if heard_at == prev_heard_at and node in self._last_beat_by_node:
+            incarnation, previous_heard_at = self._last_beat_by_node.get(node, (peer.incarnation, heard_at))
+            if heard_at == previous_heard_at and node in self._last_beat_by_node:
                 continue
             self._last_beat_by_node[node] = (peer.incarnation, heard_at)
-            silent_s = heard_at - prev_heard_at - state.config.beat_interval_s
+            silent_s = heard_at - previous_heard_at - state.config.beat_interval_s
             if incarnation == peer.incarnation:
                 self._keep_worst(Silence(epoch_hour, max(0.0, silent_s), node))
         last_write = state.last_write

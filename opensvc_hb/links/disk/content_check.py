@@ -73,17 +73,17 @@ def _is_zeroed(disk_bytes: bytes) -> bool:
 
 def slots_in(disk_bytes: bytes, first_block: int, node: str, cluster_tag: bytes) -> Iterator[FoundSlot]:
     """Yield the slots that begin in these blocks, and whether each is of this cluster."""
-    pos = 0
-    while pos < len(disk_bytes):
+    at = 0
+    while at < len(disk_bytes):
         slot_blocks = 1
-        if disk_bytes.startswith(SLOT_MAGIC, pos):
+        if disk_bytes.startswith(SLOT_MAGIC, at):
             slot_blocks = SLOT_BLOCKS
-            is_our_slot = cluster_tag_of(disk_bytes[pos : pos + BLOCK_BYTES]) in (cluster_tag, None)
-            yield FoundSlot(_slot_extent(first_block, pos, slot_blocks), is_our_slot)
-        elif disk_bytes[pos] and packet.is_plausible(disk_bytes[pos : pos + packet.PACKET_BYTES], node):
+            is_our_slot = cluster_tag_of(disk_bytes[at : at + BLOCK_BYTES]) in (cluster_tag, None)
+            yield FoundSlot(_slot_extent(first_block, at, slot_blocks), is_our_slot)
+        elif disk_bytes[at] and packet.is_plausible(disk_bytes[at : at + packet.PACKET_BYTES], node):
             slot_blocks = packet.SLOT_BLOCKS
-            yield FoundSlot(_slot_extent(first_block, pos, slot_blocks), is_ours=True)
-        pos += slot_blocks * BLOCK_BYTES
+            yield FoundSlot(_slot_extent(first_block, at, slot_blocks), is_ours=True)
+        at += slot_blocks * BLOCK_BYTES
 
 
 def foreign_extents(disk_bytes: bytes, first_block: int, slots: Sequence[FoundSlot]) -> list[Extent]:

@@ -146,7 +146,10 @@ def _expiry_notes(name: str, expires_at: float) -> list[str]:
 
 def _report_unwritten_keys(url: str, slots: SlotReplies, node: str, findings: EtcdFindings) -> None:
     """Report the nodes that have not written their slots to this etcd."""
-    unused = [link for link, reply in slots.items() if not any(k.get("value") for k in reply.get("kvs", ()))]
+    unused = []
+    for link, reply in slots.items():
+        if not any(pair.get("value") for pair in reply.get("kvs", ())):
+            unused.append(link)
     if any(link.node == node for link in unused):
         remedy_text = "hbmgr reload here, or start the daemon"
         findings.notes.append(f"etcd: {url} has no heartbeat of this node yet: {remedy_text}")

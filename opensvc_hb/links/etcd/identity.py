@@ -125,7 +125,7 @@ class EtcdIdentity:
     def note_peer_keys(self, revisions: Sequence[int]) -> None:
         """Record when the other nodes' keys were last written; 0 for never."""
         self._peer_revisions = self._peer_revisions or tuple(revisions)
-        self.awaits_peer_writes = any(rev == old_rev for rev, old_rev in zip(revisions, self._peer_revisions))
+        self.awaits_peer_writes = any(new == old for new, old in zip(revisions, self._peer_revisions))
         self._endpoint.set_doubted(self.awaits_peer_writes)
 
     def _record_replacement(self, change_text: str, is_first: bool = True) -> None:

@@ -154,12 +154,13 @@ class OpenSslCipher:
         self._evp_contexts[encrypt] = evp_context
         return int(evp_context)
 
-    def _encrypt_or_decrypt(self, evp_context: int, in_buf: bytes) -> bytes:
+    def _encrypt_or_decrypt(self, evp_context: int, in_buffer: bytes) -> bytes:
         """Encrypt or decrypt the data; decrypted data must not be used until its tag is verified."""
-        outbuf = ctypes.create_string_buffer(len(in_buf) + TAG_BYTES)
-        self._check_rc(self._library.EVP_CipherUpdate(evp_context, outbuf, self._length, in_buf, len(in_buf)))
-        self._check_rc(self._output_length.value == len(in_buf))
-        return outbuf.raw[: len(in_buf)]
+        outbuf = ctypes.create_string_buffer(len(in_buffer) + TAG_BYTES)
+        status = self._library.EVP_CipherUpdate(evp_context, outbuf, self._length, in_buffer, len(in_buffer))
+        self._check_rc(status)
+        self._check_rc(self._output_length.value == len(in_buffer))
+        return outbuf.raw[: len(in_buffer)]
 
     def _check_rc(self, return_code: int) -> None:
         """Raise CipherError if an OpenSSL function has failed."""

@@ -69,15 +69,16 @@ class Documents:
     def pieces(self, link_tag: int, beat: Beat, room_bytes: int) -> Iterator[bytes]:
         """Yield the pieces that are due on a link; the next call continues after the last one taken."""
         doc_version, compressed_doc = self.own
-        document_id, offset, due_beat_seq = self._send_state_by_link.get(link_tag, ((0, 0), 0, 0))
+        document_id, offset, due_beat_sequence = self._send_state_by_link.get(link_tag, ((0, 0), 0, 0))
         if document_id != (beat.incarnation, doc_version):
             document_id = (beat.incarnation, doc_version)
             offset = 0
-            due_beat_seq = 0
-        while compressed_doc and room_bytes > PIECE_HEADER.size and beat.sequence >= due_beat_seq:
+            due_beat_sequence = 0
+        while compressed_doc and room_bytes > PIECE_HEADER.size and beat.sequence >= due_beat_sequence:
             piece_offset = offset
             piece = compressed_doc[offset : offset + room_bytes - PIECE_HEADER.size]
             offset = (piece_offset + len(piece)) % len(compressed_doc)
-            due_beat_seq = due_beat_seq if offset else beat.sequence + (REPEAT_BEATS if due_beat_seq else 1)
-            self._send_state_by_link[link_tag] = (document_id, offset, due_beat_seq)
+            if not offset:
+                due_beat_sequence = beat.sequence + (REPEAT_BEATS if due_beat_sequence else 1)
+            self._send_state_by_link[link_tag] = (document_id, offset, due_beat_sequence)
             yield PIECE_HEADER.pack(self._topic, doc_version, len(compressed_doc), piece_offset) + piece

@@ -119,7 +119,8 @@ def accepted_key_ids(peer_fps: bytes, fingerprints: Mapping[int, bytes]) -> Opti
     """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
     # `peer_fps` is the peer's `Beat.key_fingerprints`; `fingerprints` are our own, by key ID.
     id_of = {fingerprint: key_id for key_id, fingerprint in fingerprints.items()}
-    prints = (peer_fps[pos : pos + FINGERPRINT_BYTES] for pos in range(0, len(peer_fps), FINGERPRINT_BYTES))
+    positions = range(0, len(peer_fps), FINGERPRINT_BYTES)
+    prints = (peer_fps[position : position + FINGERPRINT_BYTES] for position in positions)
     return tuple(id_of[fingerprint] for fingerprint in prints if fingerprint in id_of) if peer_fps else None
 
 

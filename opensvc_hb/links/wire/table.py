@@ -101,12 +101,13 @@ def _compress_entries(encoded_entries: Sequence[bytes]) -> bytes:
     return zlib.compress(b"".join([varint(len(encoded_entries)), *encoded_entries]), COMPRESSION_LEVEL)
 
 
-def _encode_entries(table: Table, prev: Table, old_encoded: list[bytes]) -> list[bytes]:
+def _encode_entries(table: Table, previous: Table, old_encoded: list[bytes]) -> list[bytes]:
     """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
     encoded_entries: list[bytes] = []
     previous_name = ""
     for i, entry in enumerate(table):
-        is_cached = i < len(prev) and prev[i] is entry and (not i or prev[i - 1].service == previous_name)
+        is_same_entry = i < len(previous) and previous[i] is entry
+        is_cached = is_same_entry and (not i or previous[i - 1].service == previous_name)
         encoded_entries.append(old_encoded[i] if is_cached else _encode_entry(previous_name, entry))
         previous_name = entry.service
     return encoded_entries
@@ -149,30 +150,31 @@ def _decode_table(
     notes: Mapping[int, bytes] = {}
     previous_name = b""
     try:
-        entry_count, pos = decode_varint(plaintext, 0)
+        entry_count, position = decode_varint(plaintext, 0)
         for index in range(entry_count):
-            shared_prefix_len = plaintext[pos]
-            name_offset = pos + 2
-            name_end = name_offset + plaintext[pos + 1]
+            shared_prefix_len = plaintext[position]
+            name_offset = position + 2
+            name_end = name_offset + plaintext[position + 1]
             if plaintext[name_end] & NOTE_FLAG:
-                notes = notes_decoder.decode(plaintext[pos:], entry_count - index)
-                pos = len(plaintext)
+                notes = notes_decoder.decode(plaintext[position:], entry_count - index)
+                position = len(plaintext)
                 break
             if shared_prefix_len > len(previous_name):
                 raise MalformedError("a service name refers to more than the name before")
             previous_name = previous_name[:shared_prefix_len] + plaintext[name_offset:name_end]
-            pos = name_end + 1
+            position = name_end + 1
             for _field in range(3):
-                while plaintext[pos] >= 0x80:
-                    pos += 1
-                pos += 1
-            entries.append((previous_name, plaintext[name_end:pos]))
+                while plaintext[position] >= 0x80:
+                    position += 1
+                position += 1
+            entries.append((previous_name, plaintext[name_end:position]))
     except IndexError:
         raise MalformedError("the bytes end too early") from None
-    if pos != len(plaintext):
+    if position != len(plaintext):
         raise MalformedError("bytes are left behind the table")
     note_texts = target_notes.texts_by_service(notes, len(entries))
-    keys = [(*raw, notes.get(pos, b""), extras) for pos, (raw, extras) in enumerate(zip(entries, note_texts))]
+    numbered = enumerate(zip(entries, note_texts))
+    keys = [(*raw, notes.get(position, b""), extras) for position, (raw, extras) in numbered]
     standby_orders = target_notes.parse_standby(notes.get(STANDBY_POSITION, b""))
     return [(key, cache.get(key) or _decode_entry(*key)) for key in keys], standby_orders
 
@@ -185,9 +187,9 @@ def _decode_entry(name: bytes, entry_bytes: bytes, target_note: bytes, note_text
         state = State(flags & _STATE_MASK)
     except ValueError:
         raise MalformedError(f"{flags & _STATE_MASK} is no state") from None
-    state_sequence, pos = decode_varint(entry_bytes, 1)
-    epoch, pos = decode_varint(entry_bytes, pos)
-    highest_epoch, _end = decode_varint(entry_bytes, pos)
+    state_sequence, position = decode_varint(entry_bytes, 1)
+    epoch, position = decode_varint(entry_bytes, position)
+    highest_epoch, _end = decode_varint(entry_bytes, position)
     return Entry(
         service=service,
         state=state,

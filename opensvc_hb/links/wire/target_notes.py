@@ -87,8 +87,8 @@ def decode_target(note: bytes) -> Optional[TargetOrder]:
     """Return the target in a note; None if there is none, or only a later release knows it."""
     if not note:
         return None
-    order_number, pos = decode_varint(note, 0)
-    order_fields = note[pos:].decode("utf-8", "replace").split("\n")
+    order_number, position = decode_varint(note, 0)
+    order_fields = note[position:].decode("utf-8", "replace").split("\n")
     if order_fields[0] not in _TARGET_STATES:
         return None
     if len(order_fields) != _TARGET_FIELD_COUNT:
@@ -154,14 +154,15 @@ def _decode_notes(note_bytes: bytes, entry_count: int) -> Mapping[int, bytes]:
     notes: dict[int, bytes] = {}
     pos = 0
     for _ in range(entry_count):
-        text_pos = pos + 2 + len(_NOTE_PREFIX)
-        flags_pos = pos + 2 + note_bytes[pos + 1]
-        if note_bytes[pos] or not note_bytes[flags_pos] & NOTE_FLAG:
+        text_position = pos + 2 + len(_NOTE_PREFIX)
+        flags_position = pos + 2 + note_bytes[pos + 1]
+        if note_bytes[pos] or not note_bytes[flags_position] & NOTE_FLAG:
             raise MalformedError("a service stands among the notes")
-        position, count_at = decode_varint(note_bytes, flags_pos + 1)
+        position, count_at = decode_varint(note_bytes, flags_position + 1)
         _count, count_end = decode_varint(note_bytes, count_at)
         _unused, pos = decode_varint(note_bytes, count_end)
-        notes[position] = notes.get(position, note_bytes[count_at:count_end]) + note_bytes[text_pos:flags_pos]
+        earlier_part = notes.get(position, note_bytes[count_at:count_end])
+        notes[position] = earlier_part + note_bytes[text_position:flags_position]
     if pos != len(note_bytes):
         raise MalformedError("bytes are left behind the notes")
     return notes

@@ -46,9 +46,10 @@ def includes(holding: Holding, engine: str, name: str, labels: Mapping[str, str]
     project, _, path = holding.name.partition(" from ")
     if PROJECT not in labels or project not in (labels[PROJECT], "?"):
         return False
-    proj_dir = labels.get(f"{PROJECT}.working_dir", "")
-    yamls = (os.path.join(proj_dir, file) for file in labels.get(f"{PROJECT}.config_files", "").split(","))  # noqa: PTH118
-    return not path or os.path.realpath(path) in map(os.path.realpath, (proj_dir, *yamls))
+    project_dir = labels.get(f"{PROJECT}.working_dir", "")
+    config_files = labels.get(f"{PROJECT}.config_files", "").split(",")
+    yamls = (os.path.join(project_dir, file) for file in config_files)  # noqa: PTH118
+    return not path or os.path.realpath(path) in map(os.path.realpath, (project_dir, *yamls))
 
 
 def service_of(container: Container) -> str:
@@ -304,10 +305,11 @@ class Containers(ExternallyManaged):
 
 def _orphaned_containers() -> Iterator[Container]:
     """Yield the containers that have outlived the system's docker daemon; raises ActionError if unknown."""
-    for cid in names_in(_RUNC_STATE):
-        if not processes_of({cid}):
+    for container_id in names_in(_RUNC_STATE):
+        if not processes_of({container_id}):
             continue
         with parsing_docker_reply():
             data_root = json.loads(bytes_of(_DAEMON_JSON) or "{}").get("data-root", "/var/lib/docker")
-            config: Mapping[str, Any] = json.loads(bytes_of(f"{data_root}/containers/{cid}/config.v2.json"))
-            yield parse_entry({**config, "Id": cid, "State": {"Status": "running"}})
+            config_path = f"{data_root}/containers/{container_id}/config.v2.json"
+            config: Mapping[str, Any] = json.loads(bytes_of(config_path))
+            yield parse_entry({**config, "Id": container_id, "State": {"Status": "running"}})

@@ -79,8 +79,8 @@ class Conversation:
 
     def _http_request(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
-        type_hdr = "Content-Type: application/json\r\n" if data else ""
-        header = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_hdr}Content-Length: {len(data)}\r\n"
+        type_header = "Content-Type: application/json\r\n" if data else ""
+        header = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_header}Content-Length: {len(data)}\r\n"
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
             try:
                 connection.settimeout(self._time_left_s())

@@ -123,7 +123,8 @@ class Engine:
         with parsing_docker_reply():
             containers = tuple(parse_entry(entry) for entry in inspect_json if entry is not None)
             by_name = {name: api.request("GET", f"/images/{quote(name, '/:@')}/json") for name in set(images)}
-            return Snapshot(containers, {name: _parse_image(img) for name, img in by_name.items() if img})
+            found_images = {name: _parse_image(image) for name, image in by_name.items() if image}
+            return Snapshot(containers, found_images)
 
     def select(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> list[Container]:
         """Return the containers that `is_wanted` chooses by name and labels, the youngest first."""

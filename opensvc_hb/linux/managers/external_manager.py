@@ -100,13 +100,14 @@ def settled_state(managed_object: ExternallyManaged) -> ManagerReply:
 
 def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
     """End leftover processes, then start `item`; raises HbError if it is down afterwards."""
-    procs = () if item.has_parts else item.processes()
-    if procs:
-        log(f"{item.name} is not up, and has left {pid_list(procs)}: ended first")
+    processes = () if item.has_parts else item.processes()
+    if processes:
+        log(f"{item.name} is not up, and has left {pid_list(processes)}: ended first")
         end_after(item.processes, 0.0, GRACE_S, log)
-        procs = item.processes()
-        if procs:
-            raise ManagerError(f"{item.name} is not started next to {pid_list(procs)}, which cannot be ended")
+        processes = item.processes()
+        if processes:
+            survivors = pid_list(processes)
+            raise ManagerError(f"{item.name} is not started next to {survivors}, which cannot be ended")
     item.order_start(limit_s)
     reply = item.query()
     if reply.state is ReportedState.DOWN:
@@ -119,34 +120,37 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
     problem_text = ""
     next_stop_at = 0.0
     pause_s = _POLL_PAUSE_S
-    had_procs = True
+    had_processes = True
     while True:
         reply = item.query()
-        procs = item.processes()
+        processes = item.processes()
         now = boottime()
         # If the state is unknown, a socket or a timer may be active without a process, and needs its order.
         needs_order = reply.state is ReportedState.UNKNOWN and not next_stop_at and now < deadline
-        if not procs and reply.state is not ReportedState.UP and not needs_order:
+        if not processes and reply.state is not ReportedState.UP and not needs_order:
             return
         if now >= deadline:
             break
         if reply.state is ReportedState.DOWN and not item.has_parts:
-            log(f"{item.name} is down, and has left {pid_list(procs)}")
+            log(f"{item.name} is down, and has left {pid_list(processes)}")
             end_after(item.processes, 0.0, deadline - now, log)
             continue
         if not reply.is_stopping and now >= next_stop_at:
             problem_text = _try_stop(item)
             next_stop_at = now + item.repeat_stop_s
-        pause_s = _LAST_EXIT_PAUSE_S if had_procs and not procs else pause_s
-        _wait_for_processes(procs, min(pause_s, deadline - now))
+        pause_s = _LAST_EXIT_PAUSE_S if had_processes and not processes else pause_s
+        _wait_for_processes(processes, min(pause_s, deadline - now))
         pause_s = min(2 * pause_s, _POLL_PAUSE_MAX_S)
-        had_procs = bool(procs)
-    _kill_leftovers(item, procs, log)
+        had_processes = bool(processes)
+    _kill_leftovers(item, processes, log)
     reply = item.query()
-    procs = item.processes()
-    if procs or reply.state is ReportedState.UP:
-        cause = f"of {item.name} {pid_list(procs)} cannot be killed" if procs else f"{item.name} is still up"
-        raise ManagerError(f"{cause}{f': {problem_text}' if problem_text else reason_suffix(reply)}")
+    processes = item.processes()
+    if processes or reply.state is ReportedState.UP:
+        cause = f"{item.name} is still up"
+        if processes:
+            cause = f"of {item.name} {pid_list(processes)} cannot be killed"
+        detail = f": {problem_text}" if problem_text else reason_suffix(reply)
+        raise ManagerError(f"{cause}{detail}")
 
 
 def active_parts(managed_object: ExternallyManaged) -> tuple[str, ...]:
@@ -186,14 +190,15 @@ def _wait_for_processes(processes: Sequence[Process], limit_s: float) -> None:
         time.sleep(limit_s)  # there is no process to wait for, so poll
 
 
-def _kill_leftovers(managed_object: ExternallyManaged, procs: Sequence[Process], log: LogLine) -> None:
+def _kill_leftovers(managed_object: ExternallyManaged, processes: Sequence[Process], log: LogLine) -> None:
     """Send SIGKILL repeatedly until nothing of `managed_object` runs, for at most KILLED_WITHIN_S."""
-    log(f"{managed_object.name} has not ended in its time: killed{f': {pid_list(procs)}' if procs else ''}")
+    victims = f": {pid_list(processes)}" if processes else ""
+    log(f"{managed_object.name} has not ended in its time: killed{victims}")
     give_up_at = boottime() + KILLED_WITHIN_S
     while boottime() < give_up_at:
-        for process in procs:
+        for process in processes:
             signal_process(process, signal.SIGKILL)
-        _wait_for_processes(procs, _POLL_PAUSE_S)
-        procs = managed_object.processes()
-        if not procs and managed_object.query().state is not ReportedState.UP:
+        _wait_for_processes(processes, _POLL_PAUSE_S)
+        processes = managed_object.processes()
+        if not processes and managed_object.query().state is not ReportedState.UP:
             return

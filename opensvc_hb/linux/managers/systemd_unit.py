@@ -89,11 +89,11 @@ def unit_and_triggered(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> tup
     stem, _, unit_type = name.rpartition(".")
     if unit_type in ("service", "target"):
         return (name,)
-    props = dict(_TRIGGER_SETTING.findall(unit_text(name, folders)))
+    properties = dict(_TRIGGER_SETTING.findall(unit_text(name, folders)))
     prefix, _, instance = stem.partition("@")
-    if props.get("Accept", "").lower() in ("yes", "true", "on", "1"):
+    if properties.get("Accept", "").lower() in ("yes", "true", "on", "1"):
         return (name, f"{prefix}@.service")
-    activated = props.get("Unit") or props.get("Service") or f"{stem}.service"
+    activated = properties.get("Unit") or properties.get("Service") or f"{stem}.service"
     for spec, value in (("%i", instance), ("%I", instance), ("%p", prefix), ("%P", prefix), ("%N", stem)):
         activated = activated.replace(spec, value)
     return (name, activated) if activated.endswith(UNIT_SUFFIXES) and _NAME.fullmatch(activated) else (name,)

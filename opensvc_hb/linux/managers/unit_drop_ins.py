@@ -82,12 +82,13 @@ class DropIns:
 
     def installed(self) -> dict[str, str]:
         """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
-        svc_of = {}
+        service_of = {}
         for path in self._unit_dir.glob(f"*.d/{DROP_IN_NAME}"):
             with contextlib.suppress(OSError):
                 header = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
-                svc_of[path.parent.name[:-2]] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
-        return svc_of
+                unit = path.parent.name[:-2]
+                service_of[unit] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
+        return service_of
 
     def sync(self, svc_by_holding: Mapping[Holding, str], are_units_known: Callable[[str], bool]) -> None:
         """Write drop-ins for the units in `svc_by_holding`, and remove all others; raises HbError, OSError.

@@ -65,10 +65,10 @@ class UnitGraph:
     def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
         self.fetch([unit])
-        prop_words: list[str] = []
+        property_words: list[str] = []
         for key in property_names:
-            prop_words += self._unit_props[unit].get(key, "").split()
-        return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in prop_words]
+            property_words += self._unit_props[unit].get(key, "").split()
+        return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in property_words]
 
     def settings_of(self, unit: str) -> unit_settings.UnitSettings:
         if unit not in self._settings:

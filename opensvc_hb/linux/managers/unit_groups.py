@@ -77,8 +77,8 @@ def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
     for hierarchy in (tree, f"{tree}/systemd"):
         for folder in _cgroups_of(unit, hierarchy):
             pids.update(_pids_in_cgroup(folder))
-    procs = (read_pid(pid) for pid in sorted(pids))
-    return tuple(process for process in procs if process is not None and process.alive)
+    processes = (read_pid(pid) for pid in sorted(pids))
+    return tuple(process for process in processes if process is not None and process.alive)
 
 
 def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optional[frozenset[str]]:

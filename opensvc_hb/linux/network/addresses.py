@@ -172,13 +172,14 @@ def read_record(path: Path) -> Optional[IpRecord]:
         return None
 
 
-def write_record(path: Path, rec: IpRecord) -> None:
+def write_record(path: Path, record: IpRecord) -> None:
     """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    tmp = path.with_name(f".{path.name}.new")
-    presence = "here" if rec.is_active else "gone"
-    tmp.write_text(f"{rec.name} {rec.address} {rec.interface} {presence} {rec.sent_at}\n", encoding="utf-8")
-    tmp.rename(path)
+    temporary = path.with_name(f".{path.name}.new")
+    presence = "here" if record.is_active else "gone"
+    line = f"{record.name} {record.address} {record.interface} {presence} {record.sent_at}\n"
+    temporary.write_text(line, encoding="utf-8")
+    temporary.rename(path)
 
 
 def remove_record(path: Path) -> None:

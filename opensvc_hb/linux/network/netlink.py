@@ -116,10 +116,11 @@ def attributes(raw_bytes: bytes) -> Attributes:
     value_by_type: Attributes = {}
     offset = 0
     while offset + _ATTRIBUTE_HEADER.size <= len(raw_bytes):
-        length, attr_type = _ATTRIBUTE_HEADER.unpack_from(raw_bytes, offset)
+        length, attribute_type = _ATTRIBUTE_HEADER.unpack_from(raw_bytes, offset)
         if length < _ATTRIBUTE_HEADER.size or offset + length > len(raw_bytes):
             break
-        value_by_type[attr_type & _TYPE_MASK] = raw_bytes[offset + _ATTRIBUTE_HEADER.size : offset + length]
+        value = raw_bytes[offset + _ATTRIBUTE_HEADER.size : offset + length]
+        value_by_type[attribute_type & _TYPE_MASK] = value
         offset += _align_to_4(length)
     return value_by_type
 
@@ -129,9 +130,10 @@ def _address_attributes(packed_ip: bytes) -> bytes:
     return _pack_attribute(IFA_LOCAL, packed_ip) + _pack_attribute(IFA_ADDRESS, packed_ip)
 
 
-def _pack_attribute(attribute_type: int, attr_value: bytes) -> bytes:
-    length = _ATTRIBUTE_HEADER.size + len(attr_value)
-    return _ATTRIBUTE_HEADER.pack(length, attribute_type) + attr_value + bytes(_align_to_4(length) - length)
+def _pack_attribute(attribute_type: int, attribute_value: bytes) -> bytes:
+    length = _ATTRIBUTE_HEADER.size + len(attribute_value)
+    padding = bytes(_align_to_4(length) - length)
+    return _ATTRIBUTE_HEADER.pack(length, attribute_type) + attribute_value + padding
 
 
 def _align_to_4(length_bytes: int) -> int:

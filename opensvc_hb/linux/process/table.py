@@ -77,7 +77,9 @@ def with_descendants(pids: Iterable[int], processes: Processes) -> list[int]:
     """Return these pids and those of all their descendants, parents first."""
     tree = list(pids)
     for parent in tree:  # children are appended to the list, and visited by this same loop
-        tree += [proc.pid for proc in processes.values() if proc.parent == parent and proc.pid not in tree]
+        for process in processes.values():
+            if process.parent == parent and process.pid not in tree:
+                tree.append(process.pid)
     return tree
 
 

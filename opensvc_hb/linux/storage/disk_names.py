@@ -72,10 +72,10 @@ def disks_with(
 def _claiming_devices(name: DiskName) -> set[str]:
     """Return the numbers of the devices with this udev link; systemd 253 renamed its folder."""
     db_name = str(Path(*Path(name.link).parts[2:])).replace("\\", r"\x5c").replace("/", r"\x2f")
-    devs: list[str] = []
+    devices: list[str] = []
     for folder in (db_name, rf"\x2f{db_name}"):
-        devs += names_in(UDEV_CLAIMS / folder)
-    return {dev_id[1:] for dev_id in devs if dev_id[0] == "b"}
+        devices += names_in(UDEV_CLAIMS / folder)
+    return {dev_id[1:] for dev_id in devices if dev_id[0] == "b"}
 
 
 def _dev_path(major_minor: str, sys_path: Path) -> str:
@@ -90,10 +90,14 @@ def _dev_path(major_minor: str, sys_path: Path) -> str:
 def device_number(path: Optional[str]) -> Optional[str]:
     """Return `major:minor` of a block device; "" for any other file, None if the path is missing."""
     try:
-        st = os.stat(path or "")  # noqa: PTH116 - its mode and numbers are wanted
+        file_stat = os.stat(path or "")  # noqa: PTH116 - its mode and numbers are wanted
     except OSError:
         return None
-    return f"{os.major(st.st_rdev)}:{os.minor(st.st_rdev)}" if stat.S_ISBLK(st.st_mode) else ""
+    return (
+        f"{os.major(file_stat.st_rdev)}:{os.minor(file_stat.st_rdev)}"
+        if stat.S_ISBLK(file_stat.st_mode)
+        else ""
+    )
 
 
 def _wwid(sysfs_dir: Path) -> str:

@@ -58,7 +58,7 @@ def mount_user_test(mount_ids: frozenset[int], device: str) -> HolderTest:
             return True
         if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
             return True
-        links = (folder / "map_files" / addr_range for addr_range in _mapped_ranges(folder, device))
+        links = (folder / "map_files" / address_range for address_range in _mapped_ranges(folder, device))
         return any(_mount_of_link(proc_link) in mount_ids for proc_link in links)
 
     return is_holder

@@ -42,7 +42,8 @@ def _refuses_writes(folder: Path, device: int) -> bool:
     major_minor = f" {os.major(device)}:{os.minor(device)} "
     mountinfo = Path("/proc/self/mountinfo").read_text(errors="replace")
     lines = [line for line in mountinfo.splitlines() if major_minor in line]
-    return any(is_given_up(m._replace(mount_point=str(folder))) for m in parse_mountinfo("\n".join(lines)))
+    found = parse_mountinfo("\n".join(lines))
+    return any(is_given_up(mount._replace(mount_point=str(folder))) for mount in found)
 
 
 def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 from pathlib import Path
-from typing import Callable, Iterator, Mapping, Sequence
+from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.clock import boottime
@@ -33,6 +33,13 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
 TIE_ADVICE = "node_units = "  # a part of each alarm about a tie
 _END_BY_HAND = "which no further stop ends: end it by hand"  # systemd runs ExecStop= only once
+
+
+class CrashReport(NamedTuple):
+    """How the containers of an application have ended."""
+
+    reason: str  # which container has failed; "" if none has
+    was_stopped: bool  # whether each of the ends looks like a clean stop
 
 
 class Belongings(DeclaredHoldings):
@@ -163,7 +170,7 @@ class Belongings(DeclaredHoldings):
         containers = self._containers(self.lasting_containers)
         containers.restart_until_stable(self._started_at(svcname), limit_s, log)
 
-    def crash_report(self, svcname: str, must_run: bool, was_just_started: bool = False) -> tuple[str, bool]:
+    def crash_report(self, svcname: str, must_run: bool, was_just_started: bool = False) -> CrashReport:
         """Return which container has failed since the service's start, and whether it was a clean stop.
 
         With `must_run` it is also a failure if none runs. If the application `was_just_started`, a container
@@ -174,12 +181,12 @@ class Belongings(DeclaredHoldings):
         if reply.state is ReportedState.UNKNOWN:
             raise ActionError(reply.reason)
         if was_just_started and containers.awaits_restart:
-            return "", False
+            return CrashReport("", was_stopped=False)
         is_down = reply.state is ReportedState.DOWN and (must_run or containers.has_failed)
         reason = ""
         if is_down and self.lasting_containers:
             reason = reply.reason or f"nothing of {containers.name} runs"
-        return reason, containers.was_stopped
+        return CrashReport(reason, containers.was_stopped)
 
     # -- stop ------------------------------------------------------------------------------------
 

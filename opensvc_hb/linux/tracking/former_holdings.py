@@ -32,7 +32,8 @@ def record(run_dir: str, owner: str, holdings: Iterable[Holding]) -> None:
     merged = tuple(dict.fromkeys((*old_holdings, *holdings)))
     if merged != old_holdings:
         with contextlib.suppress(OSError):  # the next status query writes the record again
-            run_file.put(_path(run_dir, owner), json.dumps([(h.kind.name, h.name) for h in merged]).encode())
+            rows = [(holding.kind.name, holding.name) for holding in merged]
+            run_file.put(_path(run_dir, owner), json.dumps(rows).encode())
 
 
 def forget(runtime_dir: str, owner_names: Iterable[str]) -> None:

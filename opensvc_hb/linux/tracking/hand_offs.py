@@ -118,20 +118,22 @@ class HandOffScanner:
         args: list[str] = []
         for word in argv:
             args += word.split() if word.startswith("-") else [word]
-        cmd = container_command(args, self._variables)
-        if cmd is None:
+        command = container_command(args, self._variables)
+        if command is None:
             if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
                 yield HandOff(self._caller, argv[0].rpartition("/")[2])
             return
-        for container in cmd.started:
+        for container in command.started:
             word = f"compose:{container.name}" if container.kind is HoldingKind.PROJECT else container.name
-            yield HandOff(self._caller, cmd.engine, container, f"containers = {word}")
-        if cmd.is_nameless:
-            hint = "" if self._caller.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
-            yield HandOff(self._caller, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{hint}")
-        elif not cmd.started:
-            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{cmd.engine}:NAME"
-            yield HandOff(self._caller, cmd.engine, remedy=f"containers = {word}")
+            yield HandOff(self._caller, command.engine, container, f"containers = {word}")
+        if command.is_nameless:
+            remedy = f"--name NAME  after '{command.engine} run'"
+            if not self._caller.endswith(UNIT_SUFFIXES):
+                remedy += f"  and  containers = {command.engine}:NAME"
+            yield HandOff(self._caller, command.engine, remedy=remedy)
+        elif not command.started:
+            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{command.engine}:NAME"
+            yield HandOff(self._caller, command.engine, remedy=f"containers = {word}")
 
     def _scan_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
         pattern, holding_kind, remedy = _MANAGER_PATTERNS[program]

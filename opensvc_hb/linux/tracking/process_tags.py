@@ -118,15 +118,15 @@ def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[],
     """Forget a service's old tags, so that its next start gets new ones; not if `unless` returns True."""
     tag_dir = f"{runtime}/{FOLDER}"
     paths = [f"{tag_dir}/{_OWNER_PREFIX}{svcname} {rid}" for rid in ("", *rids)]
-    stale_allocs = {}
+    stale_allocations = {}
     for path in paths:
-        alloc = None if path in _new_tags else _read_alloc(path)
-        if alloc:
-            stale_allocs[path] = alloc
-    if stale_allocs and not unless():
-        for path, alloc in stale_allocs.items():
+        allocation = None if path in _new_tags else _read_alloc(path)
+        if allocation:
+            stale_allocations[path] = allocation
+    if stale_allocations and not unless():
+        for path, allocation in stale_allocations.items():
             with contextlib.suppress(OSError):
-                os.unlink(f"{tag_dir}/{alloc.number}")  # noqa: PTH108  # faster than pathlib
+                os.unlink(f"{tag_dir}/{allocation.number}")  # noqa: PTH108  # faster than pathlib
                 os.unlink(path)  # noqa: PTH108
 
 
@@ -262,9 +262,9 @@ class TagReader:
         self._link_names = self._link_names or names_in(self._folder)
         names = (name for name in self._link_names if name.startswith(f"{_OWNER_PREFIX}{svcname} "))
         for name in names:
-            alloc = _decode_allocation(self._link_target(name))
-            if alloc:
-                yield alloc.token
+            allocation = _decode_allocation(self._link_target(name))
+            if allocation:
+                yield allocation.token
 
     def belongs_to(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
         """Tell whether either tag shows that the service's start created a process; `reload` first."""
@@ -311,7 +311,8 @@ def is_unreaped(runtime_dir: str, svcname: str, rid: str) -> bool:
     def find_zombies() -> set[int]:
         tag_reader = TagReader(runtime_dir)
         tag_reader.reload()
-        zombies = [proc.pid for proc in list_processes().values() if proc.parent == 1 and not proc.alive]
+        processes = list_processes().values()
+        zombies = [process.pid for process in processes if process.parent == 1 and not process.alive]
         return {pid for pid in zombies if _is_start_tag(tag_reader.from_timer_slack(pid), svcname, rid)}
 
     zombie_pids = find_zombies()

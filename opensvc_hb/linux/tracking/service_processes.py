@@ -91,7 +91,7 @@ class ServiceProcesses:
     def find(self, svcnames: frozenset[str]) -> ServiceProcs:
         processes = {pid: process for pid, process in self.get_processes().items() if process.alive}
         spared_pids = self._spared_pids(processes)
-        procs_by_pid: dict[int, ServiceProcess] = {}
+        processes_by_pid: dict[int, ServiceProcess] = {}
         lock_holders = self._lock_holders(processes)
         units: dict[str, str] = {}  # the svcname for each unit
         owners: dict[str, str] = {}  # the svcname for each container id
@@ -108,11 +108,11 @@ class ServiceProcesses:
             if owner is None and (self.has_scopes or owners or units):
                 owner = self._owner_by_cgroup(pid, svcnames, owners, units, pid not in helper_pids)
             if owner is not None:
-                procs_by_pid[pid] = ServiceProcess(processes[pid], *owner)
+                processes_by_pid[pid] = ServiceProcess(processes[pid], *owner)
         for found in self._machine_processes(svcnames):
-            procs_by_pid.setdefault(found.process.pid, found)
-        _add_descendants(procs_by_pid, processes, spared_pids | helper_pids)
-        return _group_by_service(proc for proc in procs_by_pid.values() if proc.svcname in svcnames)
+            processes_by_pid.setdefault(found.process.pid, found)
+        _add_descendants(processes_by_pid, processes, spared_pids | helper_pids)
+        return _group_by_service(proc for proc in processes_by_pid.values() if proc.svcname in svcnames)
 
     def _spared_pids(self, processes: Processes) -> set[int]:
         """Return the pids of init, of this process, and of the daemon if that is still the same process."""
@@ -139,21 +139,21 @@ class ServiceProcesses:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
         units = units_of(holding for _, holding in self._holdings_of(svcnames))
         withdraw(self.runtime, units)
-        paused_procs: dict[tuple[int, int], ServiceProcess] = {}
+        paused: dict[tuple[int, int], ServiceProcess] = {}
         for _ in range(KILL_ROUNDS_MAX):
-            target_procs = []
+            targets = []
             for group in self.find(svcnames).values():
-                target_procs += [proc for proc in group if with_stops or not proc.is_stop]
-            new_procs = [proc for proc in target_procs if _process_key(proc) not in paused_procs]
-            for proc in new_procs:
-                paused_procs[_process_key(proc)] = proc
-                self.send(proc.process, signal.SIGSTOP)
-            if not new_procs:
+                targets += [process for process in group if with_stops or not process.is_stop]
+            new_processes = [process for process in targets if _process_key(process) not in paused]
+            for process in new_processes:
+                paused[_process_key(process)] = process
+                self.send(process.process, signal.SIGSTOP)
+            if not new_processes:
                 break
-        for proc in paused_procs.values():
-            self.send(proc.process, signal.SIGKILL)
+        for process in paused.values():
+            self.send(process.process, signal.SIGKILL)
         withdraw(self.runtime, units)  # again: a status check may have re-allowed a unit meanwhile
-        return _group_by_service(paused_procs.values())
+        return _group_by_service(paused.values())
 
     # -- finding a process's service --------------------------------------------------------------
 
@@ -226,7 +226,10 @@ def _is_stop_worker(pid: int) -> bool:
 
 def service_of_cgroup(cgroup_path: str, owners: Mapping[str, str]) -> str:
     """Return the service of the container to which a process's control group belongs."""
-    return next((owners[cid] for cid in _CONTAINER_ID.findall(cgroup_path) if cid in owners), "")
+    for container_id in _CONTAINER_ID.findall(cgroup_path):
+        if container_id in owners:
+            return owners[container_id]
+    return ""
 
 
 def flock_holders(locks_text: str) -> frozenset[int]:
@@ -235,25 +238,27 @@ def flock_holders(locks_text: str) -> frozenset[int]:
     return frozenset(int(row[4]) for row in rows if len(row) > 4 and row[1] == "FLOCK" and row[4].isdigit())
 
 
-def _add_descendants(procs_by_pid: dict[int, ServiceProcess], processes: Processes, spared: set[int]) -> None:
+def _add_descendants(
+    processes_by_pid: dict[int, ServiceProcess], processes: Processes, spared: set[int]
+) -> None:
     children_by_pid: dict[int, list[Process]] = {}
     for process in processes.values():
         children_by_pid.setdefault(process.parent, []).append(process)
-    unvisited_procs = list(procs_by_pid.values())
-    while unvisited_procs:
-        parent = unvisited_procs.pop()
+    unvisited_processes = list(processes_by_pid.values())
+    while unvisited_processes:
+        parent = unvisited_processes.pop()
         for child in children_by_pid.get(parent.process.pid, ()):
-            if child.pid not in procs_by_pid and child.pid not in spared:
-                procs_by_pid[child.pid] = proc = replace(parent, process=child)
-                unvisited_procs.append(proc)
+            if child.pid not in processes_by_pid and child.pid not in spared:
+                processes_by_pid[child.pid] = proc = replace(parent, process=child)
+                unvisited_processes.append(proc)
 
 
-def _group_by_service(procs: Iterable[ServiceProcess]) -> ServiceProcs:
-    procs_by_service: dict[str, list[ServiceProcess]] = {}
-    for proc in procs:
-        procs_by_service.setdefault(proc.svcname, []).append(proc)
-    return {svcname: tuple(group) for svcname, group in procs_by_service.items()}
+def _group_by_service(processes: Iterable[ServiceProcess]) -> ServiceProcs:
+    processes_by_service: dict[str, list[ServiceProcess]] = {}
+    for process in processes:
+        processes_by_service.setdefault(process.svcname, []).append(process)
+    return {svcname: tuple(group) for svcname, group in processes_by_service.items()}
 
 
-def _process_key(proc: ServiceProcess) -> tuple[int, int]:
-    return proc.process.pid, proc.process.started_ticks
+def _process_key(process: ServiceProcess) -> tuple[int, int]:
+    return process.process.pid, process.process.started_ticks

@@ -201,10 +201,12 @@ def _parse_service_list(run_result: Finished) -> ListingAnswer:
     if run_result.outcome is not ActionResult.DONE or run_result.document is None:
         return QueryFailed("", run_result.detail)
     services = run_result.document["services"]
-    by_svc = {svc["svcname"]: tuple(read_record(Holding, raw) for raw in svc["holds"]) for svc in services}
+    by_service = {}
+    for service in services:
+        by_service[service["svcname"]] = tuple(read_record(Holding, raw) for raw in service["holds"])
     return DeclaredServices(
-        tuple(read_record(Service, svc) for svc in services),
+        tuple(read_record(Service, service) for service in services),
         tuple(run_result.document["errors"]),
-        {svcname: holdings for svcname, holdings in by_svc.items() if holdings},
+        {svcname: holdings for svcname, holdings in by_service.items() if holdings},
         frozenset(run_result.document["disabled"]),
     )

@@ -43,10 +43,13 @@ def session_members(session: Session, processes: Processes) -> tuple[Process, ..
     if session_leader is not None and session_leader.started_ticks != session.started_ticks:
         return ()  # the pid was reused, so the session must have been empty
     return tuple(
-        p
-        for p in processes.values()
-        if p.alive
-        and (p.pid == session.pid or (p.session == session.pid and p.started_ticks >= session.since_ticks))
+        process
+        for process in processes.values()
+        if process.alive
+        and (
+            process.pid == session.pid
+            or (process.session == session.pid and process.started_ticks >= session.since_ticks)
+        )
     )
 
 

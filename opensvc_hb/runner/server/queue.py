@@ -92,11 +92,12 @@ class RequestQueue:
             return self._next_action(prefetched_svcs)
         return self._queries.popleft() if self._queries else self.notices.take()
 
-    def _next_action(self, prefetched_svcs: Collection[str]) -> Request:
-        for index, request in enumerate(islice(self._actions, PREFETCH_LOOKAHEAD if prefetched_svcs else 0)):
+    def _next_action(self, prefetched_services: Collection[str]) -> Request:
+        lookahead = PREFETCH_LOOKAHEAD if prefetched_services else 0
+        for index, request in enumerate(islice(self._actions, lookahead)):
             if request.verb is not ActionVerb.START:
                 break
-            if request.svcname in prefetched_svcs:
+            if request.svcname in prefetched_services:
                 del self._actions[index]
                 return request
         return self._actions.popleft()

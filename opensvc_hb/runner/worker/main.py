@@ -72,15 +72,16 @@ def run_worker(adapter: AgentAdapter, worker_fds: Descriptors, settings: WorkerS
         requests_left = REQUESTS_PER_WORKER
         request_packet = _next_order(worker_fds.orders, settings.groups)
         while request_packet:
-            req = decode(request_packet)
-            assert isinstance(req, Request), "it is given nothing else"
-            if req.verb is not ActionVerb.EXAMINE:
+            request = decode(request_packet)
+            assert isinstance(request, Request), "it is given nothing else"
+            if request.verb is not ActionVerb.EXAMINE:
                 session = Session(own_process.pid, own_process.started_ticks, ticks_now())
-                log_request_start(settings.inflight_log_fd, req.request_id, session)
+                log_request_start(settings.inflight_log_fd, request.request_id, session)
             if poll_one(worker_fds.orders, 0, 0):  # the socket hung up, so the runner is gone
                 break  # do not act: the daemon may have missed our log entry, and will retry
             requests_left -= 1
-            reusable = _handle_order(req, adapter, settings, worker_fds, process_baseline, requests_left > 0)
+            has_more = requests_left > 0
+            reusable = _handle_order(request, adapter, settings, worker_fds, process_baseline, has_more)
             request_packet = _next_order(worker_fds.orders, settings.groups) if reusable else b""
         exit_status = 0
     except (Exception, SystemExit) as error:  # a driver's code may raise anything

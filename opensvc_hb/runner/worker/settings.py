@@ -35,8 +35,9 @@ class WorkerSettings:
 def settings_of_this_process(
     lock_directories: tuple[Path, ...], files_max: int, log_fd: int, permit_fd: int
 ) -> WorkerSettings:
-    valid_sigs = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-    custom_sigs = tuple(sorted(int(sig) for sig in valid_sigs if signal.getsignal(sig) is not signal.SIG_DFL))
+    valid_signals = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+    changed = [int(number) for number in valid_signals if signal.getsignal(number) is not signal.SIG_DFL]
+    custom_signals = tuple(sorted(changed))
     try:
         is_oom_protected = int(OOM_SCORE_ADJ_FILE.read_text()) < 0
     except OSError:
@@ -44,5 +45,12 @@ def settings_of_this_process(
     cgroups = setup_service_groups()
     ancestor_pids = with_ancestors(os.getppid()) - {0}
     return WorkerSettings(
-        lock_directories, files_max, cgroups, ancestor_pids, log_fd, permit_fd, custom_sigs, is_oom_protected
+        lock_directories,
+        files_max,
+        cgroups,
+        ancestor_pids,
+        log_fd,
+        permit_fd,
+        custom_signals,
+        is_oom_protected,
     )

@@ -117,10 +117,10 @@ class Player:
         links = links_in(output, entry.at)
         if links:
             self.daemon.links = links
-        threads, process_links = processes_in(output, entry.at)
+        threads, proc_links = processes_in(output, entry.at)
         self.threads = threads
         if threads:
-            self.daemon.links = links or process_links
+            self.daemon.links = links or proc_links
         shows_daemon = links or tables or threads or "heartbeat to converge" in output
         is_silent = re.match(r"openha (service -s|hb -s)|ez_", entry.command) and not tables and not links
         if shows_daemon:

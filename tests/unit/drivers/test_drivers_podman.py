@@ -178,7 +178,7 @@ def test_stop_signal_is_not_repeated(web):
 
 def test_container_name_is_not_matched_as_prefix_of_another_container_id(web):
     """Podman takes a name for that where no container is called so."""
-    assert web((LOOK, told("running", Name="shop"))).managed.inspect() == {}
+    assert web((LOOK, told("running", Name="shop"))).managed.inspect() is None
 
 
 @pytest.mark.parametrize(
