@@ -1,6 +1,6 @@
 """The components of a running daemon, other than its event loop.
 
-A new component is created in `Components`, started in `start`, given a changed configuration in
+A new component is created in a `_create_` method, started in `start`, given a changed configuration in
 `_on_config_changed` if it depends on that, and shut down in `close`. Its problems are collected in
 `_collect_problems`.
 
@@ -15,13 +15,13 @@ import threading
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Optional, cast
+from typing import Callable, Mapping, Optional, cast
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.services.action_results import needs_processing
-from opensvc_hb.daemon.access.rights import rights_of
+from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
@@ -86,7 +86,6 @@ class Components:
     def __init__(
         self, root: Root, runner: Runner, agent: NodeAgent, inbox: Inbox, loaded: Loaded, inherited: Inherited
     ) -> None:
-        node = loaded.config.node
         settings = loaded.files.settings
         self._root = root
         self._runner = runner
@@ -99,15 +98,32 @@ class Components:
         self._silence_tracker = SilenceTracker(silences_path(root))
         action_env = environment_for_actions(os.environ)
         self._disk_process = DiskProcess(action_env)
-        # components that store and report events
         access_rights = rights_of(settings.control_group, settings.control_admin_group)
-        journal_writer = JournalWriter(root.log / JOURNAL_NAME, node, readers=access_rights.groups)
+        self._create_recorders(loaded, access_rights)
+        self._create_watchers(root, runner, loaded, action_env)
+        self._create_actors(loaded, action_env)
+        self._create_reloader(loaded)
+        self._create_control(loaded.config.node, access_rights)
+        self._apply_services(loaded)
+
+    def _create_recorders(self, loaded: Loaded, access_rights: AccessRights) -> None:
+        """Create the components that store and report events."""
+        node = loaded.config.node
+        settings = loaded.files.settings
+        journal_writer = JournalWriter(self._root.log / JOURNAL_NAME, node, readers=access_rights.groups)
         self._journal_exchange = JournalExchange(self.board, journal_writer)
         self._journal = JournalThread(journal_writer, on_write=self._journal_exchange.wake)
-        self._store = StoreThread(inherited.store, inbox.put)
+        self._store = StoreThread(self._inherited_state.store, self._inbox.put)
         self._state_files = StateFiles(settings.openha_tree)
-        self._notifier = EventDispatcher(node, settings, runner.notify, self._status, self.board.svcname_of)
-        # components that watch the node and its services
+        notify = self._runner.notify
+        self._notifier = EventDispatcher(node, settings, notify, self._status, self.board.svcname_of)
+
+    def _create_watchers(
+        self, root: Root, runner: Runner, loaded: Loaded, action_env: Mapping[str, str]
+    ) -> None:
+        """Create the components that watch the node and its services."""
+        node = loaded.config.node
+        settings = loaded.files.settings
         self._status_cache = StatusCache(
             runner.status,
             self._on_resource_report,
@@ -116,8 +132,8 @@ class Components:
             watch_interval_s=settings.monitor_interval_s,
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
         )
-        adapt_commands = partial(reword, root, choose_agent(root).active)
-        self._reports = ReportExchange(self.board, self._judge, adapt_commands)
+        self._adapt_commands = partial(reword, root, choose_agent(root).active)
+        self._reports = ReportExchange(self.board, self._judge, self._adapt_commands)
         self._comparisons = NodeComparer(
             self.board,
             str(root.run / "hb.comparison"),
@@ -130,7 +146,8 @@ class Components:
         self._openha_detector.check()  # logs a running OpenHA
         check_folders = partial(unwritable_dir_error, root)
         shorten = partial(truncate_output_files, root)
-        self._health = NodeHealth(check_folders, self._start_problem, inbox.put, self._check_network, shorten)
+        put = self._inbox.put
+        self._health = NodeHealth(check_folders, self._start_problem, put, self._check_network, shorten)
         self._down_interfaces: frozenset[str] = frozenset()
         self._strays = StrayWatch(
             lambda: self.board.state,
@@ -140,42 +157,45 @@ class Components:
             self._on_stray_holdings,
             lambda svcname: mounting_node(root, svcname) == node,
         )
-        # components that act
-        board = self.board
-        fence_log = FenceLog(root.var)
+
+    def _create_actors(self, loaded: Loaded, action_env: Mapping[str, str]) -> None:
+        """Create the components that act, and the executor, which gives them the core's decisions."""
+        settings = loaded.files.settings
+        fence_log = FenceLog(self._root.var)
         self._fences = FenceManager(
             (),
-            inbox.put,
+            self._inbox.put,
             period_s=STATUS_INTERVALS_MAX * settings.status_interval_s,
-            heard_at=board.heard_at,
-            incarnation_of=board.incarnation_of,
+            heard_at=self.board.heard_at,
+            incarnation_of=self.board.incarnation_of,
             history=fence_log,
         )
-        self._reservations = ReservationWatch(inbox.put, action_env)
-        self.guardian = inherited.make_guardian(loaded)  # the event loop's client of the guardian
+        self._reservations = ReservationWatch(self._inbox.put, action_env)
+        self.guardian = self._inherited_state.make_guardian(loaded)  # the event loop's client
         self._links = self._make_links(loaded.config, loaded.files)
-        # The executor carries out the actions that the core has decided on.
         self.executor = EffectExecutor(
             self._links,
-            runner,
+            self._runner,
             self._store,
             self._journal,
             self._status_cache,
-            inbox,
+            self._inbox,
             boottime,
             self.guardian,
             self._reset_node,
-            lambda svcname, fallback: slow_actions.kill_awaited_program(root, svcname, "stop", fallback),
+            self._kill_stop_program,
             self._notifier.dispatch,
             self._fences.request,
         )
-        # components that serve requests, beginning with the one that reloads the configuration
+
+    def _create_reloader(self, loaded: Loaded) -> None:
+        """Create the component that reloads the configuration, and those that watch the files for it."""
         self.configuration = ConfigReloader(
-            root,
+            self._root,
             loaded,
             self._links,
-            runner,
-            inbox,
+            self._runner,
+            self._inbox,
             self._make_links,
             start_links,
             self._on_config_changed,
@@ -186,16 +206,19 @@ class Components:
         )
         self._file_check = ConfigFileChecker(self.configuration)
         self._watch = DirectoryWatch(
-            (root.etc, *agent.directories()),
+            (self._root.etc, *self._agent.directories()),
             self.configuration.reload,
             self.configuration.reload_if_outdated,
-            root.namespace_folders,
+            self._root.namespace_folders,
         )
         self._drop_in_watch = drop_in_watch(
-            root.top / "etc/systemd/system",
+            self._root.top / "etc/systemd/system",
             lambda: self.configuration.loaded.holdings,
             lambda: self.configuration.reload(only_services=True),
         )
+
+    def _create_control(self, node: str, access_rights: AccessRights) -> None:
+        """Create the control socket, and the sources of its answers."""
         self._sources = Sources(
             state=lambda: self.board.state,
             counters=lambda: {counter.link_id: counter for counter in self.executor.links.counters()},
@@ -205,28 +228,33 @@ class Components:
             reload=self.configuration.reload,
             config_outdated=self.configuration.is_outdated,
             are_services_listed=lambda: self.configuration.loaded.answered,
-            ran_elsewhere_at=partial(last_ran_elsewhere, root.log / JOURNAL_NAME, node),
+            ran_elsewhere_at=partial(last_ran_elsewhere, self._root.log / JOURNAL_NAME, node),
             origins=lambda: self._journal_exchange.origins.by_service,
             probe_next=self._status_cache.probe_next,
             compare=self._comparisons.refresh,
             evidence=self._evidence,
             last_verdict=lambda: self._reports.verdict,
             acknowledge_crash=self._acknowledge_crash,
-            adapt_commands=adapt_commands,
+            adapt_commands=self._adapt_commands,
         )
-        self._request_handler = RequestHandler(inbox, self._sources, access_rights)
-        self._control_server = ControlServer(root.socket, self._request_handler.handle, access_rights)
-        self._apply_services(loaded)
+        self._request_handler = RequestHandler(self._inbox, self._sources, access_rights)
+        self._control_server = ControlServer(self._root.socket, self._request_handler.handle, access_rights)
 
     def start(self) -> None:
         """Start the components' threads, beginning with the links."""
         start_links(self._links)
         self._inherited_state.supervisor.start(self._inherited_state.found_guardian)
-        for component in (
-            *(self._store, self._journal, self._status_cache, self.configuration, self._file_check),
-            *(self._watch, self._health, self._state_files, self._notifier, self._fences, self._reservations),
-        ):
-            component.start()
+        self._store.start()
+        self._journal.start()
+        self._status_cache.start()
+        self.configuration.start()
+        self._file_check.start()
+        self._watch.start()
+        self._health.start()
+        self._state_files.start()
+        self._notifier.start()
+        self._fences.start()
+        self._reservations.start()
         self._drop_in_watch.start()
         self._strays.start()
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
@@ -281,7 +309,8 @@ class Components:
 
     def _on_config_changed(self, loaded: Loaded) -> None:
         self.board.set_configuration(loaded)
-        self._file_check.errors = self._file_check.errors if loaded.refused else ()
+        if not loaded.refused:
+            self._file_check.errors = ()
         self._state_files.use(loaded.files.settings.openha_tree)
         self._notifier.use(loaded.files.settings)
         rights = rights_of(loaded.files.settings.control_group, loaded.files.settings.control_admin_group)
@@ -336,18 +365,27 @@ class Components:
         down = frozenset(item.name for item in network.interfaces if not (item.is_up and item.has_carrier))
         changed = down ^ self._down_interfaces
         self._down_interfaces = down
-        changed |= {Path(f"/sys/class/net/{name}/master").resolve().name for name in changed}  # plus bridges
-        for svcname, holds in self.board.loaded.holdings.items() if changed else ():
-            nics = {item.name.partition(" on ")[2] for item in holds if item.kind is HoldingKind.ADDRESS}
-            if nics & changed:
-                self._status_cache.probe_next(svcname)
+        if changed:
+            self._probe_services_on(changed)
         return mac_addresses_of(network)
+
+    def _probe_services_on(self, interfaces: frozenset[str]) -> None:
+        """Probe the services that have an address on one of these interfaces, or on its bridge."""
+        bridges = {Path(f"/sys/class/net/{name}/master").resolve().name for name in interfaces}
+        for svcname, holdings in self.board.loaded.holdings.items():
+            addresses = [holding.name for holding in holdings if holding.kind is HoldingKind.ADDRESS]
+            used = {address.partition(" on ")[2] for address in addresses}
+            if used & (interfaces | bridges):
+                self._status_cache.probe_next(svcname)
 
     def _reset_node(self, reason: str, should_crash: bool) -> str:
         """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""
         resetter = Resetter(self._root.top != Path("/"), Machine())
         resetter.configure(self.board.loaded.files.settings.reset, "")
         return resetter.reset(reason, should_crash)
+
+    def _kill_stop_program(self, svcname: str, fallback: Callable[[], None]) -> None:
+        slow_actions.kill_awaited_program(self._root, svcname, "stop", fallback)
 
     def _status(self) -> Optional[NodeStatus]:
         if self.board.state is None:
@@ -368,8 +406,9 @@ class Components:
     def _recheck_faults(self) -> None:
         """Ask again about all that has an alarm here, because an operator may just have repaired it."""
         verdict = self._reports.verdict
-        for name in {alarm.service for alarm in verdict.own_alarms} - {""} if verdict else ():
-            self._status_cache.probe_next(self.board.svcname_of(name), invalidate=False)
+        if verdict:
+            for name in {alarm.service for alarm in verdict.own_alarms} - {""}:
+                self._status_cache.probe_next(self.board.svcname_of(name), invalidate=False)
         if not all(status.is_healthy for status in self._fences.statuses.values()):
             self._fences.poll_now()
 

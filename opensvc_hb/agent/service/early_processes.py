@@ -24,10 +24,11 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import GRACE_S, pid_list
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
-from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
-DATA_GROUPS, WORKLOAD_GROUPS = ("disk", "fs"), ("container", "app")  # storage, and the groups that use it
+DATA_GROUPS = ("disk", "fs")
+WORKLOAD_GROUPS = ("container", "app")  # the groups that use the data
 # The interval between probes of start scripts on a node that does not run their service. A script that
 # reported "up" is probed every time.
 PROBE_INTERVAL_S = 300.0
@@ -141,10 +142,12 @@ def _may_run(member: ServiceResource) -> bool:
 
 
 def _real_mount_points(resources: Sequence[ServiceResource]) -> tuple[str, ...]:
-    holds = (
-        holding for m in resources if m.group == "fs" and not m.disable for holding in m.resource.holds()
-    )
-    return tuple(os.path.realpath(h.name) for h in holds if h.kind is HoldingKind.MOUNT_POINT)
+    holds: list[Holding] = []
+    for member in resources:
+        if member.group == "fs" and not member.disable:
+            holds += member.resource.holds()
+    mount_points = [holding.name for holding in holds if holding.kind is HoldingKind.MOUNT_POINT]
+    return tuple(os.path.realpath(mount_point) for mount_point in mount_points)
 
 
 def hidden_data_warning(resource: ServiceResource) -> str:

@@ -40,9 +40,8 @@ def node_local_data(
     """Return the places with data that will not move, also those of `extra_paths`; raises HbError."""
     covered = covered_paths(root, config, holdings)
     finder = DataFinder(read_mounts(), covered)
-    containers = Containers(
-        [holding for holding in holdings if holding.kind in CONTAINER_KINDS], run
-    ).existing()
+    declared = [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
+    containers = Containers(declared, run).existing()
     container_ids = [container.id for container in containers]
     container_ids += names_in(str(container_notes(str(root.run), config.svcname)))
     processes = list(processes_of(container_ids))
@@ -68,7 +67,10 @@ def covered_paths(root: Root, config: ResolvedConfig, holdings: Sequence[Holding
 
 def service_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
     """Return the processes of a service's units and start scripts."""
-    unit_pids = (p.pid for unit in unit_groups.units_of(holdings) for p in unit_groups.processes_of(unit))
+    unit_pids = []
+    for unit in unit_groups.units_of(holdings):
+        for process in unit_groups.processes_of(unit):
+            unit_pids.append(process.pid)
     return [*unit_pids, *_tagged_pids(str(root.run), int(boottime() / _PROCESS_CACHE_S)).get(svcname, ())]
 
 
@@ -119,8 +121,9 @@ def _tagged_pids(runtime_dir: str, _period: int) -> Mapping[str, list[int]]:
     """Return the processes that the services' starts have created, by service."""
     tag_reader = TagReader(runtime_dir)
     pids_by_service: dict[str, list[int]] = {}
-    for pid in all_pids() if tag_reader.reload() else ():
-        tag = tag_reader.from_timer_slack(pid)
-        if tag is not None and not tag.by_stop:
-            pids_by_service.setdefault(tag.svcname, []).append(pid)
+    if tag_reader.reload():
+        for pid in all_pids():
+            tag = tag_reader.from_timer_slack(pid)
+            if tag is not None and not tag.by_stop:
+                pids_by_service.setdefault(tag.svcname, []).append(pid)
     return pids_by_service

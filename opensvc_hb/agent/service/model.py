@@ -117,7 +117,10 @@ def can_prefetch(service: Optional[Service]) -> bool:
 def with_removed(config: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
     enabled = config.enabled
-    gone = [m._replace(removed=True) for m in started.enabled if not any(_stop_covers(e, m) for e in enabled)]
+    gone = []
+    for old_member in started.enabled:
+        if not any(_stop_covers(new_member, old_member) for new_member in enabled):
+            gone.append(old_member._replace(removed=True))
     return config._replace(members=tuple(in_start_order([*config.members, *gone]))) if gone else config
 
 
@@ -168,10 +171,8 @@ def _stop_covers(new_member: ServiceResource, old_member: ServiceResource) -> bo
     old = old_member.resource
     if (new_resource.rid, new_resource.type_name) != (old.rid, old.type_name):
         return False
-    if (new_member.standby, "noaction" in new_member.tags) != (
-        old_member.standby,
-        "noaction" in old_member.tags,
-    ):
+    has_same_tag = ("noaction" in new_member.tags) == ("noaction" in old_member.tags)
+    if new_member.standby != old_member.standby or not has_same_tag:
         return False
     # the same start script or unit stops the same things, even if other options differ
     is_launcher = new_resource.group == "app" and not new_resource.takes_more

@@ -18,9 +18,9 @@ from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import line_width
 from opensvc_hb.cli.hbmgr.installation import HBMGR, SHIPPED, SITE_FOLDER
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.process.programs import (
     NO_TIME_LIMIT,

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from opensvc_hb.agent.run_tool import run_systemctl
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
@@ -36,7 +37,7 @@ def remove(root: Root, unit: str) -> None:
 
 def has_systemd(root: Root) -> bool:
     """Tell whether the root directory is / and the machine was booted with systemd."""
-    return root.top == Path("/") and Path("/run/systemd/system").is_dir()
+    return is_run_by_systemd(root.top)
 
 
 def reload_systemd(root: Root) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 import threading
-import time
 from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, NoReturn, Sequence, TextIO
 
@@ -109,16 +108,6 @@ def send_order(
     """Give the daemon a command for one service, and return its answer when the command has ended."""
     message = {"request": "command", "verb": verb, "services": [service], "force": force, "reason": reason}
     return ask_daemon(message, COMMAND_LIMIT_S)
-
-
-def wait_until(condition: Callable[[], bool], limit_s: float, poll_s: float = 0.1) -> bool:
-    """Wait until a condition is true; return False after the time limit."""
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(poll_s)  # poll, because no event announces the condition
-    return True
 
 
 def run_command(name: str, main: Callable[[list[str]], int]) -> NoReturn:

@@ -33,7 +33,6 @@ from opensvc_hb.cli.openha.console import (
     command_environment,
     run_command,
     send_order,
-    wait_until,
 )
 from opensvc_hb.cli.openha.ps import daemon_pid
 from opensvc_hb.cli.openha.view import services_view
@@ -41,7 +40,8 @@ from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -110,7 +110,7 @@ class DaemonStarter:
 
 def has_systemd_unit(node_root: Root) -> bool:
     """Tell whether systemd manages this root's daemon, which is possible only if the root is /."""
-    if node_root.top != Path("/") or not Path("/run/systemd/system").is_dir():
+    if not is_run_by_systemd(node_root.top):
         return False
     unit_dirs = ("/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system")
     return any((Path(folder) / UNIT).exists() for folder in unit_dirs)

@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from typing import Callable, NoReturn, Sequence
 
 from opensvc_hb.cli.openha import ps
-from opensvc_hb.cli.openha.console import ARGV0_ENV, Command, command_environment, run_command, wait_until
+from opensvc_hb.cli.openha.console import ARGV0_ENV, Command, command_environment, run_command
 from opensvc_hb.cli.openha.hb import hb
 from opensvc_hb.cli.openha.service import service
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.paths import Root
 
 EXIT_ERR = 1  # the exit code for a wrong command line, or if no daemon runs

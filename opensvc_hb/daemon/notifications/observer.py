@@ -50,7 +50,7 @@ class Observer:
         self._condition = threading.Condition()
         self._obsolete_files: list[Path] = []  # metrics files to delete
         self._summary_buf: dict[tuple[str, ...], Event] = {}  # the last event of each takeover and alarm
-        self._first_evt_at = self._last_event_at = 0.0  # the times of the summary's first and last events
+        self._first_event_at = self._last_event_at = 0.0  # the times of the summary's first and last events
         self._is_check_requested = False
         self._stopping = False
         self._thread = threading.Thread(target=self._observe_loop, name="observer", daemon=True)
@@ -81,7 +81,7 @@ class Observer:
         """Keep a takeover or an alarm for the next summary. Never blocks."""
         with self._condition:
             self._last_event_at = boottime()
-            self._first_evt_at = self._first_evt_at if self._summary_buf else self._last_event_at
+            self._first_event_at = self._first_event_at if self._summary_buf else self._last_event_at
             self._summary_buf[event["service"], event["alarm"], event["subject"]] = dict(event)
 
     def _send_summary(self) -> None:
@@ -90,7 +90,8 @@ class Observer:
             events = list(self._summary_buf.values())
             has_start = any(event["to"] == "STARTING" for event in events)
             is_quiet = now >= self._last_event_at + self.quiet_s and not has_start
-            if not events or not (is_quiet or self._stopping or now >= self._first_evt_at + SUMMARY_WITHIN_S):
+            is_overdue = now >= self._first_event_at + SUMMARY_WITHIN_S
+            if not events or not (is_quiet or self._stopping or is_overdue):
                 return
             self._summary_buf.clear()
         self.notifications.put(summary_of(events))

@@ -21,12 +21,12 @@ from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unf
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha, start_openha
-from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.cli.openha.init import UNIT, DaemonStarter, await_daemon, has_systemd_unit
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import is_locked
 from opensvc_hb.daemon.openha.beside import Programs, has_executable_daemon, running_daemons
 from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 

@@ -21,13 +21,13 @@ from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, Mig
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
 from opensvc_hb.cli.hbmgr.importing.source import read_state
 from opensvc_hb.cli.hbmgr.importing.switch import UNIT, disable_openha, enable_openha, start_openha
-from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import MONITOR
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.status_types import UP, NodeStatus
 
