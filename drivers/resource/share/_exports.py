@@ -182,7 +182,7 @@ def _effective_options(options: Sequence[str]) -> dict[str, str]:
         option = _OPTION_SYNONYMS.get(raw_option, raw_option)
         name, has_value, value = option.partition("=")
         if name == "sec":
-            sec_flavours = [{"unix": "sys", "none": "null"}.get(sec, sec) for sec in value.split(":")]
+            sec_flavours = _flavours_in(value)
             settings.update({f"sec={sec}": "yes" for sec in sec_flavours})
         elif option in _SETTING_BY_OPTION:
             setting = _SETTING_BY_OPTION[option]
@@ -196,6 +196,11 @@ def _effective_options(options: Sequence[str]) -> dict[str, str]:
         elif option:
             settings[option] = "yes"
     return settings
+
+
+def _flavours_in(sec_value: str) -> list[str]:
+    synonyms = {"unix": "sys", "none": "null"}
+    return [synonyms.get(flavour, flavour) for flavour in sec_value.split(":")]
 
 
 def _decimal(text: str) -> str:

@@ -129,7 +129,6 @@ class ServiceBuilder:
             resources = [member for member in resources if member.group != "hb"]
         resources = in_start_order(resources)
         self.resources.extend(member.resource for member in resources if not member.disable)
-        parallel_members = [member for member in resources if subsets.intersection(subset_names(member))]
         return Service(
             name=self.name,
             path=self.file.path,
@@ -138,7 +137,7 @@ class ServiceBuilder:
             drpnodes=self.drpnodes,
             service_type=service_type,
             members=tuple(resources),
-            parallel_sets=frozenset(member.set_name for member in parallel_members),
+            parallel_sets=_sets_in_subsets(resources, subsets),
             defaults=default_values,
             notices=tuple(self.notices),
             fences=tuple(fence_commands),
@@ -425,3 +424,7 @@ class ServiceBuilder:
 
     def _add_notice(self, entry: Entry, problem_text: str) -> None:
         self.notices.append(Notice(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem_text))
+
+
+def _sets_in_subsets(members: list[ServiceResource], subsets: set[str]) -> frozenset[str]:
+    return frozenset(member.set_name for member in members if subsets.intersection(subset_names(member)))
