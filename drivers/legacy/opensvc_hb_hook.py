@@ -206,7 +206,8 @@ def on_volume(volume, verb, options, by_agent):
     set_options = options_of(volume, (options,), {})
     meaning = actions.meaning_of(verb, set_options)[0]
     is_orchestrated = meaning == actions.ORDER and verb not in ("freeze", "thaw") and not set_options.get("local")
-    if not COMMAND.is_running and (is_orchestrated or meaning == actions.WHEN_OFF) and refuses_volume(verb, volume):
+    needs_off = is_orchestrated or meaning in (actions.WHEN_OFF, actions.REFUSED) or verb == "toc"
+    if needs_off and not COMMAND.is_running and refuses_volume(verb, volume):
         return 1
     return COMMAND.run(by_agent)
 

@@ -658,7 +658,7 @@ sys.modules["utilities.naming"] = Record(
 )
 for name, namespace in (("data", None), ("logs", None), ("data", "test")):
     volume = Record(kind="vol", name=name, namespace=namespace, node=None)
-    print(*(opensvc_hb_hook.on_volume(volume, verb, {}, int) for verb in ("stop", "delete", "print_status")))
+    print(*(opensvc_hb_hook.on_volume(volume, verb, {}, int) for verb in ("stop", "delete", "migrate", "ls")))
 """
 
 
@@ -667,7 +667,7 @@ def test_volume_that_a_running_service_names_is_neither_stopped_nor_deleted(tmp_
     (tmp_path / "web.conf").write_text("[volume#1]\nname = data\n[hb#0]\n")
     environment = {"PYTHONPATH": DRIVER.parent, "OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
     statuses = subprocess.check_output([sys.executable, "-B", "-c", VOLUME], cwd=tmp_path, env=environment)
-    assert statuses == b"1 1 0\n0 0 0\n0 0 0\n"
+    assert statuses == b"1 1 1 0\n0 0 0 0\n0 0 0 0\n"
 
 
 KILLED = """
