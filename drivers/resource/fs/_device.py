@@ -196,9 +196,10 @@ class DeviceFileSystem(FileSystem):
         """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
         disks = [it for it in self.context.service_resources() if it.group == "disk" and it.rid[-2:] != "pr"]
         disks_visible = all(resource.type_name in ("disk.vg", "disk.zpool") for resource in disks)
-        paths = [
-            path for resource in disks or [self] if disks_visible for path in resource.reservable_disks()
-        ]
+        paths: list[str] = []
+        for resource in disks or [self]:
+            if disks_visible:
+                paths.extend(resource.reservable_disks())
         sys_dirs = [self.sys_path / "dev/block" / str(device_number(path)) for path in paths]
         if not paths:
             return ()

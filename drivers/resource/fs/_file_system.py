@@ -244,9 +244,12 @@ class FileSystem(Resource):
             with held_lock:
                 wait_for_mount()
             self.activated = True
-            for mount in mounts_at(self.mounts(), self.mnt)[-1:] if not self.is_shared else ():
-                if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
-                    raise ActionError(f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro")
+            if not self.is_shared:
+                for mount in mounts_at(self.mounts(), self.mnt)[-1:]:
+                    if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
+                        raise ActionError(
+                            f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro"
+                        )
 
         return finish_mount
 

@@ -48,7 +48,10 @@ def read_ns_mounts(context: ResourceContext, namespaces: Sequence[Namespace]) ->
     """Return the namespaces with complete mount tables, read from inside; ActionError on timeout."""
     if not namespaces:
         return ()
-    args = [str(arg) for namespace in namespaces for arg in (namespace.pid, namespace.inode)]
+    args = []
+    for namespace in namespaces:
+        for arg in (namespace.pid, namespace.inode):
+            args.append(str(arg))
     helper_output = context.run([*HELPER_ARGV, "list", *args], QUERY_TIMEOUT_S).stdout
     mountinfos: list[tuple[int, int, list[str]]] = []
     for line in helper_output.splitlines():

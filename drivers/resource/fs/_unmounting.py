@@ -157,8 +157,11 @@ class Unmounter:
     def _mount_ids(self, mount: Mount) -> frozenset[int]:
         """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
         mount_key = (mount.device, mount.root, mount.mount_point)
-        tables = (namespace.mounts for namespace in other_namespaces(self._proc_path))
-        ids = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == mount_key}
+        ids = set()
+        for namespace in other_namespaces(self._proc_path):
+            for other in namespace.mounts:
+                if (other.device, other.root, other.mount_point) == mount_key:
+                    ids.add(other.mount_id)
         return frozenset(ids | {mount.mount_id})
 
     def _try_unmount(self, mount: Mount, namespace: Optional[Namespace]) -> bool:

@@ -50,7 +50,11 @@ class FsBtrfs(DeviceFileSystem):
     def is_our_subtree(self, mount: Mount, on_mnt: Sequence[Mount]) -> bool:
         """Tell whether a mount shows our subvolume, or a directory of it."""
         vol_opts = {option for option in self.mount_options if option.startswith(("subvol=", "subvolid="))}
-        ids = {option for entry in on_mnt[-1:] for option in entry.options if option.startswith("subvolid=")}
+        ids = set()
+        for entry in on_mnt[-1:]:
+            for option in entry.options:
+                if option.startswith("subvolid="):
+                    ids.add(option)
         subvols = {f"subvol=/{opt[7:].lstrip('/')}" if opt.startswith("subvol=") else opt for opt in vol_opts}
         return bool((ids or subvols) & mount.options)
 

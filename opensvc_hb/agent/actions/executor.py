@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+from itertools import chain
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.actions import sequences
@@ -57,14 +58,14 @@ class ActionExecutor:
         self._idle_members: Sequence[ServiceResource] = ()
         # The cached results of `_steps_of`, by action, verb and resource group.
         self._step_cache: dict[tuple[str, str, str], list[Sequence[ServiceResource]]] = {}
-        self._rtypes = {
-            kind for member in service.members for kind in (member.group, member.resource.type_name)
-        }
+        self._kinds = {member.group for member in service.members}  # the families, and the types
+        self._kinds.update(member.resource.type_name for member in service.members)
 
     def passes_prechecks(self, action: str) -> bool:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
-        resources = [member for step in self._start_steps for member in step]
-        for member in resources if action in sequences.VETOABLE_ACTIONS else ():
+        if action not in sequences.VETOABLE_ACTIONS:
+            return True
+        for member in chain.from_iterable(self._start_steps):
             veto_reason = self._resource_step.veto(member)
             if veto_reason is not None:
                 member.resource.context.error(veto_reason)
@@ -85,7 +86,7 @@ class ActionExecutor:
             with self.progress.step(f"{first_step[0].rid} start"):
                 self._resource_step.probe_before_start(first_step[0])
         if not self._was_started():
-            self._idle_members = [resource for step in self._start_steps for resource in step]
+            self._idle_members = list(chain.from_iterable(self._start_steps))
             was_killed = started_flag.was_killed_by_guardian(self.loader.root, self.service.name)
             self._stray_apps = early_processes.stray_apps(self._idle_members, was_killed)
 
@@ -250,7 +251,10 @@ class ActionExecutor:
 
     @functools.cached_property
     def _start_steps(self) -> list[Sequence[ServiceResource]]:
-        return [step for group in self._groups(START_ORDER) for step in self._steps_of("start", START, group)]
+        steps = []
+        for group in self._groups(START_ORDER):
+            steps += self._steps_of("start", START, group)
+        return steps
 
     def _steps_of(self, action: str, verb: str, group_name: str) -> list[Sequence[ServiceResource]]:
         """Return a family's resources as ordered steps; the resources of one step run concurrently."""
@@ -281,7 +285,7 @@ class ActionExecutor:
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
-        return [group for group in sequences.group_order(groups, self._rtypes) if group in self._rtypes]
+        return [group for group in sequences.group_order(groups, self._kinds) if group in self._kinds]
 
     def _members_of(self, action: str, verb: str, group_name: str) -> list[ServiceResource]:
         members = [m for m in self.service.members if _is_in_group(m, group_name) and self.options.selects(m)]

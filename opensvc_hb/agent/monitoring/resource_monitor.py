@@ -50,17 +50,14 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     if service is None:
         return NO_MONITORING
     defaults = service.defaults
+    resources = [Monitored(member.rid, member.restart_count_max) for member in monitored_resources(service)]
+    if query_managers:
+        for member in auto_restart_resources(service):
+            resources.append(
+                Monitored(member.rid, member.restart_count_max or CONTAINER_RESTARTS, moves=False)
+            )
     return Monitoring(
-        resources=(
-            *(
-                Monitored(resource.rid, resource.restart_count_max)
-                for resource in monitored_resources(service)
-            ),
-            *(
-                Monitored(resource.rid, resource.restart_count_max or CONTAINER_RESTARTS, moves=False)
-                for resource in (auto_restart_resources(service) if query_managers else ())
-            ),
-        ),
+        resources=tuple(resources),
         action=MonitorAction(defaults["monitor_action"]),
         restart_window_s=float(defaults["restart_window"]),
         moves_max=int(defaults["max_moves"]),
@@ -134,7 +131,8 @@ def restart_until_up(
     """Restart a resource with any agent, and poll until it is up: no event says that a program is ready."""
     # Stop only applications and containers first: they may still run although their check says down. Other
     # resources are only started, since stopping a file system would kill the applications on it.
-    for verb in ("stop", "start") if rid.startswith(("app", "container")) else ("start",):
+    verbs = ("stop", "start") if rid.startswith(("app", "container")) else ("start",)
+    for verb in verbs:
         exit_code = run_verb(verb)
         if exit_code != 0:
             return exit_code

@@ -23,6 +23,7 @@ _NO_DATA = re.compile(
     r"/(var/)?(run|tmp|log|lock|cache)(/|$)|/(dev|proc|sys|lib/modules)(/|$)|/usr/(share|lib)/|/$"
     r"|/etc/(localtime|timezone|hosts|hostname|resolv\.conf)$|/var/lib/libvirt/(qemu|swtpm)/"
     r"|/var/lib/(systemd|opensvc|sudo|wtmpdb|lastlog|cni|containers/cache)/|.*/(__pycache__|\.cache|\.docker)/"
+    r"|/var/lib/(dpkg|rpm|alternatives)/|/etc/alternatives/"
     r"|.*(/logs?(/|$)|[._]log(\.\d+)?$|\.(pid|lock|sock|out)$| \(deleted\)$)"
 )
 _VOLUME_PATH = re.compile(r".*/volumes/([^/]+)/_data")  # the directory of a docker or podman volume

@@ -223,8 +223,9 @@ class AddCommand:
             disk_survey = self._survey_disk()[1]
         copy_steps = self._copy_steps(disk, disk_survey, restarts) if plan.device else []
         needs_stop = bool(copy_steps or plan.renamed.get(self._node) or (plan.device and not disk.is_mounted))
-        for node in (node for node in restarts if node != self._node or needs_stop):
-            plan.restarts.setdefault(node, restarts[node])
+        for node, commands in restarts.items():
+            if node != self._node or needs_stop:
+                plan.restarts.setdefault(node, commands)
         mkfs_step = Step(f"make an ext4 on {plan.device}", self._format_disk, self._undo_format)
         rm_steps = [Step(f"take the file back on {n}", partial(self._call, n, "remove")) for n in file_nodes]
         return [
@@ -274,8 +275,21 @@ class AddCommand:
         """Look into the disk, unless a node uses it: a second mount would damage its file system."""
         plan = self._plan
         mount_point = next(iter(plan.directories), "")
+        if plan.device:
+            self._require_unused_disk(mount_point)
+        is_mounted = bool(self._mounted)
+        disk = DataDisk(self._root, self._node, self._svc, plan.device, mount_point, is_mounted, plan.suffix)
+        if not plan.device or self._request.is_disk_blank:
+            size_bytes = self._request.own_facts.disk.size_bytes
+            empty_contents = dict.fromkeys(plan.directories, DirStats())
+            return disk, DiskSurvey(empty_contents, dialogue.usable_bytes(size_bytes))
+        return disk, disk.survey(plan.directories)
+
+    def _require_unused_disk(self, mount_point: str) -> None:
+        """Refuse each use of the disk, except its mounts at their places on this node."""
+        plan = self._plan
         mount_conflicts: list[str] = []
-        for node in self._clients if plan.device else ():
+        for node in self._clients:
             disk_use = query_node(self._clients[node], "data", self._message, DiskUse)
             if node == self._node and os.path.realpath(mount_point) in disk_use.mounted:
                 self._mounted = [mount_point, os.path.realpath(mount_point), *disk_use.further]
@@ -285,13 +299,6 @@ class AddCommand:
                 mount_conflicts.append(f"{node}: {plan.device} is in use: {disk_use.in_use_by}")
         if mount_conflicts:
             raise SetupRefused("\n".join([*mount_conflicts, "nothing was written"]))
-        is_mounted = bool(self._mounted)
-        disk = DataDisk(self._root, self._node, self._svc, plan.device, mount_point, is_mounted, plan.suffix)
-        if not plan.device or self._request.is_disk_blank:
-            size_bytes = self._request.own_facts.disk.size_bytes
-            empty_contents = dict.fromkeys(plan.directories, DirStats())
-            return disk, DiskSurvey(empty_contents, dialogue.usable_bytes(size_bytes))
-        return disk, disk.survey(plan.directories)
 
     def _copy_steps(self, disk: DataDisk, disk_survey: DiskSurvey, restarts: Container[str]) -> list[Step]:
         """Settle whose data the service gets; return the step that copies them, if any."""

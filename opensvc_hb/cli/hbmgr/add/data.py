@@ -52,13 +52,14 @@ class Holders(NamedTuple):
     def summary(self, now: float) -> list[str]:
         """Return the size and the age of each directory, for each holder."""
         name_width = max(map(len, self.contents))
-        return [
-            f"  {location:<{name_width}}  {directory}: {content_text(dir_summary)}, "
-            f"last written {duration_text(max(0.0, now - dir_summary.changed_at))} ago"
-            for location, dir_summaries in self.contents.items()
-            for directory, dir_summary in dir_summaries.items()
-            if dir_summary.files
-        ]
+        lines = []
+        for holder, by_directory in self.contents.items():
+            for directory, stats in by_directory.items():
+                if stats.files:
+                    age = duration_text(max(0.0, now - stats.changed_at))
+                    content = f"{content_text(stats)}, last written {age} ago"
+                    lines.append(f"  {holder:<{name_width}}  {directory}: {content}")
+        return lines
 
     def dirs_to_copy(self, source: str, device: str) -> dict[str, DirStats]:
         """Return this node's directories that go to the disk, if the data of `source` count; "" for any."""

@@ -189,8 +189,10 @@ class DataDisk:
 def _refuse_if_written(directories: Sequence[str]) -> None:
     """Refuse to copy what a process is writing: it would go on with the old files."""
     real_dirs = [os.path.realpath(directory) for directory in directories]
-    for pid in (pid for pid in all_pids() if pid != os.getpid()):
-        for path in (path for path, _ in written_files(pid) if is_below(path, real_dirs)):
+    for pid in set(all_pids()) - {os.getpid()}:
+        for path, _ in written_files(pid):
+            if not is_below(path, real_dirs):
+                continue
             process = read_pid(pid)
             if process is not None and Path(path).exists():
                 raise StepFailed(f"{pid_list([process])} writes to {path}: stop it first")

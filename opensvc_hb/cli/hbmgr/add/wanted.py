@@ -103,7 +103,10 @@ class AddRequest:
     def matches_file(self, config_text: str) -> bool:
         """Tell whether a service's file says all that the options say."""
         file = parse(config_text, "", KEYS)
-        file_values = {entry.value for section in file.sections for entry in file.entries(section)}
+        file_values = set()
+        for section in file.sections:
+            for entry in file.entries(section):
+                file_values.add(entry.value)
         file_values |= {value.removesuffix(".service") for value in file_values}
         programs = [name.removesuffix(".service") for name in (self.program, *self._further_units)]
         wanted = (*programs, self.disk, self.mount, *self.extra_dirs)

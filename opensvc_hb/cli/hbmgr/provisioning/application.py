@@ -55,7 +55,9 @@ class NewService:
 
     def resources(self, *group_names: str) -> list[Resource]:
         """Return the resources of some groups; an installed agent's service has none of ours."""
-        return [m.resource for m in (self.service.members if self.service else ()) if m.group in group_names]
+        if self.service is None:
+            return []
+        return [member.resource for member in self.service.of_group(*group_names)]
 
     @property
     def application(self) -> Optional[Resource]:
@@ -104,9 +106,10 @@ class NewService:
         """Ask the network whether another machine has one of its addresses."""
         conflicts = [ip.may_start() or "" for ip in self.resources("ip")]
         addresses = [ip.name for ip in self._holdings() if self.agent and ip.kind is HoldingKind.ADDRESS]
-        for address in addresses if shutil.which("ping") else ():
-            if run(("ping", "-c", "1", "-W", "1", address), QUERY_LIMIT_S).status == 0:
-                conflicts.append(f"{address} is already up on another host")
+        if shutil.which("ping"):
+            for address in addresses:
+                if run(("ping", "-c", "1", "-W", "1", address), QUERY_LIMIT_S).status == 0:
+                    conflicts.append(f"{address} is already up on another host")
         return [f"{line}: choose a free address" for line in conflicts if line]
 
     def is_running(self) -> bool:
@@ -139,8 +142,9 @@ class NewService:
         for resource in reversed(self.resources("app", "container") if self.is_running() else []):
             resource.stop_by = boottime() + float(resource.context.default("stop_timeout") or 0.0)
             resource.stop()
-        for argv in self._stop_commands() if self.agent is not None else ():
-            run_ok(*argv)
+        if self.agent is not None:
+            for argv in self._stop_commands():
+                run_ok(*argv)
 
     def _stop_commands(self) -> list[Sequence[str]]:
         """Return the commands that stop those applications of an installed agent's service that run here."""

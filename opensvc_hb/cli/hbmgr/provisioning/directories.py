@@ -56,7 +56,7 @@ def measure(folder: str) -> DirStats:
     disk_bytes = 0
     mtime = 0.0
     small = []
-    for entry in _walk_entries(folder, IGNORED) if Path(folder).is_dir() else ():
+    for entry in _walk_entries(folder, IGNORED):
         try:
             lstat = entry.stat(follow_symlinks=False)
         except FileNotFoundError:  # the running application has just deleted this file
@@ -66,14 +66,15 @@ def measure(folder: str) -> DirStats:
             files = files + 1
             size = size + lstat.st_size
             mtime = max(mtime, lstat.st_mtime)
-            small += [entry.path] * (size <= COMPARED_BYTES)
+            if size <= COMPARED_BYTES:
+                small.append(entry.path)
     return DirStats(files, size, disk_bytes, mtime, _digest(folder, small) if size <= COMPARED_BYTES else "")
 
 
 def _walk_entries(folder: str, skipped_names: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
     try:
         entries = [entry for entry in os.scandir(folder) if entry.name not in skipped_names]
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return
     for entry in entries:
         yield entry

@@ -57,8 +57,9 @@ def _unsupported_lines(agent: InstalledAgent, config: ResolvedConfig) -> Iterato
         container_type = value_of(config, section, "type")
         if container_type in _UNSUPPORTED_TYPES[dialect(agent)]:
             yield f"{agent.name} cannot run a {container_type} container: {remedy}"
-        for keyword in (item for item in _EMBEDDED_KEYWORDS if config.file.own(section, item) is not None):
-            yield f"{agent.name} does not know {section}.{keyword}: see docs/applications.md"
+        for keyword in _EMBEDDED_KEYWORDS:
+            if config.file.own(section, keyword) is not None:
+                yield f"{agent.name} does not know {section}.{keyword}: see docs/applications.md"
 
 
 def _missing_programs(config: ResolvedConfig) -> Iterator[str]:
@@ -135,6 +136,7 @@ def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[
             stub_scripts[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"
         elif is_unit:
             links[folder / script] = hbmgr
-        for link_prefix in "SKC" if is_1_5(agent) else "":  # agent 1.5 runs only S*, K* and C* links
-            links[folder / f"{link_prefix}{sequence_number}{Path(script).name}"] = script
+        if is_1_5(agent):  # it runs only S*, K* and C* links
+            for link_prefix in "SKC":
+                links[folder / f"{link_prefix}{sequence_number}{Path(script).name}"] = script
     return links, stub_scripts

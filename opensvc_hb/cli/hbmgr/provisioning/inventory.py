@@ -175,7 +175,10 @@ def free_disks(root: Root, node: str) -> dict[str, DiskFacts]:
     """Return the disks that nobody uses and no service names, each by one persistent name."""
     used_devices = {device_of(device) for device in _configured_values(root, node, "dev")}
     disks = {}
-    for path in (str(path) for folder in STABLE_DIRS if folder.is_dir() for path in sorted(folder.iterdir())):
+    paths: list[str] = []
+    for folder in filter(Path.is_dir, STABLE_DIRS):
+        paths += map(str, sorted(folder.iterdir()))
+    for path in paths:
         dev_facts = device_facts(path)
         if not isinstance(dev_facts, str) and not dev_facts.in_use_by and device_of(path) not in used_devices:
             used_devices.add(device_of(path))

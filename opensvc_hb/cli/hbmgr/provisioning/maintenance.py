@@ -16,7 +16,7 @@ from opensvc_hb.agent.service.early_processes import DATA_GROUPS
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query_daemon
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
@@ -24,6 +24,7 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import runs_on
 
 
 def claim(root: Root, node: str, request: Request) -> Done:
@@ -47,9 +48,24 @@ def release(root: Root, node: str, request: Request) -> Done:
     """Undo `claim`; the flag of an operator, or for another node, stays."""
     if mount_flag.mounting_node(root, request.service) == request.node:
         _require_unused_storage(root, node, request.service)
+        _declare_stopped(root, node, request.service)
         frozen.thaw(root, request.service)
         _reload(root)  # the daemon must know it before the next `on`
     return Done()
+
+
+def _declare_stopped(root: Root, node: str, name: str) -> None:
+    """Correct a daemon that has started meanwhile, and took the mounts for a running service."""
+    with contextlib.suppress(DaemonDown):
+        for service in query(root, {"request": "status"})["status"]["services"].values():
+            if service["service"] == name and node in runs_on(service):
+                order = {
+                    "request": "command",
+                    "verb": "force-stop",
+                    "services": [name],
+                    "reason": "hbmgr unmount",
+                }
+                query(root, order, COMMAND_LIMIT_S)  # the daemon probes first
 
 
 def _require_unused_storage(root: Root, node: str, name: str) -> None:

@@ -271,7 +271,11 @@ def _discover_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[st
 
 def _known_nodes(root: Root, node: str) -> list[str]:
     """Return the other nodes that are in `nodes`, have a line in `monitor`, and are known to the daemon."""
-    senders = {row[0] for file in _hb_files(root) if file.name == "monitor" for row in parse_rows(file.text)}
+    senders = set()
+    for file in _hb_files(root):
+        if file.name == "monitor":
+            for row in parse_rows(file.text):
+                senders.add(row[0])
     with contextlib.suppress(HbError):
         senders &= set(query(root, {"request": "status"})["status"]["peers"])
     return sorted(senders.intersection(cluster_nodes(root)) - {node})
@@ -279,7 +283,9 @@ def _known_nodes(root: Root, node: str) -> list[str]:
 
 def _hb_files(root: Root) -> list[File]:
     """Return the files in the heartbeat's directory and conf.d; backup directories are skipped."""
-    paths = [path for pattern in ("*", "conf.d/*.conf") for path in sorted(root.hb.glob(pattern))]
+    paths = []
+    for pattern in ("*", "conf.d/*.conf"):
+        paths.extend(sorted(root.hb.glob(pattern)))
     return [
         File(str(path.relative_to(root.hb)), path.read_bytes().decode("latin-1"), path.stat().st_mode & 0o777)
         for path in paths

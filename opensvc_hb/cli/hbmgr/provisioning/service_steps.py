@@ -259,7 +259,9 @@ def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
     commands = []
     with contextlib.suppress(HbError, ValueError):  # a missing or invalid file gives no commands
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
-        for section in (item for item in config.file.sections if item.startswith("fs#")):
+        for section in config.file.sections:
+            if not section.startswith("fs#"):
+                continue
             keywords = (scoped(item, "", kind=Kind.DEVICE) for item in ("type", "dev", "mnt"))
             fs_type, device, mount_point = (config.value(section, keyword) for keyword in keywords)
             if device and mount_point and fs_type != "tmpfs":

@@ -11,7 +11,7 @@ from opensvc_hb.agent.service import local_data
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.linux.storage.mounts import parse_mountinfo, read_mounts
-from opensvc_hb.linux.tracking import data_paths
+from opensvc_hb.linux.tracking import data_paths, recent_writes
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, data_folder
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -112,3 +112,20 @@ def test_docker_volume_bind_outside_local_engine_directory_gives_warning(home, i
     context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", run, print, print, print)
     bind = FsBind("fs#2", {"type": "bind", "dev": "/", "mnt": place}, context)
     assert any(f"keeps its volumes below {home}" in text for text in checked(bind)) is is_wrong
+
+
+@pytest.mark.parametrize(
+    "path", ["/var/lib/dpkg/alternatives/a", "/etc/alternatives/a", "/var/lib/docker/a/b"]
+)
+def test_bookkeeping_of_the_node_is_no_data_of_the_unit_that_writes_it(path):
+    """A unit may call update-alternatives at each start."""
+    assert not data_paths.may_be_data(path)
+
+
+def test_short_write_is_reported_while_its_file_exists(warnings, tmp_path):
+    """A temporary file is no data."""
+    file = tmp_path / "settings/state"
+    recent_writes.add(str(Root(tmp_path / "node").run), "db", [recent_writes.Write(str(file), "db")])
+    assert "db wrote there" not in warnings()[0]
+    file.touch()
+    assert f"{tmp_path}/settings (db wrote there)" in warnings()[0]
