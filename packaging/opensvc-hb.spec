@@ -89,6 +89,9 @@ done
 mkdir -p $(dirname %{buildroot}%{modules})
 # the links to drivers and conf.d become directories
 cp --recursive --dereference --preserve=mode,timestamps opensvc_hb %{buildroot}%{modules}
+# the daemon's own copy of the drivers, to check an installed agent's services
+mkdir %{buildroot}%{modules}/drivers/inspection
+cp -a %{buildroot}%{modules}/drivers/resource %{buildroot}%{modules}/drivers/inspection/
 python3 packaging/write-commands %{buildroot}/usr/bin
 install -m 644 conf.d/hb.conf %{buildroot}/etc/opensvc/hb/
 install -m 644 conf.d/logrotate/opensvc-hb %{buildroot}/etc/logrotate.d/

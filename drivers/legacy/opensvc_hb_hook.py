@@ -34,6 +34,9 @@ def with_heartbeat(module):
                 keyword.candidates = None
                 keyword.strict_candidates = False
             module.KEYS += keyword
+    from opensvc_hb_keywords import add_keywords
+
+    add_keywords(module.KEYS, type(module.KEYS["hb"].getkey("type")))
 
 
 def with_resources(module):

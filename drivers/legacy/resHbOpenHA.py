@@ -47,6 +47,7 @@ daemon = load_ours("opensvc_hb_daemon")
 load_ours("opensvc_hb_detached")
 permission = load_ours("opensvc_hb_permission")
 orders = load_ours("opensvc_hb_orders")
+keywords = load_ours("opensvc_hb_keywords")
 DAEMON = daemon.DAEMON
 
 
@@ -141,6 +142,7 @@ class Hb(resHb.Hb):
     def on_add(self):
         """Patch the service, and drop an outdated cached status; called when the service is built."""
         try:
+            keywords.accept_in_validation(self.svc)
             if not self.disabled:
                 self.listen_to_people()
                 self.take_over_restarts()

@@ -133,6 +133,17 @@ class DriverFinder:
         self._listing_cache: dict[Path, tuple[int, list[str]]] = {}
         self._driver_cache: dict[tuple[str, str, str], Optional[DriverChoice]] = {}
 
+    @classmethod
+    def for_inspection(cls) -> DriverFinder:
+        """Return a finder of our drivers that also works without the embedded agent's package.
+
+        The daemon's package has a copy of them, by which it checks the services of an installed agent.
+        """
+        finder = cls()
+        if (BUILTIN_FOLDER / "inspection/resource/__init__.py").exists():
+            finder._roots = [(f"{DRIVERS_PACKAGE}.inspection", BUILTIN_FOLDER / "inspection")]
+        return finder
+
     def choose(self, family: str, type_text: str, section_keys: Collection[str] = ()) -> DriverChoice:
         """Return the driver for a section of this family and `type` ("" if absent).
 

@@ -2,7 +2,8 @@
 
 This node's document (`links/wire/documents`) has the descriptions of the services that run here, the results
 of this node's checks and of its comparison with the peers' descriptions, and a request that makes all nodes
-do a round. The core learns nothing of this, so a result never prevents a takeover. Runs in: its own thread.
+do a round. The core learns only `start_errors`, which keep planned moves away from this node. No result
+prevents a takeover. Runs in: its own thread.
 """
 
 from __future__ import annotations
@@ -86,18 +87,22 @@ class NodeComparer:
         run_round: Callable[[OnResult], None],  # calls back with the worker's document
         on_request: Callable[[], None] = lambda: None,  # called if an operator on any node asks for a round
         on_change: Callable[[], None] = lambda: None,  # called if the results may have changed
+        # called with the svcnames whose `start_errors` have changed, before the peers and clients hear of it
+        on_start_errors: Callable[[Sequence[str]], None] = lambda _svcnames: None,
     ) -> None:
         self._published = board
         self._tasks_path = tasks_path
         self._run_round = run_round
         self._on_request = on_request
         self._on_change = on_change
+        self._on_start_errors = on_start_errors
         self._kept_until: dict[str, float] = {}  # by svcname, when a result without a description ends
         self._wakeup = Wakeup()
         self._new_clients: TimedQueue[Reply] = TimedQueue()
         self._last_instances: object = None  # only the event loop writes this field and the next
         self._settled_at = 0.0
-        # The comparison thread replaces these two values as a whole, so any thread may read them.
+        # The comparison thread replaces these three values as a whole, so any thread may read them.
+        self.start_errors: Mapping[str, str] = {}  # by svcname, the first error of this node's last check
         self._own_document = _NO_DOCUMENT
         self._peer_documents: Mapping[str, _Received] = {}
         self._request_id = os.urandom(8).hex()
@@ -229,7 +234,8 @@ class NodeComparer:
         self._last_compared = to_compare
         if is_full_round:
             self._due_at = boottime() + self._interval_s(results.cpu_s)
-        if not results.answers_all(tasks):
+            self._note_start_errors(results)
+        if self.start_errors or not results.answers_all(tasks):
             self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
 
         kept = self._kept_results(former, {*to_compare, *inputs.running})
@@ -249,6 +255,17 @@ class NodeComparer:
                 checked=results.checked,
             )
         self._publish_document(document)
+
+    def _note_start_errors(self, results: RoundResults) -> None:
+        errors: dict[str, str] = {}
+        for svcname, findings in results.checked.items():
+            for finding in findings:
+                if svcname and finding.severity == "error":
+                    errors.setdefault(svcname, finding.short_text)
+        changed = {svcname for svcname, _ in errors.items() ^ self.start_errors.items()}
+        self.start_errors = errors
+        if changed:
+            self._on_start_errors(sorted(changed))
 
     def _peer_descriptions(self, state: NodeState, key_id: object) -> dict[str, PeerDescription]:
         """Return what the peers say of this node's services, if their digests have the same key."""

@@ -20,6 +20,7 @@ from typing import Callable, Mapping, Optional, cast
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import UP
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
@@ -140,6 +141,7 @@ class Components:
             runner.compare,
             self._recheck_faults,
             self._reports.wake,
+            self._status_cache.renew,
         )
         self._has_crashed = crash_mark.set_mark(root)
         self._openha_detector = OpenHaDetector(root, clock=boottime)
@@ -344,6 +346,11 @@ class Components:
 
     def _on_resource_report(self, event: ResourcesReported) -> None:
         state = self.board.state
+        instance = state.instances.get(event.service) if state is not None else None
+        if event.missing == "" and instance is not None and instance.state not in UP:
+            # A status makes only the quick checks, so the last round may know more.
+            start_error = self._comparisons.start_errors.get(self.board.svcname_of(event.service), "")
+            event = replace(event, missing=start_error)
         if state is None or needs_processing(state, event):
             self._inbox.put(event)
 

@@ -81,6 +81,13 @@ class CheckFinding:
     cause: str
     fix: str
 
+    @property
+    def short_text(self) -> str:
+        """The cause and the fix without the place in the file, for which a heartbeat has no room."""
+        _, subject, rest = self.cause.partition(f" {self.subject}: ")
+        cause = (subject + rest).lstrip() or self.cause
+        return f"{cause}: {self.fix}" if self.fix else cause
+
 
 @dataclass(frozen=True)
 class RoundTasks:

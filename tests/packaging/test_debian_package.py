@@ -167,6 +167,8 @@ def test_daemon_package_works_without_the_service_agent_package(unpacked, tmp_pa
         "from opensvc_hb.agent.preload import warm_agent; from opensvc_hb.node.paths import root;"
         "agent = warm_agent(root(), 'n1');"
         "print([each.name for each in agent.declare().services], agent.start('registry'));"
+        "from opensvc_hb.agent.drivers import DriverFinder; drivers = DriverFinder.for_inspection().all();"
+        "assert drivers and all(isinstance(driver, type) for driver in drivers), drivers;"
         "import opensvc_hb.daemon.main, opensvc_hb.guardian.process, opensvc_hb.cli.svcmgr"
     )
     environment = {
@@ -183,6 +185,7 @@ def test_every_driver_in_source_tree_is_installed_by_package(installed):
     """A driver is one file, found by its path, and the package has them all."""
     target = installed / "usr/lib/python3/dist-packages/opensvc_hb/drivers"
     wanted = {path.relative_to(TOP / "drivers") for path in (TOP / "drivers").rglob("*.py")}
+    wanted |= {"inspection" / path for path in wanted if path.parts[0] == "resource"}
     assert wanted == {path.relative_to(target) for path in target.rglob("*.py")}
     # dockerd calls it as a program
     assert (target / "resource/container/packet-filter").stat().st_mode & 0o777 == 0o755

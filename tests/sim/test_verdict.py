@@ -155,6 +155,15 @@ def test_accepted_service_is_quiet_until_it_is_down():
     assert verdict()["level"] == "error"
 
 
+def test_accepted_name_that_is_no_service_is_a_warning():
+    """A node that has not reported may have that service."""
+    cluster = Cluster()
+    evidence = replace(evidence_of(cluster.world, "deb1"), accepted=frozenset({"app", "ap"}))
+    (finding,) = cluster.status("deb1", evidence)["findings"]
+    assert "names ap, which is no service" in finding["text"]
+    assert "names ap" not in str(cluster.status("deb1", replace(evidence, reports={}))["findings"])
+
+
 def test_reports_from_before_a_switch_keep_the_verdict_green():
     """An operator who looks right after the switch need not wait for new reports."""
     cluster = Cluster()

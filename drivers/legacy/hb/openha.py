@@ -17,7 +17,6 @@ KEYWORDS = [
         "at": True,
         "text": "The service's name in the heartbeat; the service's own by default.",
     },
-    {"keyword": "failback", "text": "Seconds after which the service returns to an earlier node, or no."},
 ]
 
 KEYS.register_driver(

@@ -22,6 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.adapters.installed_names import Unchecked
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
@@ -311,14 +312,16 @@ def _prevents_start(theirs: DescribedFact, own_value: str) -> bool:
 class NodeComparison:
     """One service on this node; `key` keeps others from guessing a file's content by its digest."""
 
-    def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], is_ours: bool, key: bytes) -> None:
+    def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], key: bytes) -> None:
         self._loader = loader
         self._held = uses
         self._digest_key = key
         self.config = loader.read_config(name)
-        self.section = "DEFAULT" if is_ours else "env"
-        resources = loader.service(name).members if is_ours else ()
-        self._resources = [member.resource for member in resources if not (member.disable or member.optional)]
+        self.section = loader.settings_section
+        needed = [
+            member for member in loader.service(name).members if not (member.disable or member.optional)
+        ]
+        self._resources = [member.resource for member in needed if not isinstance(member.resource, Unchecked)]
         self._scripts: list[str] = []
         self._driver_facts: dict[tuple[str, str, str], Fact] = {}  # by origin, kind and name
         for resource in self._resources:

@@ -39,13 +39,12 @@ _NOT_OBSERVED = "its processes were not observed: see whether its file is valid,
 
 def run_comparisons(
     loader: Loader,
-    is_embedded: bool,
     applications_of: ApplicationsOf,
     findings_of: Callable[[str], Sequence[CheckFinding]],
 ) -> dict[str, object]:
     """Do the tasks that the daemon has left in a file, and return the encoded results."""
     tasks = decode_tasks(json.loads((loader.root.run / "hb.comparison").read_text()))
-    this_round = _Round(loader, is_embedded, tasks, applications_of)
+    this_round = _Round(loader, tasks, applications_of)
     # Observation comes first: the guardian relies on it, and a description may take seconds.
     warnings = _run_each(this_round.observe, tasks.to_describe)
     observed = []
@@ -70,12 +69,9 @@ def _run_each(task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[st
 class _Round:
     """The tasks for one service at a time. A service of scripts alone has no file that lists its needs."""
 
-    def __init__(
-        self, loader: Loader, is_embedded: bool, tasks: RoundTasks, applications_of: ApplicationsOf
-    ) -> None:
+    def __init__(self, loader: Loader, tasks: RoundTasks, applications_of: ApplicationsOf) -> None:
         self._loader = loader
         self._root = loader.root
-        self._is_embedded = is_embedded
         self._tasks = tasks
         self._applications_of = applications_of
         self._observer = Observer(loader.root, tasks.holdings)
@@ -84,7 +80,7 @@ class _Round:
     def observe(self, svcname: str) -> list[str]:
         if find_script_service(self._root, svcname) is not None:
             return []
-        section = "DEFAULT" if self._is_embedded else "env"
+        section = self._loader.settings_section
         accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
         applications = {
             rid: belongings.declaration for rid, belongings in self._applications_of(svcname).items()
@@ -115,7 +111,7 @@ class _Round:
 
     def _comparison(self, svcname: str) -> NodeComparison:
         holdings = self._tasks.holdings.get(svcname, ())
-        return NodeComparison(self._loader, svcname, holdings, self._is_embedded, self._tasks.digest_key)
+        return NodeComparison(self._loader, svcname, holdings, self._tasks.digest_key)
 
     def _failure_text(self, error: BaseException) -> str:
         cause = str(error) if isinstance(error, ActionError) else format_fault(error)

@@ -21,11 +21,14 @@ from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import QUERY_TIMEOUT_S, AgentGone, InstalledServices
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import read_setting
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.monitoring.checks import status_checks
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, restart_until_up
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import ScriptExit, run_program
 from opensvc_hb.agent.support.tagging import tagged
@@ -263,6 +266,7 @@ class InstalledAdapter(InstalledServices):
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
         status_doc = self._augment(svcname, status_doc, external_use)
+        status_doc["checks"] = None  # they have not run here, so their last results still hold
         health = health_of(probes_of(status_doc), has_started_flag)
         awaited = tuple((report.rid, READY_TIMEOUT_S) for report in health.down) if awaits else ()
         # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
@@ -285,6 +289,14 @@ class InstalledAdapter(InstalledServices):
         is_busy = _is_locked(lock_path)
         status_doc = self._status(svcname)
         status_doc["in_hand"] = is_busy or _is_locked(lock_path)  # a resource in transition has not failed
+        loader = self.loader(asks_agent=False)
+        if not status_doc["in_hand"] and not started_flag.is_started(self._root, svcname):
+            with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad file or driver
+                status_doc["lacks"] = Prerequisites(loader, loader.service(svcname)).first_obstacle()
+        with contextlib.suppress(HbError):  # `declare` reports an unreadable file
+            checks, _ = loader.checks(loader.read_config(svcname))
+            if checks:
+                status_doc["checks"] = status_checks(loader, svcname, checks)
         return self._augment(svcname, status_doc, self.look_up(svcname))
 
     def _augment(self, svcname: str, status_doc: dict[str, Any], external_use: ExternalUse) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from typing import Callable, Iterator
 
 from opensvc_hb.agent.adapters import declaration, installed_commands
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations, read_declaration, read_timeout_s
+from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, monitoring_of
 from opensvc_hb.agent.config.names import cluster_nodes, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -104,6 +105,7 @@ class InstalledServices:
                 by_name[service.name] = replace(by_name[service.name], monitoring=monitoring_of(config))
             except ConfigurationError as error:
                 errors.append(f"{error}; no resource of {svcname} is watched")
+            by_name[service.name] = self._with_checks(by_name[service.name], config, errors)
         tasks = {name: functools.partial(self.look_up, service.svcname) for name, service in by_name.items()}
         for name, external_use in run_limited(tasks, lookup_limit_s).items():
             by_name[name] = replace(by_name[name], holds=external_use.holdings)
@@ -146,6 +148,26 @@ class InstalledServices:
         argv = installed_commands.eval_argv(self._agent, path, section, keyword)
         return self._run_query(argv, QUERY_TIMEOUT_S, {installed_commands.CALLER_VARIABLE: "1"})
 
+    def _agents_value(self, path: str, section: str, keyword: str) -> str:
+        result = self._evaluate_keyword(path, section, keyword)
+        return result.stdout.strip() if result.status == 0 else ""
+
+    def loader(self, asks_agent: bool = True) -> InstalledLoader:
+        """Return a loader for one round or status. It keeps each answer, because the agent is slow."""
+        read_file = functools.cache(lambda svcname: self._read_config(svcname).file)
+        evaluate = functools.cache(self._agents_value) if asks_agent else None
+        return InstalledLoader(self._root, self._node, self._run_query, read_file, evaluate)
+
+    def _with_checks(self, service: Declaration, config: ResolvedConfig, errors: list[str]) -> Declaration:
+        """Add the valid [check#N] to a declaration; `errors` collects what is wrong with the others."""
+        checks, check_errors = self.loader(asks_agent=False).checks(config)
+        errors.extend(map(str, check_errors))
+        return replace(
+            service,
+            required_checks=tuple(check.rid for check in checks if not check.optional),
+            check_timeout_s=max((check.timeout_s for check in checks), default=0.0),
+        )
+
     def _unknown_service_reason(self, config: ResolvedConfig) -> str:
         """Return why the agent does not know a service whose file we can read; "" if it knows it."""
         path = Path(config.file.path)
@@ -175,12 +197,10 @@ class InstalledServices:
         return str(ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
 
     def _skip_errors(self, config: ResolvedConfig) -> Iterator[str]:
-        """Report checks, and disk sections in the older syntax, which agent 2.1 ignores at a start."""
+        """Report disk sections in the older syntax, which agent 2.1 ignores at a start."""
         for section, line in config.file.section_lines.items():
             family, _, section_index = section.partition("#")
             kind = OLD_DISK_SECTIONS.get(family)
-            if family == "check":
-                yield f"{config.file.path}:{line}: {section}: only the embedded agent runs checks: remove it"
             if self._agent.family is Family.V2 and kind:
                 problem = f"{self._agent.name} ignores it: write [disk#{section_index}] and type = {kind}"
                 yield str(ConfigurationError(config.file.path, line, section, problem))
@@ -195,17 +215,14 @@ class InstalledServices:
 
     def look_up(self, svcname: str) -> ExternalUse:
         """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
-
-        def evaluate(path: str, section: str, keyword: str) -> str:
-            eval_result = self._evaluate_keyword(path, section, keyword)
-            return eval_result.stdout.strip() if eval_result.status == 0 else ""
-
         try:
             config = self._read_config(svcname)
         except HbError:  # `declare` reports the error; the agent may still be able to read the file
             return ExternalUse((*_AGENT_HOLDINGS, UNKNOWN_HOLDING), {})
         removed_holdings = former_holdings.read(str(self._root.run), svcname)  # since deleted from the file
-        holdings = dict.fromkeys((*_AGENT_HOLDINGS, *holdings_of(config, evaluate), *removed_holdings))
+        holdings = dict.fromkeys(
+            (*_AGENT_HOLDINGS, *holdings_of(config, self._agents_value), *removed_holdings)
+        )
         return ExternalUse.lookup(tuple(holdings), self.app_belongings(svcname))
 
     def app_belongings(self, svcname: str) -> dict[str, Belongings]:

@@ -245,15 +245,14 @@ class NodeAdapter:
         return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
 
     def compare(self) -> dict[str, object]:
-        loader = self._loader.renewed()
+        loader = self._agent.loader() if isinstance(self._agent, InstalledAdapter) else self._loader.renewed()
 
         def applications_of(svcname: str) -> Mapping[str, Belongings]:
             if isinstance(self._agent, InstalledAdapter):
                 return self._agent.app_belongings(svcname)
             return belongings_of(loader.service(svcname))
 
-        is_embedded = isinstance(self._agent, EmbeddedAgent)
-        return run_comparisons(loader, is_embedded, applications_of, partial(round_document, loader))
+        return run_comparisons(loader, applications_of, partial(round_document, loader))
 
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):

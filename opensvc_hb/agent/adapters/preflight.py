@@ -15,8 +15,8 @@ from typing import Iterable, Iterator, Optional
 from opensvc_hb.agent.adapters.comparison import KINDS, probe, unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
-from opensvc_hb.agent.adapters.installed_names import installed_findings
-from opensvc_hb.agent.adapters.installed_services import installed_file, installed_svcnames
+from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_services import installed_svcnames
 from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
 from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.names import list_services
@@ -44,7 +44,7 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.comparison_records import CheckFinding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
-from opensvc_hb.parsing.ini import DEFAULT, parse, read
+from opensvc_hb.parsing.ini import DEFAULT, parse
 from opensvc_hb.parsing.printable import printable
 
 UNIT_NEEDS_TEXT = "is missing, and its unit needs it"
@@ -110,7 +110,7 @@ def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) ->
     if service is None:
         return ()
     config = ResolvedConfig(parse(text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
-    return tuple(_EmbeddedChecker(loader, service, config, Occasion.CHECK).findings())
+    return tuple(_ServiceChecker(loader, service, config, Occasion.CHECK).findings())
 
 
 def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[NodeFinding]:
@@ -143,7 +143,11 @@ class _NodeChecker:
         self._root = loader.root
         self._occasion = occasion
         self._choice = choose_agent(loader.root)
-        self._settings_section = DEFAULT if self._choice.active is None else "env"
+        if self._choice.active is not None and not isinstance(loader, InstalledLoader):
+            self._loader = InstalledAdapter(
+                loader.root, loader.node, self._choice.active, run_query=loader.run
+            ).loader()
+        self._settings_section = self._loader.settings_section
         all_lines = read_checked(services_path(loader.root))[0]
         self._lines = [line for line in all_lines if loader.node in line.nodes]
 
@@ -174,8 +178,7 @@ class _NodeChecker:
         return [self._unless_accepted(finding, [svcname]) for finding in self._of_file(self._config(svcname))]
 
     def _config(self, svcname: str) -> ResolvedConfig:
-        file = read(installed_file(self._root, svcname), known=KEYS)
-        return ResolvedConfig(file, svcname, self._loader.node, self._loader.cluster_nodes)
+        return self._loader.read_config(svcname)
 
     def _unless_accepted(self, finding: NodeFinding, svcnames: Iterable[str]) -> NodeFinding:
         """Turn a finding that one of these services accepts into advice, or say how to accept it."""
@@ -229,24 +232,21 @@ class _NodeChecker:
 
     def _of_resources(self, config: ResolvedConfig) -> list[NodeFinding]:
         svcname = config.svcname
-        agent = self._choice.active
-        if agent is not None:
-            findings = [_located(config, *pair) for pair in installed_findings(config, self._loader.run)]
-            if self._occasion.wants_dangers:
-                adapter = InstalledAdapter(self._root, self._loader.node, agent)
-                with contextlib.suppress(HbError):  # the status reports an agent that does not answer
-                    findings += _undeclared_work(svcname, adapter.look_up(svcname))
-            return findings
         service = self._loader.service(svcname)
         try:
-            return list(_EmbeddedChecker(self._loader, service, config, self._occasion).findings())
+            findings = list(_ServiceChecker(self._loader, service, config, self._occasion).findings())
         except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
             return [NodeFinding(svcname, "drivers", Severity.ERROR, cause)]
+        if self._choice.active is not None and self._occasion.wants_dangers:
+            adapter = InstalledAdapter(self._root, self._loader.node, self._choice.active)
+            with contextlib.suppress(HbError):  # the status reports an agent that does not answer
+                findings += _undeclared_work(svcname, adapter.look_up(svcname))
+        return findings
 
 
-class _EmbeddedChecker:
-    """The checks of one service of the embedded agent."""
+class _ServiceChecker:
+    """The checks of one service that has a file, whichever agent runs it."""
 
     def __init__(self, loader: Loader, service: Service, config: ResolvedConfig, occasion: Occasion) -> None:
         self._loader = loader
@@ -298,7 +298,7 @@ class _EmbeddedChecker:
         versions = []
         for node in service.nodes:
             with contextlib.suppress(HbError):  # that node reports its own errors
-                versions.append(Loader(self._loader.root, node).service(service.name))
+                versions.append(self._loader.for_node(node).service(service.name))
         for member in disabled:
             own_count = len(_needed_rids(service, member.group))
             for version in versions:
@@ -309,9 +309,11 @@ class _EmbeddedChecker:
                     break
 
     def _unwatched_dangers(self, member: ServiceResource) -> Iterator[Finding]:
-        """Yield the dangers of a start script on a spare node, where no status asks for them."""
-        is_watched = member.group != "app" or member.resource.tells_elsewhere or member.standby
-        if is_watched or self._occasion.wants_dangers or member.resource.is_started_here:
+        """Yield the dangers that no status asks for: beside an installed agent, and of an idle script."""
+        resource = member.resource
+        is_idle_script = member.group == "app" and not (resource.tells_elsewhere or resource.is_started_here)
+        is_unwatched = is_idle_script or isinstance(self._loader, InstalledLoader)
+        if not is_unwatched or member.standby or self._occasion.wants_dangers:
             return
         for finding in member.resource.findings(Occasion.STATUS):
             if finding.severity is Severity.DANGER:
@@ -348,7 +350,7 @@ class _EmbeddedChecker:
             yield _located(self._config, check.rid, Finding(cause, "", Severity.WARNING, "check"))
 
     def _check_results(self) -> Iterator[NodeFinding]:
-        for rid, status, detail in run_checks(self._service):
+        for rid, status, detail in run_checks(self._service.checks):
             severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
             cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
             located = _located(self._config, rid, Finding(cause, "", severity, "check"))

@@ -10,7 +10,7 @@ import time
 from typing import Any
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.monitoring.checks import run_checks
+from opensvc_hb.agent.monitoring.checks import status_checks
 from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
@@ -41,8 +41,7 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     elif not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     if service.checks:
-        target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
-        status_doc["checks"] = [] if target_state.get("word") == "off" else run_checks(service)
+        status_doc["checks"] = status_checks(loader, svcname, service.checks)
     return status_doc
 
 

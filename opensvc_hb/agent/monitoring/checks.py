@@ -9,7 +9,8 @@ from typing import Sequence
 
 from opensvc_hb.agent.config.keywords import arguments
 from opensvc_hb.agent.run_tool import TimedOutError, start_tool
-from opensvc_hb.agent.service.model import Check, Service
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.linux.process.terminate import kill_offspring
 
@@ -24,12 +25,18 @@ _SPARING_OPTION = re.compile(r"--exact|--ignore-ancestors|-[a-z]*[xA][a-z]*")
 _USER_OPTIONS = ("-u", "-U", "--euid", "--uid")
 
 
-def run_checks(service: Service) -> list[tuple[str, str, str]]:
+def status_checks(loader: Loader, svcname: str, checks: Sequence[Check]) -> list[tuple[str, str, str]]:
+    """Return the key `checks` of a status document. The checks of a service that is off are not run."""
+    target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
+    return [] if target_state.get("word") == "off" else run_checks(checks)
+
+
+def run_checks(checks: Sequence[Check]) -> list[tuple[str, str, str]]:
     """Run all checks at once; return for each its ID, the value of a `ProbeStatus`, and its output."""
-    timeout_s = 2 * max((check.timeout_s for check in service.checks), default=0.0) + 5.0
-    task_results = run_in_threads([partial(_run_check, check) for check in service.checks], timeout_s)
+    timeout_s = 2 * max((check.timeout_s for check in checks), default=0.0) + 5.0
+    task_results = run_in_threads([partial(_run_check, check) for check in checks], timeout_s)
     verdicts = (("unknown", task.problem) if task.problem else task.value for task in task_results)
-    return [(check.rid, status, detail) for check, (status, detail) in zip(service.checks, verdicts)]
+    return [(check.rid, status, detail) for check, (status, detail) in zip(checks, verdicts)]
 
 
 def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:

@@ -42,6 +42,9 @@ class ValidationResult(NamedTuple):
 class Loader:
     """Loads services of one root for one node."""
 
+    builder_class = ServiceBuilder
+    settings_section = "DEFAULT"  # the section that has `accept_differences`, `config_paths` and `node_paths`
+
     def __init__(
         self,
         root: Root,
@@ -56,6 +59,10 @@ class Loader:
         self.send = send_request
         self.write_log = write_log
         self._cache: dict[str, Any] = {}
+
+    def for_node(self, node: str) -> Loader:
+        """Return a loader that reads this node's files as another node would."""
+        return Loader(self.root, node)
 
     def with_sender(self, send_request: Optional[Send]) -> Loader:
         return self._copy_with(send_request, self.write_log, self._cache)
@@ -158,10 +165,13 @@ class Loader:
         if self.node not in (*builder.nodes, *builder.drpnodes):
             raise NotManagedHereError(f"service {svcname} not managed here")
         service = builder.build()
-        if self.node_configuration.environment == "PRD" and service.service_type != "PRD":
-            problem_text = f"service {svcname} type {service.service_type}"
-            raise NotAllowedHereError(f"{problem_text} is not allowed to run on this node (host mode PRD)")
+        self._require_environment(service)
         return service
+
+    def _require_environment(self, service: Service) -> None:
+        if self.node_configuration.environment == "PRD" and service.service_type != "PRD":
+            problem_text = f"service {service.name} type {service.service_type}"
+            raise NotAllowedHereError(f"{problem_text} is not allowed to run on this node (host mode PRD)")
 
     def validate(self, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
         """Validate a service's file as each of its nodes would read it; return errors and notices."""
@@ -264,7 +274,9 @@ class Loader:
 
         env = self.node_configuration.environment
         nodes = self.cluster_nodes
-        builder = ServiceBuilder(svcname, config_file, node, self.finder, make_context, is_conf, env, nodes)
+        builder = self.builder_class(
+            svcname, config_file, node, self.finder, make_context, is_conf, env, nodes
+        )
         environment = _ScriptVariables(svcname, builder.resources)
         return builder
 

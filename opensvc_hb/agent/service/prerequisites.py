@@ -21,11 +21,17 @@ from opensvc_hb.agent.service.presence import Presence, Provided
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.ownership import names_of
 
+UNSEEN_STORAGE_TYPE = "disk.unseen"  # storage that only an installed agent understands
+
 
 def provided_by(resources: Sequence[Resource]) -> Provided:
     disk_group = [resource for resource in resources if resource.group == "disk"]
     disks = [resource for resource in disk_group if resource.type_name != SCSIRESERV_TYPE]
-    file_systems = [resource.options for resource in resources if resource.group == "fs"]
+    file_systems = [
+        resource.options
+        for resource in resources
+        if resource.group == "fs" or resource.type_name == UNSEEN_STORAGE_TYPE
+    ]
     mount_points = [str(options["mnt"]) for options in file_systems if options.get("mnt")]
     for resource in resources:
         if not is_builtin(resource) and not resource.options.get("mnt"):
@@ -35,7 +41,7 @@ def provided_by(resources: Sequence[Resource]) -> Provided:
         directories=tuple(str(options["path"]) for options in file_systems if options.get("path")),
         has_volumes=bool(disks),
         has_own_disks=not all(map(is_builtin, disks)),
-        has_pool=any(disk.type_name == "disk.zpool" for disk in disks),
+        has_pool=any(disk.type_name in ("disk.zpool", UNSEEN_STORAGE_TYPE) for disk in disks),
     )
 
 
@@ -56,9 +62,11 @@ class Prerequisites:
     @functools.cached_property
     def provided(self) -> Provided:
         """What the service brings along; so do the services that are started on its node before it."""
+        _, at_sign, namespace = self._service.name.partition("@")
         services = [self._service]
         for service in services:  # the list grows during the loop
-            for name in set(service.defaults["hard_affinity"]) - {known.name for known in services}:
+            leaders = {name + at_sign + namespace for name in service.defaults["hard_affinity"]}
+            for name in leaders - {known.name for known in services}:
                 with contextlib.suppress(HbError):  # the daemon reports a relation that it cannot obey
                     services.append(self._loader.service(name))
         resources = []

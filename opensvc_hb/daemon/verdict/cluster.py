@@ -110,7 +110,25 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
     if state.phase is not Phase.RUNNING:
         cause = f"the daemon is {state.phase.value}, and takes nothing over now"
         findings.append(Finding("node-not-reporting", Severity.UNKNOWN, cause, subject=node, node=node))
+    for name in _unknown_accepted_names(state, evidence):
+        cause = (
+            f"accept_unprotected in hb.conf names {name}, which is no service: correct that, and then type"
+        )
+        findings.append(Finding("needs-repair", Severity.WARNING, cause, "hbmgr reload", "", name, node))
     return NodeReport(findings, services)
+
+
+def _unknown_accepted_names(state: NodeState, evidence: Evidence) -> list[str]:
+    """Return the names in `accept_unprotected` that no node has; none while a node has not reported."""
+    if not evidence.accepted or not set(state.peers).issubset(evidence.reports):
+        return []
+    names = set(evidence.accepted)
+    for name, service in state.config.services.items():
+        names -= {name, service.svcname}
+    for report in evidence.reports.values():
+        for name, reported in report.services.items():
+            names -= {name, reported.svcname}
+    return sorted(names)
 
 
 def _check_findings(

@@ -12,6 +12,7 @@ import contextlib
 import logging
 import queue
 import threading
+import time
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
@@ -28,6 +29,8 @@ from opensvc_hb.runner.client.api import STATUS_LIMIT_S, QueryFailed, StatusAnsw
 from opensvc_hb.runner.protocol.status_codec import decode_status, service_report
 
 STATUS_INTERVAL_S = 55.0
+RENEWAL_LIMIT_S = 5.0
+RENEWAL_POLL_S = 0.05
 
 # The type of `Runner.status`. Arguments: svcnames, a callback that gets each answer, a time limit in seconds.
 RequestStatus = Callable[[Sequence[str], Callable[[StatusAnswer], None], float], None]
@@ -105,6 +108,16 @@ class StatusCache:
 
     def probe_next(self, svcname: str, invalidate: bool = True) -> None:
         self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock(), invalidate))
+
+    def renew(self, svcnames: Sequence[str]) -> None:
+        """Evaluate these services again, and wait a few seconds for that. Runs in: any other thread."""
+        former = self._snapshot
+        deadline = boottime() + RENEWAL_LIMIT_S
+        for svcname in svcnames:
+            self.probe_next(svcname)
+        for svcname in svcnames:
+            while self._snapshot.get(svcname) is former.get(svcname) and boottime() < deadline:
+                time.sleep(RENEWAL_POLL_S)
 
     def action_ended(self, svcname: str) -> None:
         """Record that an action has ended, and check its service next."""

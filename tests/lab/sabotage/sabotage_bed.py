@@ -18,12 +18,13 @@ TIMEOUT_S = 4.0
 INTERVAL_S = 1
 DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/verdict.md
 ADDRESS = "10.103.0.100"
+CRASH = re.compile(r"\w(Error|Exception)\b|Traceback")
 CURL = "curl --noproxy '*' --silent --max-time 20"
 # These fixes need a registry, a package mirror, systemd or ssh, which the lab's nodes do not have.
 NOT_TYPED = re.compile(r" pull | install |^systemctl |^scp | syncnodes")
 
-NODE_SETUP = f"""
-mkdir -p /run/etc/upper /run/etc/work /srv/www /srv/bin
+OWN_FOLDERS = f"""
+mkdir -p /run/etc/upper /run/etc/work
 # The overlay hides what is mounted below /etc, so that is copied.
 for folder in /etc/docker /etc/containers; do
     if mountpoint -q $folder; then cp -a $folder /run/etc/upper; fi
@@ -34,6 +35,9 @@ mount --bind /run/tools /usr/local/sbin
 for name in hbmgr svcmgr svcmon; do
     program /usr/local/sbin/$name "exec {sys.executable} -m opensvc_hb.cli.$name"' "$@"'
 done
+"""
+NODE_SETUP = f"""
+mkdir -p /srv/www /srv/bin
 id opensvc-web || useradd --system opensvc-web
 printf '127.0.0.1 localhost\\n{ADDRESS} www\\n' >/etc/hosts
 sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf
@@ -122,17 +126,20 @@ def shell(node, line):
 class Bed:
     """A scene that runs."""
 
+    timeout_s = TIMEOUT_S
+    interval_s = INTERVAL_S
+
     def __init__(self, lab, scene, settings):
         self.lab = lab
         self.scene = scene
         lab.workdir.chmod(0o755)
-        intervals = f"status_interval = {INTERVAL_S}\nmonitor_interval = {5 * INTERVAL_S}\n"
-        lab.configure(TIMEOUT_S, more=intervals + settings)
+        intervals = f"status_interval = {self.interval_s}\nmonitor_interval = {5 * INTERVAL_S}\n"
+        lab.configure(self.timeout_s, more=intervals + settings)
         run_ip(lab.switch.machine, "addr add 10.103.0.200/24 dev br-eth3")
         for node in lab.nodes:
-            shell(node, NODE_SETUP + scene.setup).check()
+            self.prepare(node)
             if scene.has_db:
-                node.write("etc/opensvc/db.env", DB)
+                self.write_service(node, "db", DB)
         self._write_file()
         lab.start_daemons()
         for service in ("db", "web") if scene.has_db else ("web",):
@@ -147,8 +154,20 @@ class Bed:
         sections = "\n".join(part.sections for part in (self.scene, *ways))
         text = WEB.format(defaults=defaults, sections=sections).replace("$SHARED", str(self.lab.workdir))
         for node in self.lab.nodes:
-            node.write("etc/opensvc/.new", text)
-            (node.root / "etc/opensvc/.new").replace(node.root / "etc/opensvc/web.env")
+            self.write_service(node, "web", text)
+
+    def prepare(self, node):
+        shell(node, OWN_FOLDERS + NODE_SETUP + self.scene.setup).check()
+
+    def write_service(self, node, name, text, suffix=".env"):
+        node.write("etc/opensvc/.new", text)
+        (node.root / "etc/opensvc/.new").replace(node.root / f"etc/opensvc/{name}{suffix}")
+
+    def agent_outputs(self, node):
+        """Tell for each output of the agent that shows the verdict whether it is green."""
+        svcmon = node.run(["script", "-qec", "svcmon", "/dev/null"]).out
+        assert not CRASH.search(svcmon)
+        return {"svcmon": "\nhb: " not in svcmon}
 
     def spoil(self, *ways):
         for way in ways:
@@ -200,13 +219,12 @@ class Bed:
         for node in self.lab.nodes:
             status = node.hbmgr("status").out
             checkmk = node.run(["sh", str(TREE / "conf.d/examples/checkmk-local")]).out
-            svcmon = node.run(["script", "-qec", "svcmon", "/dev/null"]).out
-            assert not re.search(r"\w(Error|Exception)\b|Traceback", status + checkmk + svcmon)
+            assert not CRASH.search(status + checkmk)
             of_node = {
                 "status": status.startswith("all is well"),
                 "Checkmk": checkmk.startswith("0 "),
                 "health": " - OK: " in checkmk,  # Checkmk's line quotes it
-                "svcmon": "\nhb: " not in svcmon,
+                **self.agent_outputs(node),
                 **self.served_outputs(node),
             }
             green.update({f"{name} on {node.name}": is_green for name, is_green in of_node.items()})

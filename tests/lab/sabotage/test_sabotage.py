@@ -1,18 +1,22 @@
 """Whatever is spoilt: if any output of any node says that all is well, a power cut is survived.
 
 The ways of a scene share one cluster, because a way that every output reports needs no power cut.
-`SABOTAGE=PATTERN` tries only the ways whose names match.
+`SABOTAGE=PATTERN` tries only the ways whose names match. `AGENT=DIRECTORY` runs the scenes for a real agent.
 """
 
 import contextlib
 import os
 import re
+import time
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from agents.trees import REAL
 from docker_node import FOREVER, DockerNodes, write_image
 from power_strip import PowerStrip
-from sabotage_bed import DOCUMENTED_S, Bed, ClientLab, comes_true
+from sabotage_agents import AGENT_SCENES, AgentBed, AgentClientLab, shared_disk
+from sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true
 from sabotage_ways import SCENES
 
 from opensvc_hb.agent.config.keywords import Names, names_of
@@ -23,9 +27,16 @@ pytestmark = pytest.mark.lab
 
 
 @pytest.fixture(
-    params=[pytest.param(name, marks=[] if name == "short" else [pytest.mark.nightly]) for name in SCENES]
+    params=[
+        pytest.param(name, marks=[] if name == "short" else [pytest.mark.nightly])
+        for name in (AGENT_SCENES if REAL else SCENES)
+    ]
 )
 def bed(request, workdir, needs_root):
+    if REAL:
+        with shared_disk(workdir), AgentClientLab(workdir, Path(REAL)) as lab:
+            yield AgentBed(lab, AGENT_SCENES[request.param])
+        return
     scene = SCENES[request.param]
     settings = ""
     with contextlib.ExitStack() as after_nodes, ClientLab(workdir) as lab, contextlib.ExitStack() as stack:
@@ -44,6 +55,7 @@ def bed(request, workdir, needs_root):
 
 def try_way(bed, way):
     n1 = bed.lab.node("n1")
+    print(time.strftime("%X"), way.name)
     bed.spoil(way)
     comes_true(lambda: bed.findings(n1, way.says) and bed.pages_are(is_green=False))
     findings = bed.findings(n1, way.says)
@@ -69,6 +81,28 @@ def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
     # On a busy host a round may pass its time limit, and then `check` rightly is not green.
     assert comes_true(lambda: all(bed.outputs().values())), [it.hbmgr("check").out for it in bed.lab.nodes]
     assert bed.survives_power_cut(), bed.lab.report()
+
+
+@pytest.mark.nightly
+def test_error_that_only_a_round_finds_keeps_a_planned_move_away(workdir, needs_root):
+    """A missing user is one alarm. After its fix and a check, the node takes the service."""
+    sections = "[fs#1]\ntype = directory\npath = /srv/spool\nuser = opensvc-web\n[check#1]\ncheck = /bin/true"
+    scene = Scene(ways=(), sections=sections)
+    way = Way("no user", "fs#1.user", "sed -i /^opensvc-web:/d /etc/passwd /etc/shadow")
+    with AgentClientLab(workdir, Path(REAL)) if REAL else ClientLab(workdir) as lab:
+        bed = AgentBed(lab, scene) if REAL else Bed(lab, scene, "")
+        n1 = lab.node("n1")
+        bed.spoil(way)
+        assert comes_true(lambda: bed.findings(n1, "n2 cannot start it: fs#1.user"))
+        assert comes_true(lambda: n1.status()["verdict"]["text"].startswith("1 alarm;")), bed.findings(n1)
+        refused = n1.hbmgr("switch", "web")
+        assert refused.status != 0
+        assert "no user opensvc-web" in refused.out + refused.err
+        assert bed.is_served()
+        bed.repair(way, bed.findings(n1, way.says))
+        bed.wait_until_well("after the fix")
+        n1.hbmgr("switch", "web").check()
+        lab.wait_state("n2", "web", "STARTED")
 
 
 def test_each_keyword_that_names_something_has_a_way():

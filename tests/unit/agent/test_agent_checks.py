@@ -47,7 +47,7 @@ def write(site, text, defaults=""):
 def test_health_check_result_depends_only_on_exit_status(site, lines, status, detail):
     """A missing program is no failure, but an error of hbmgr check."""
     write(site, f"[check#a]\n{lines}\n")
-    ((rid, found, text),) = run_checks(site.loader.service("svc"))
+    ((rid, found, text),) = run_checks(site.loader.service("svc").checks)
     assert (rid, found) == ("check#a", status)
     assert detail in text
     (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.text]
@@ -61,7 +61,7 @@ def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, 
     (tmp_path / "child").write_text(f"echo $$ >>{tmp_path}/pids\nexec /bin/sleep 30\n")
     (tmp_path / "check").write_text(form.format(f"/bin/sh {tmp_path}/child") + "\nexit 0\n")
     write(site, f"[check#a]\ncheck = /bin/sh {tmp_path}/check\ntimeout = 0.7\n")
-    assert run_checks(site.loader.service("svc"))[0][1] == "down"
+    assert run_checks(site.loader.service("svc").checks)[0][1] == "down"
     children = [read_pid(int(pid)) for pid in (tmp_path / "pids").read_text().split()]
     assert not [child for child in children if child is not None and child.alive]
 
@@ -69,7 +69,7 @@ def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, 
 def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
     """The second call follows at once."""
     write(site, f"[check#a]\ncheck = test -e {tmp_path}/x || ! touch {tmp_path}/x\n")
-    assert run_checks(site.loader.service("svc"))[0][1] == "up"
+    assert run_checks(site.loader.service("svc").checks)[0][1] == "up"
 
 
 def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_service_is_off(site):

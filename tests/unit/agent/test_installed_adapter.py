@@ -15,11 +15,13 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.comparison import NodeComparison
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
 from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
 from opensvc_hb.agent.adapters.installed_services import IP_PROBE_S, AgentGone
 from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
 from opensvc_hb.agent.support.run_script import ScriptExit
@@ -298,16 +300,70 @@ def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, mo
     assert site.adapter.held("web").avail is Avail.DOWN
 
 
-def test_with_installed_agent_failback_works_and_health_checks_are_reported_as_unsupported(tmp_path):
-    """The daemon reads `failback` itself, and only the embedded agent runs checks."""
-    site = Site(tmp_path, "2.1")
-    text = "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\nfailback = 30\n[check#a]\ncheck = a\n"
-    (site.root.etc / "web.conf").write_text(text)
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_path, version):
+    """A wrong check is an error, and the probe after a start leaves the results as they are."""
+    site = Site(tmp_path, version)
+    checks = "[check#a]\ncheck = /bin/false\n[check#b]\ncheck = /bin/true\ntimeout = 99\n"
+    (site.root.etc / "web.conf").write_text(
+        f"[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\nfailback = 30\n{checks}"
+    )
+    site.link()
     found = site.adapter.declare()
-    assert [(each.failback_s, each.required_checks, each.obstacle) for each in found.services] == [
-        (30.0, (), "")
-    ]
-    assert "web.conf:6: check#a: only the embedded agent runs checks" in found.errors[0]
+    (service,) = found.services
+    assert (service.failback_s, service.required_checks, service.obstacle) == (30.0, ("check#a",), "")
+    assert found.errors == (f"{site.root.etc}/web.conf:8: check#b: timeout is at most 20",)
+    assert site.adapter.status("web")["checks"] == [("check#a", "down", "exit 1")]
+    assert site.adapter.examine("web", True).document["checks"] is None
+
+
+def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
+    """A script on the disk of the service's leader is not missing, also in a namespace."""
+    site = Site(tmp_path, "2.1")
+    text = "[DEFAULT]\nnodes = n1 n2\nhard_affinity = db\n[app#1]\nscript = /nowhere/run\n"
+    (site.root.etc / "web.conf").write_text(text)
+    assert site.adapter.status("web")["lacks"].startswith("app#1: script /nowhere/run does not exist")
+    folder = site.root.etc / "namespaces/test/svc"
+    folder.mkdir(parents=True)
+    (folder / "web.conf").write_text(text)
+    (folder / "db.conf").write_text(
+        "[DEFAULT]\nnodes = n1 n2\n[fs#1]\ntype = xfs\ndev = /dev/a\nmnt = /nowhere\n"
+    )
+    assert round_findings(site.adapter.loader(), "web@test") == []
+
+
+def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(tmp_path):
+    """A volume that this node lacks is an error."""
+    site = Site(tmp_path, "2.1")
+
+    def evaluate(argv, *_):
+        return CommandResult(argv, 0, "/dev/sdzz\n" if argv[1:3] == ["vol/web-data", "get"] else "", "")
+
+    adapter = InstalledAdapter(site.root, "n1", site.agent, run_query=evaluate)
+    (site.root.etc / "web.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[volume#1]\nname = {name}-data\n")
+    (finding,) = round_findings(adapter.loader(), "web")
+    assert finding.prevents
+    assert "vol/web-data cannot be used on this node" in finding.cause
+    (site.root.etc / "vol").mkdir()
+    (site.root.etc / "vol/web-data.conf").write_text(
+        f"[fs#1]\ntype = ext4\ndev = /dev/{{fqdn}}\nmnt = {tmp_path}/data\n"
+    )
+    (finding,) = round_findings(adapter.loader(), "web")
+    assert "volume#1/fs#1.dev: device /dev/sdzz does not exist" in finding.cause
+
+
+def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
+    """The difference is accepted in [env], where the agent allows any keyword."""
+    site = Site(tmp_path, "2.1")
+    script = tmp_path / "run"
+    script.write_text("one")
+    folder = site.root.etc / "namespaces/test/svc"
+    folder.mkdir(parents=True)
+    (folder / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n[app#1]\nscript = {script}\n")
+    comparison = NodeComparison(site.adapter.loader(), "web@test", (), b"key")
+    description = comparison.describe()
+    script.write_text("two")
+    assert comparison.compare("n2", description).warnings.endswith(f"= {script}  into [env]")
 
 
 def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):

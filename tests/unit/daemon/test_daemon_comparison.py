@@ -186,3 +186,19 @@ def test_document_keeps_the_form_that_other_releases_read():
     for sent in (document, {"request": "a"}):
         assert json.loads(json.dumps(encode_document(decode_document({**sent, "later": 1})))) == sent
     assert decode_document({**document, "results": []}) is None
+
+
+def test_start_errors_follow_the_own_check(pair):
+    """Only a change is announced, and what could not be checked is no error."""
+    n1, n2 = pair
+    changes = []
+    n2.comparisons._on_start_errors = changes.append
+    problem = {"subject": "fs#1.user", "cause": "/db.env:7: fs#1.user: no user", "fix": "useradd db"}
+    missing = {"db": "fs#1.user: no user: useradd db"}
+    for severity, expected in (("error", missing), ("error", missing), ("unknown", {})):
+        n2.problems = [{**problem, "severity": severity}]
+        n1.comparisons.refresh(lambda _reply: None)
+        exchange(n1, n2)
+        assert n2.comparisons.start_errors == expected
+        assert n1.comparisons.start_errors == {}
+    assert changes == [["db"], ["db"]]
