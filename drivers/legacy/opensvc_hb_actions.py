@@ -26,8 +26,10 @@ INSTEAD = {
     "type hbmgr off {0} to end it, or hbmgr hold {0} and name resources with --rid": "pg_freeze pg_kill",
     "for maintenance type hbmgr hold {0}, then start or stop with --rid": GROUP_ACTIONS,
 }
-PARTIAL_OPTIONS = ("rid", "subsets", "tags", "upto", "downto", "slave", "slaves")
+PARTIAL_OPTIONS = ("rid", "subsets", "tags", "upto", "downto")
 """Options that limit an action to some resources: that is maintenance."""
+IGNORING_SLAVES = "boot delete purge pg_freeze pg_kill resource_monitor toc".split()
+"""Actions that --slave does not limit to the agents inside containers."""
 
 
 def meaning_of(action, options):
@@ -37,7 +39,9 @@ def meaning_of(action, options):
     if action == "pg_remove" and options.get("force"):  # this kills the processes first
         return meaning_of("pg_kill", {})
     meaning = _find(MEANINGS, action)
-    if meaning != MONITOR and any(options.get(name) for name in PARTIAL_OPTIONS):
+    if meaning not in (MONITOR, WHEN_IDLE) and any(options.get(name) for name in PARTIAL_OPTIONS):
+        return AGENT, ""
+    if (options.get("slave") or options.get("slaves")) and action not in IGNORING_SLAVES:
         return AGENT, ""
     # With --dry-run the agents skip only the actions on resources: they still delete a file or kill a group.
     if options.get("dry_run") and (meaning == ORDER or action in GROUP_ACTIONS.split() + ["provision"]):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import queue
 import threading
 import time
@@ -81,6 +82,7 @@ class StatusCache:
         self._schedule = StatusSchedule(self.interval_s, self.parallel, BATCH_MAX, self.watch_interval_s)
         self._name_by_svcname: Mapping[str, str] = {}
         self._probe_errors: dict[str, str] = {}  # why a service could not be evaluated, by svcname
+        self._invalidated_at: dict[str, float] = {}  # when a change was reported, until the next answer
         self._statuses: dict[str, _CachedStatus] = {}
         # The copy of the documents that other threads read. It is replaced once for each batch of answers,
         # before the event loop gets their reports.
@@ -107,7 +109,12 @@ class StatusCache:
         self._tasks.put(lambda: self._schedule.set_watched(watched_names, self.clock()))
 
     def probe_next(self, svcname: str, invalidate: bool = True) -> None:
-        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock(), invalidate))
+        self._tasks.put(lambda: self._probe_next(svcname, invalidate))
+
+    def _probe_next(self, svcname: str, invalidate: bool) -> None:
+        if invalidate:
+            self._invalidated_at[svcname] = self.clock()
+        self._schedule.probe_next(svcname, self.clock(), invalidate)
 
     def renew(self, svcnames: Sequence[str]) -> None:
         """Evaluate these services again, and wait a few seconds for that. Runs in: any other thread."""
@@ -190,6 +197,9 @@ class StatusCache:
             self._update_common_error()
             self._pending_reports.append(ResourcesReported(name, Avail.UNKNOWN))
             return
+        if began_at - answer.age_s < self._invalidated_at.pop(answer.svcname, -math.inf):
+            # The runner has answered with the status of an action that ended before the change.
+            self._schedule.probe_next(answer.svcname, self.clock())
         if self._probe_errors.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)

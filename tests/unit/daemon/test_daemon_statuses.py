@@ -398,3 +398,15 @@ def test_status_thread_wakes_by_itself_when_probe_is_due():
         assert time.monotonic() - began >= 0.15
     finally:
         statuses.close()
+
+
+def test_status_from_before_a_reported_change_is_followed_by_a_new_one(bench):
+    """Otherwise a stop by hand, soon after an action, would have no alarm until the next interval."""
+    bench.statuses.set_services(services("svc1"))
+    bench.next_question("svc1")(evaluated("svc1", UP))
+    bench.next_report()
+    bench.statuses.probe_next("svc1")
+    bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
+    bench.next_report()
+    bench.next_question("svc1")(evaluated("svc1", DOWN))
+    assert bench.next_report() == ("hb-svc1", Avail.DOWN)

@@ -384,6 +384,8 @@ HERE = os.uname().nodename.lower()
         ("STOPPED STARTED", "web provision rid=app#1", "refused"),
         ("DOWN", "web start rid=app#1", "refused"),
         ("STARTED", "web stop rid=app#1 stopapp", "refused"),
+        ("STARTED", "web delete slaves", "refused"),
+        ("STARTED", "web boot rid=app#1", ""),
         ("STARTED", "web delete dry_run", "refused"),
         ("STARTED", "web pg_remove force", "refused"),
         ("STOPPED STARTED", "web restart rid=app#1", "agent, changed, refused"),
