@@ -23,7 +23,7 @@
 %global _docdir_fmt %%{NAME}
 
 Name: opensvc-hb
-Version: 0.3.0
+Version: 0.4.0
 Release: 1.el%{rhel}
 Summary: High availability for OpenSVC services on two nodes
 License: GPL-2.0-or-later
@@ -183,6 +183,10 @@ if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
     hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent does not show the heartbeat" >&2
 fi
 
+%posttrans
+# A page that is served would go on with the old program. The script after a removal is the old package's, and may lack this.
+[ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb-web.service || :
+
 %triggerin -- opensvc
 hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent does not show the heartbeat" >&2
 
@@ -197,7 +201,7 @@ if [ -d /run/systemd/system ]; then
         echo "opensvc-hb is not removed: this node could not hand over its services (hbmgr status)" >&2
         exit 1
     fi
-    systemctl disable --now opensvc-hb.service >/dev/null 2>&1 || :
+    systemctl disable --now opensvc-hb.service opensvc-hb-web.service >/dev/null 2>&1 || :
 fi
 if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
     hbmgr agent remove >/dev/null || echo "opensvc-hb: its driver is still in the OpenSVC agent" >&2

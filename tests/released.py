@@ -13,9 +13,11 @@ TOP = Path(__file__).resolve().parent.parent
 COMMIT = "52cce49f61898d289f5d6110901b13a380887477"
 LATER = "7873d9f8"
 """A later one, whose clusters have two nodes."""
-LAST = "66a4db5f"
+PREVIOUS = "66a4db5f"
+"""The last one that reports no version to its peers, and has no `hbmgr install`."""
+LAST = "916c2b40"
 """The newest one, from which most clusters are upgraded."""
-RELEASES = (COMMIT, LATER, "4b3c2f24", LAST)
+RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, LAST)
 """What each of them promised holds."""
 OLDEST_AND_NEWEST = (COMMIT[:7], LAST)
 INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}
@@ -24,6 +26,11 @@ INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}
 
 class NoHistory(Exception):
     """Git cannot give the release: a shallow clone, or no clone at all."""
+
+
+def shown_version(commit: str) -> str:
+    """Return how today's `hbmgr status` names the version of a node that runs a release."""
+    return "0.3.0" if commit == LAST else "0.2.0 or older"
 
 
 def unpack(folder: Path, commit: str = COMMIT) -> Path:

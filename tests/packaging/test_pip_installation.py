@@ -71,7 +71,7 @@ def test_install_can_be_repeated_and_uninstall_leaves_only_the_settings(pip_hbmg
     assert pip_hbmgr("uninstall").stdout == "nothing to do\n"
 
 
-@pytest.mark.parametrize("commit", released.RELEASES)
+@pytest.mark.parametrize("commit", released.RELEASES[: released.RELEASES.index(released.PREVIOUS) + 1])
 def test_install_renews_units_that_were_copied_by_hand(pip_hbmgr, top, source_of, commit):
     """No unit of a release counts as changed by the administrator, and an obsolete one is removed."""
     copy_units_by_hand(top, source_of(commit))

@@ -1,4 +1,4 @@
-"""Two nodes run the last release from pip, under systemd: pip and `hbmgr install` upgrade them."""
+"""Two nodes run a release from pip, under systemd: pip and `hbmgr install` upgrade them."""
 
 from __future__ import annotations
 
@@ -24,18 +24,20 @@ STATES = f"{HBMGR} status | grep ^web | tr -s ' '"
 DAEMON_PID = "systemctl show --value --property MainPID opensvc-hb"
 
 
-@pytest.fixture
-def systems(workdir, needs_root, source_of):
-    """Two systems with the last release, installed as its own page said; today's wheel lies ready."""
+@pytest.fixture(params=[released.PREVIOUS, released.LAST])
+def systems(workdir, needs_root, source_of, request):
+    """Two systems with a release, installed as its own page said; today's wheel lies ready."""
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {NEEDS}")
     subprocess.run([released.TOP / "packaging/copy-tree", workdir / "today"], check=True)
-    released.unpack(workdir / "release", released.LAST)
+    released.unpack(workdir / "release", request.param)
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
     for name in ("release", "today"):
         subprocess.run([*build, "--wheel-dir", first.root / name, workdir / name], check=True)
-    page = (source_of(released.LAST) / "docs/install.md").read_text()
+    page = (source_of(request.param) / "docs/install.md").read_text()
     by_hand = page.partition("pip install '.[fencing]'\n")[2].partition("systemctl daemon-reload")[0]
+    if request.param == released.LAST:
+        by_hand = by_hand.partition("\n")[0]  # hbmgr install
     for name, text in {
         "by-hand": by_hand,
         "etc/opensvc/hb/nodes": "n1\nn2\n",

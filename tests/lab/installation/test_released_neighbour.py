@@ -74,6 +74,7 @@ def frozen_idle(node):
         pytest.param(FIRST, "n1", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(LAST, "n1", "native", marks=pytest.mark.nightly),
+        pytest.param(released.PREVIOUS, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n1", "both", marks=pytest.mark.nightly),
     ],
 )
@@ -92,10 +93,13 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link is up, both ways")
     assert all("'state': 'STARTED'" in answer for answer in ask_as_the_page_says(lab))
     today = lab.peer_of(old)
-    note = f"the versions differ: {today.name} runs {__version__}, {old} runs 0.2.0 or older"
+    note = (
+        f"the versions differ: {today.name} runs {__version__}, {old} runs {released.shown_version(release)}"
+    )
     lab.wait(lambda: any(text.startswith(note) for text in today.status()["notes"]), note)
-    refused = today.hbmgr("drill", "web", "--yes")
-    assert (refused.status, f"{old} runs 0.2.0 or older" in refused.err) == (5, True), refused
+    if release != LAST:
+        refused = today.hbmgr("drill", "web", "--yes")
+        assert (refused.status, f"{old} runs 0.2.0 or older" in refused.err) == (5, True), refused
     n1.hbmgr("switch", "web").check()
     lab.wait_state("n2", "web", "STARTED")
     n2.hbmgr("switch", "web").check()
@@ -134,6 +138,7 @@ def test_guardian_process_of_previous_release_kills_unstoppable_services_when_no
         (LAST, signal.SIGKILL),
         pytest.param(FIRST, signal.SIGTERM, marks=pytest.mark.nightly),
         pytest.param(FIRST, signal.SIGKILL, marks=pytest.mark.nightly),
+        pytest.param(released.PREVIOUS, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(LAST, signal.SIGTERM, marks=pytest.mark.nightly),
     ],
 )
@@ -158,7 +163,8 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
 
     released.install(released.TOP, lab.workdir / "n1-installed")
     page = " ".join(n1.hbmgr("status").out.split())
-    assert "the daemon runs an older version" in page
+    running = released.shown_version(release) if release == LAST else "an older version"
+    assert f"the daemon runs {running}" in page
     assert "all is well" not in page
     refused = n1.hbmgr("switch", "web")
     assert (refused.status, "nothing was stopped" in refused.err) == (5, True), refused

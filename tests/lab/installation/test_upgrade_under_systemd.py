@@ -41,15 +41,22 @@ WantedBy=multi-user.target
 """
 """As agent 2.1 has it: it waits for the target that waits for it."""
 STATES = "hbmgr status | grep ^web"
+PAGE_PID = "systemctl show --value --property MainPID opensvc-hb-web"
 SYNC = "systemctl start opensvc-hb-sync; journalctl --quiet --output cat --unit opensvc-hb-sync"
 
 
 @pytest.fixture(params=released.OLDEST_AND_NEWEST)
-def pair(workdir, needs_root, source_of, request):
+def release(request):
+    """The commit that the nodes are upgraded from."""
+    return request.param
+
+
+@pytest.fixture
+def pair(workdir, needs_root, source_of, release):
     """A release on both nodes, and a service; today's packages lie ready."""
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
-    for name, tree in (("release", source_of(request.param)), ("today", released.TOP)):
+    for name, tree in (("release", source_of(release)), ("today", released.TOP)):
         subprocess.run([tree / "packaging/build-deb", first.root / name], check=True)
     first.run("rm --force /release/*-openha_* && dpkg --install /release/*.deb")
     etc = first.root / "etc/opensvc"
@@ -81,7 +88,7 @@ def must_live_apart(n1, n2):
 
 
 @pytest.mark.timeout(900)  # two builds and four runs of apt
-def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair):
+def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair, release):
     """The service stays the process that it is, on n1, until its packages are removed: then n2 has it.
 
     Between the upgrade and the removal the service is switched, and taken over after a power cut.
@@ -94,6 +101,9 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     n1.wait(STATES, "STARTED       STOPPED")
     process = n1.run("cat /run/web.pid")
     assert __version__ not in n1.run("hbmgr --version")
+    if release == released.LAST:  # the first release has no page
+        n1.run("systemctl start opensvc-hb-web")
+    old_page = n1.run(PAGE_PID)
 
     for node in (n1, n2):
         node.run(UPGRADE, APT_LIMIT_S)
@@ -103,7 +113,11 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
             each.wait(STATES, "STARTED       STOPPED")
         assert n1.run("/srv/web status && cat /run/web.pid") == process
         if node is n1:
-            n1.wait("hbmgr status", f"the versions differ: n1 runs {__version__}, n2 runs 0.2.0 or older")
+            versions = f"n1 runs {__version__}, n2 runs {released.shown_version(release)}"
+            n1.wait("hbmgr status", f"the versions differ: {versions}")
+    if release == released.LAST:
+        assert n1.run(PAGE_PID) not in (old_page, "0\n"), "the page's server must run the new program"
+    assert n2.run(PAGE_PID) == "0\n", "an upgrade starts no page that was off"
     n1.wait("hbmgr status | grep -q 'versions differ' || echo same", "same")
     assert "STOPPED -> STARTING" not in n2.run("hbmgr events web --all")
     must_live_apart(n1, n2)
@@ -125,6 +139,7 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     n2.wait(STATES, "STARTED")
     n2.run("/srv/web status")
     assert n1.status("test -e /run/web.pid && echo runs") == ""
+    assert n1.run(PAGE_PID) == "0\n"
 
 
 def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):

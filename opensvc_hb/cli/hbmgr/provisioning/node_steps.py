@@ -145,8 +145,8 @@ def ssh_client(host: str) -> Client:
             raise SetupRefused(f"{host}: {error}") from error
         json_lines = [line for line in ssh_result.stdout.splitlines() if line.startswith("{")]
         if ssh_result.status == 0 and json_lines:
-            # The steps about services have changed in 0.3.0, which is the first to answer with its version.
-            if req["do"].startswith("service ") and '"version": ' not in json_lines[-1]:
+            # The steps about services change with each release, and an older one would skip parts of them.
+            if req["do"].startswith("service ") and f'"version": "{__version__}"' not in json_lines[-1]:
                 _require_same_version(host)
                 raise SetupRefused(f"{host} has an older release of opensvc-hb: upgrade it first")
             return parse_reply(host, str(req["do"]), json_lines[-1])
