@@ -85,18 +85,24 @@ nav:
       - svc.env.5.md
       - cluster-files.md
       - hb.conf.5.md
+      - application-types.md
       - containers.md
       - storage.md
+      - data.md
+      - ownership.md
       - resource-monitor.md
       - placement-rules.md
       - relations.md
       - states.md
       - alarms.md
+      - findings.md
+      - node-checks.md
       - outputs.md
       - rules.md
       - lease-cases.md
       - fence-devices.md
       - release-proof.md
+      - agent-commands.md
       - openha.md
       - openha.1.md
       - openha-import.md
@@ -110,4 +116,5 @@ nav:
       - CHANGELOG.md
       - ARCHITECTURE.md
       - CONTRIBUTING.md
+      - drivers.md
       - simulator.md

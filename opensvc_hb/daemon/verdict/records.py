@@ -16,7 +16,7 @@ from opensvc_hb.node.status_types import FindingStatus
 class Finding:
     """One thing that is wrong, unknown or chosen."""
 
-    id: str  # the kind: an alarm's ID, or one that docs/verdict.md lists
+    id: str  # the kind: an alarm's ID, or one that docs/findings.md lists
     severity: Severity
     cause: str
     fix: str = ""  # the command to type on `node`

@@ -16,7 +16,7 @@ from switch import run_ip
 
 TIMEOUT_S = 4.0
 INTERVAL_S = 1
-DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/verdict.md
+DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/findings.md
 ADDRESS = "10.103.0.100"
 CRASH = re.compile(r"\w(Error|Exception)\b|Traceback")
 CURL = "curl --noproxy '*' --silent --max-time 20"
