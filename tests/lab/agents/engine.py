@@ -1,6 +1,6 @@
 """What the stand-ins for OpenSVC agents have in common: a service's file, its address and its launcher, flags.
 
-Written from what the agents were seen to do. It knows `[ip#N]` with ipname, ipdev and netmask, and `[app#N]`
+Written from what the agents were seen to do. It knows `[ip#N]` with ipname, ipdev and netmask, `[fs#N]`, and `[app#N]`
 with script: enough for a service that a heartbeat can move. Runs on Python 2.7 and 3, copied into the agent's
 tree.
 """
@@ -86,6 +86,22 @@ class Address(Resource):
         return run(["ip", "addr", "del", self.name + "/24", "dev", self.device])[0]
 
 
+class FileSystem(Resource):
+    def __init__(self, rid, values):
+        self.rid = rid
+        self.device = values["dev"]
+        self.label = values["mnt"]
+
+    def is_up(self):
+        return os.path.ismount(self.label)
+
+    def start(self):
+        return run(["mount", self.device, self.label])[0]
+
+    def stop(self):
+        return run(["umount", self.label])[0]
+
+
 class Launcher(Resource):
     def __init__(self, rid, values):
         self.rid, self.script = rid, values["script"]
@@ -106,13 +122,13 @@ class Launcher(Resource):
         return self.call("stop")
 
 
-KINDS = {"ip": Address, "app": Launcher}
+KINDS = {"ip": Address, "fs": FileSystem, "app": Launcher}
 
 
 def resources_of(config):
-    """Return the address first, then the launcher."""
+    """Return the launcher last."""
     found = [(name, values) for name, values in sorted(config.items()) if name.split("#")[0] in KINDS]
-    found.sort(key=lambda pair: not pair[0].startswith("ip"))
+    found.sort(key=lambda pair: pair[0].startswith("app"))
     return [KINDS[name.split("#")[0]](name, values) for name, values in found]
 
 

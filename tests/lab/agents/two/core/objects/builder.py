@@ -21,7 +21,7 @@ def add_resource(service, group, section):
 
 
 def add_resources(service):
-    for group in ("ip", "app"):
+    for group in ("ip", "fs", "app"):
         for section in sorted(service.cd):
             if section.partition("#")[0] == group:
                 add_resource(service, group, section)

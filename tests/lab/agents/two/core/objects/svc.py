@@ -57,7 +57,7 @@ class Svc(BaseSvc):
         lock = engine.take_lock(f"{self.var_d}/lock.generic", float(self.options.get("waitlock", 60)))
         if lock is None:
             return 1
-        resources = [*self.get_resources("ip"), *self.get_resources("app")]
+        resources = [*self.get_resources("ip"), *self.get_resources("fs"), *self.get_resources("app")]
         wanted = [one for one in resources if self.options.get("rid") in (None, one.rid)]
         try:
             return engine.act(wanted, verb, lambda rid, text: self.log.info("%s %s", rid, text))
@@ -99,7 +99,7 @@ class Svc(BaseSvc):
         if not self.options.get("refresh") and os.path.exists(picture):
             with open(picture) as file:
                 return json.load(file)
-        own = [*self.get_resources("ip"), *self.get_resources("app")]
+        own = [*self.get_resources("ip"), *self.get_resources("fs"), *self.get_resources("app")]
         found = engine.statuses_of(own)
         resources = {one.rid: {"status": found[one.rid], "label": one.label} for one in own}
         for group in DEFAULT_STATUS_GROUPS[2:]:
