@@ -1,6 +1,6 @@
 """The components of a running daemon, other than its event loop.
 
-A new component is created in a `_create_` method, started in `start`, given a changed configuration in
+A new component is created in a method of its own, started in `start`, given a changed configuration in
 `_on_config_changed` if it depends on that, and shut down in `close`. Its problems are collected in
 `_collect_problems`.
 

@@ -143,7 +143,8 @@ class ActionExecutor:
     def _refusal(self, action: str, verb: str, groups: Sequence[str]) -> str:
         """Return how an action would take the data from a running application; "" if it would not."""
         is_whole = self.options.selects_all and groups == STOP_ORDER
-        if not self._was_started() or (verb == STOP and (is_whole or self.options.force)):
+        may_stop = is_whole or self.options.force or self.options.is_removal
+        if (verb == STOP and may_stop) or not self._was_started():
             return ""
         resources: list[ServiceResource] = []
         for group in self._groups(groups):

@@ -69,6 +69,7 @@ class Options:
     stop_within_s: float = math.inf  # time for programs to exit, if shorter than `stop_timeout`
     ignore_frozen: bool = False  # act even if the service is frozen, for a stop that safety requires
     by_hand: bool = False  # a manual action: no daemon enforces `start_timeout` or `stop_timeout`
+    is_removal: bool = False  # the file no longer has these resources, so no application stands on them
 
     @property
     def selects_all(self) -> bool:

@@ -138,7 +138,7 @@ class _InspectionBuilder(ServiceBuilder):
         return member._replace(standby=member.standby or self._is_set(section, "standby"))
 
     def _is_set(self, section: str, switch: str) -> bool:
-        """Tell whether a switch holds here, by its own value or by the nodes in `SWITCH_on`."""
+        """Tell whether a switch holds here, by its own value or by its list of nodes, as in `disable_on`."""
         nodes = value_of(self.config, section, f"{switch}_on").lower().split()
         return value_of(self.config, section, switch).lower() not in FALSE_WORDS or self._lists_node(nodes)
 

@@ -2,7 +2,7 @@
 
 `status_document` is the shape of `print status --format json`, of the daemon's kept results and of what
 `svcmon` reads; `json_status_document` that of `json status`. The keys are those of the agents, but for
-`svc_info` (type, mode, nodes that svcmon prints) and `unknown` (resources that could not tell). Pure.
+`service` (type, mode, nodes that svcmon prints) and `unknown` (resources that could not tell). Pure.
 """
 
 from __future__ import annotations

@@ -11,12 +11,12 @@ so.
 from __future__ import annotations
 
 from functools import partial
-from typing import Callable, Mapping, Optional
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.service.early_processes import hidden_files_error
+from opensvc_hb.agent.service.early_processes import DATA_GROUPS, hidden_files_error, partial_stop_error
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
@@ -55,7 +55,11 @@ def apply_changes(
     after = _active_members(service)
     kept_rids = [rid for rid in before if rid in after]
     redo_rids = [rid for rid in kept_rids if _identity(before[rid]) != _identity(after[rid])]
+    stop_rids = (*(rid for rid in before if rid not in after), *redo_rids)
+    start_rids = (*(rid for rid in after if rid not in before), *redo_rids)
     refusal = hidden_files_error(tuple(after.values()), started_service)
+    if not refusal and any(after[rid].group in DATA_GROUPS for rid in start_rids):
+        refusal = _replacement_error([before[rid] for rid in stop_rids], started_service)
     if refusal:
         log.error(refusal)
         return 1
@@ -68,8 +72,6 @@ def apply_changes(
             command = f"svcmgr -s {service.name} syncnodes --force --rid {rid}"
             log.error(f"{change}: nothing was done; to have it stopped and started again: {command}")
             return 1
-    stop_rids = (*(rid for rid in before if rid not in after), *redo_rids)
-    start_rids = (*(rid for rid in after if rid not in before), *redo_rids)
     if stop_rids and not _act_on(loader, started_service, STOP, stop_rids, options.dry_run, progress):
         return 1
     if start_rids and not _act_on(loader, service, START, start_rids, options.dry_run, progress):
@@ -80,6 +82,16 @@ def apply_changes(
     if not options.dry_run:
         saved_config.save_config(loader.root, service.name, service.path)
     return None
+
+
+def _replacement_error(stopped: Sequence[ServiceResource], service: Service) -> str:
+    """Return why this storage cannot be replaced by another while the service runs; "" if it can."""
+    if not partial_stop_error(stopped, service):
+        return ""
+    return (
+        "storage cannot be replaced under a running application: nothing was done; "
+        f"type svcmgr -s {service.name} restart, and then this command again"
+    )
 
 
 def _is_named(member: ServiceResource, options: Options) -> bool:
@@ -97,7 +109,7 @@ def _act_on(
     """Stop or start some resources of a started service; tell whether that has succeeded."""
     log = loader.log(service.name)
     log.info(f"its file has changed since its start: {verb} {', '.join(rids)}")
-    options = Options(cluster=True, by_hand=True, dry_run=dry_run, rids=rids)
+    options = Options(cluster=True, by_hand=True, dry_run=dry_run, rids=rids, is_removal=verb == STOP)
     is_service_started = partial(is_started, loader.root, service.name)
     if run_action(loader, service, verb, options, progress, may_begin=is_service_started) != 0:
         log.error(f"'{verb}' of {', '.join(rids)} failed: the file is not sent before that is fixed")

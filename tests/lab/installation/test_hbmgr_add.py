@@ -6,7 +6,7 @@ import json
 
 import pytest
 from docker_node import DockerNodes, write_image
-from test_two_nodes_steps import DATA, ON_DISK, TIMEOUT_S, readers
+from test_two_nodes_steps import BEATS, DATA, SET_UP, readers
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -25,7 +25,7 @@ def containers(readers):
             store = 's,^graphroot.*,graphroot = "/etc/containers/storage",'  # the same path on both
             node.run(["sed", "--in-place", store, "/etc/containers/storage.conf"]).check()
             readers.type(node, f"podman import --change 'CMD /bin/work' {image} shop:1")
-        readers.type(readers.nodes[0], f"{ON_DISK} --timeout {TIMEOUT_S}")
+        readers.type(readers.nodes[0], f"{SET_UP} --disk {BEATS} --timeout 2")
         for node in readers.nodes:
             node.start_daemon()
         yield groups

@@ -32,7 +32,7 @@ NODE = {
     "rotate.service": {"Requires": "spool.service"},
     **{f"{name}.service": {} for name in ("redis", "spool", "collector", "chrony-wait", "docker", "queue")},
 }
-HEARTBEAT = SimpleNamespace(group="hb", options={}, holds=tuple, belongings=None)
+HEARTBEAT = SimpleNamespace(group="hb", type_name="hb.openha", options={}, holds=tuple, belongings=None)
 
 
 def runs(line, more=""):

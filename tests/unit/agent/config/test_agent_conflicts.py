@@ -110,15 +110,13 @@ def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
 
 
 def test_image_file_on_file_system_that_is_mounted_later_is_an_error(site):
-    """A loop device comes before every file system, an image before those that sort behind it."""
+    """A loop device comes before every file system. An image is mounted after the one that holds it."""
     text = BASE + "[loop#1]\nfile = /srv/web/image\n" + fs(1, "/srv/web")
     assert complaints(site, text)[0] == [
         "svc.env:5: loop#1.file: '/srv/web/image' lies on /srv/web, which fs#1 mounts after loop#1 needs it"
     ]
     image = BASE + fs(1, "/aaa", "/srv/web/image", "ext4") + fs(2, "/srv/web")
-    assert complaints(site, image)[0] == [
-        "svc.env:6: fs#1.dev: '/srv/web/image' lies on /srv/web, which fs#2 mounts after fs#1 needs it"
-    ]
+    assert complaints(site, image) == ([], [])
     assert complaints(site, image.replace("/aaa", "/srv/web/inner")) == ([], [])
 
 

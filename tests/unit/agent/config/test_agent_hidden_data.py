@@ -117,3 +117,14 @@ def test_open_files_below_new_mount_point_do_not_prevent_takeover(data, tmp_path
     site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
     started_flag.clear_started(site.root, "svc")
     assert not is_refused(site, "on")
+
+
+@pytest.mark.parametrize("rid", ["fs#1", "fs#2"])
+def test_changed_file_does_not_replace_storage_under_running_application(tmp_path, rid):
+    """Between the stop and the start the application would write to the node's own disk."""
+    mounted = MOUNTED.format(mnt=tmp_path / "data")
+    site = running(tmp_path, mounted, mounted.replace("nowhere", "elsewhere").replace("fs#1", rid))
+    service = site.loader.service("svc")
+    assert run_action(site.loader, service, "start", Options(rids=("container#1",))) == 0
+    assert apply_changes(site.loader, service, Options(), lambda _what: True) == 1
+    assert "storage cannot be replaced under a running application" in site.log[-1]
