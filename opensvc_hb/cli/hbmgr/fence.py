@@ -1,6 +1,6 @@
 """`hbmgr fence`: which fence agents can power a node off, their options, and whether they work.
 
-Answers from this machine and hb.conf; no daemon is needed.
+Answers from this machine and hb.conf; a daemon is needed only to verify that `--off` has hit the right node.
 """
 
 from __future__ import annotations
@@ -191,7 +191,7 @@ def _power_off(
     """Power a node off, and record whether that proved that its fence devices work."""
     power_off_at = boottime()
     last_heard_at_s = read_heard_at()
-    was_on = was_on or (last_heard_at_s is not None and power_off_at - last_heard_at_s < HEARD_WITHIN_S)
+    was_heard = last_heard_at_s is not None and power_off_at - last_heard_at_s < HEARD_WITHIN_S
     power_state = perform("off", devices)
     power_off_s = boottime() - power_off_at
     if not power_state.is_off:
@@ -202,15 +202,28 @@ def _power_off(
     if is_still_heard(read_heard_at):
         fence_log.record_failure(devices, power_state)
         return power_state
-    if not was_on:
+    if not was_on and not was_heard:
         already_off_note = "it was off before, so that says nothing of the device"
         return replace(power_state, detail=f"{power_state.detail}; {already_off_note}")
-    fence_log.record_success(devices, power_state, power_off_s)
-    return replace(power_state, detail=f"{power_state.detail}, after {power_off_s:.1f} s")
+    detail = f"{power_state.detail}, after {power_off_s:.1f} s"
+    # A device with another machine's address also reports "on" and then "off". Only the beats tell.
+    if was_heard and _is_known_silent(read_heard_at()):
+        fence_log.record_success(devices, power_state, power_off_s)
+    else:
+        detail += (
+            "; not verified, and not recorded: no daemon here has heard its heartbeats end, so another "
+            "machine may be off; test again while the daemons of both nodes run"
+        )
+    return replace(power_state, detail=detail)
+
+
+def _is_known_silent(heard_at: Optional[float]) -> bool:
+    """Tell whether the daemon has answered, and the node's next beat is overdue."""
+    return heard_at is not None and boottime() - heard_at > HEARD_WITHIN_S / 2
 
 
 def last_heard_at(root: Root, node: str) -> Optional[float]:
-    """Return when this node's daemon last heard a peer, in seconds since boot; None for never."""
+    """Return when our daemon last heard a peer, in seconds since boot; None for never, or for no answer."""
     status: NodeStatus = ask_daemon(root, {"request": "status"}).get("status", {})
     beat_age_s = status["peers"][node]["last_beat_age_s"] if node in status.get("peers", ()) else None
     return None if beat_age_s is None else boottime() - beat_age_s

@@ -157,7 +157,7 @@ def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     assert "never tried with --off" in n1.hbmgr("check", "--all").out
     assert "says that it is off, after" in n1.hbmgr("fence", "test", "n2", "--off").check().out
     assert strip.switched_off == ["n2"]
-    assert "never tried" not in n1.hbmgr("check", "--all").out
+    assert "never tried with --off" in n1.hbmgr("check", "--all").out, "no daemon has verified it"
 
 
 def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
