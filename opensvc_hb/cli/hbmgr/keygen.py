@@ -10,6 +10,7 @@ from opensvc_hb.cli.hbmgr.asking import print_result, query_status
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.node.key_rotation import rotation_refusal
 from opensvc_hb.node.paths import Root
 
 
@@ -42,30 +43,14 @@ def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _refuse_if_node_lags(root: Root, path: Path, keyring: keys.Keyring) -> None:
     """Refuse a step of a rotation if a node is known to have missed the previous one."""
-    # A node that missed a step could no longer exchange heartbeats with the others. Each node lists its keys
-    # in its heartbeats; an older release reveals only the key that it encrypts with.
     try:
         status = query_status(root)
     except DaemonDown:
         return  # no daemon runs, so no heartbeat uses the key now
-    if status["key_ids"] != list(keyring.key_ids):
-        raise KeyRefused(f"the daemon of {status['node']} does not use {path} yet: hbmgr reload, then again")
-    for name, peer in status["peers"].items():
-        if peer["liveness"] != "alive":
-            raise KeyRefused(
-                f"{name} is {peer['liveness']}: it would miss this step, and not be understood when it is "
-                "back: wait for it; or --force, and copy the key there before its daemon starts"
-            )
-    peer_key_ids = {name: peer.get("opens_key_ids") for name, peer in status["peers"].items()}
-    late = {name for name, key_ids in peer_key_ids.items() if key_ids not in (None, list(keyring.key_ids))}
-    if keyring.rotation is keys.RotationStage.NEW_SEALS:
-        links = [link for link in status["links"] if peer_key_ids.get(link["node"]) is None]
-        late |= {link["node"] for link in links if link["key_id"] not in (None, keyring.sealing_key.id)}
-    if late:
-        raise KeyRefused(
-            f"{', '.join(sorted(late))} has not taken the last step: copy {path} there, hbmgr reload there, "
-            "then again; after --force the nodes would not understand each other"
-        )
+    new_sealing_id = keyring.sealing_key.id if keyring.rotation is keys.RotationStage.NEW_SEALS else None
+    refusal = rotation_refusal(status, path, list(keyring.key_ids), new_sealing_id)
+    if refusal:
+        raise KeyRefused(refusal)
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
