@@ -47,8 +47,10 @@ class ReleasedImports:
             if class_name:
                 setattr(getattr(module, class_name), attribute_name, _RenamedAttribute(name))
             else:
-                src_mod = importlib.import_module(f"{NEW_PKG}.{new_module}") if new_module else current_module
-                vars(module).update(dict.fromkeys((old_name, name), getattr(src_mod, name)))
+                source_module = (
+                    importlib.import_module(f"{NEW_PKG}.{new_module}") if new_module else current_module
+                )
+                vars(module).update(dict.fromkeys((old_name, name), getattr(source_module, name)))
 
 
 class _RenamedAttribute:

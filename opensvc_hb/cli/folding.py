@@ -13,7 +13,11 @@ def fold_table(table_text: str, screen_width: int) -> str:
     if max(map(len, lines), default=0) <= screen_width:
         return table_text
     dash_line = next((line for line in lines if line.strip() and not set(line) - {"-", " "}), "")
-    starts = [i for i, char in enumerate(dash_line) if char == "-" and (i == 0 or dash_line[i - 1] == " ")]
+    starts = [
+        column
+        for column, char in enumerate(dash_line)
+        if char == "-" and (column == 0 or dash_line[column - 1] == " ")
+    ]
     if len(starts) < 3:
         return table_text
     name_column = slice(starts[0], starts[1])

@@ -261,7 +261,9 @@ def parse_seconds(text: Optional[str], default_s: float) -> float:
 
 def options_text(option_specs: Sequence[OptionSpec] = OPTIONS) -> str:
     """Return the list of options for a help text."""
-    option_labels = [", ".join(s.spellings) + (f" {s.value}" if s.value else "") for s in option_specs]
+    option_labels = [
+        ", ".join(option.spellings) + (f" {option.value}" if option.value else "") for option in option_specs
+    ]
     pad_to = max(len(label) for label in option_labels)
     return "".join(f"  {label:<{pad_to}}  {spec.text}\n" for label, spec in zip(option_labels, option_specs))
 

@@ -92,7 +92,10 @@ class Log:
         close_inherited_fds()
         realtime.drop_priority()
         to_wall_s = time.clock_gettime(time.CLOCK_REALTIME) - self._clock()
-        timestamps = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(ts + to_wall_s)) for ts, _ in lines]
+        timestamps = [
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(logged_at + to_wall_s))
+            for logged_at, _ in lines
+        ]
         log_lines = [f"{timestamp} {text}\n" for timestamp, (_, text) in zip(timestamps, lines)]
         if lost_count:
             log_lines.append(f"({lost_count} lines before were lost: the log could not be written)\n")

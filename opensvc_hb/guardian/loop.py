@@ -71,27 +71,29 @@ class GuardianLoop:
         self,
         listener: socket.socket,
         selector: selectors.BaseSelector,
-        deps: GuardianDependencies,
+        dependencies: GuardianDependencies,
         clock: Callable[[], float],
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         self._selector = selector
-        self._processes = deps.processes
+        self._processes = dependencies.processes
         containers = ChildQuery(selector, clock, find_containers)
-        device_query = ChildQuery(selector, clock, partial(find_device_uses, deps.runtime), interval_s=0.0)
+        device_query = ChildQuery(
+            selector, clock, partial(find_device_uses, dependencies.runtime), interval_s=0.0
+        )
         devices = DeviceProofs(device_query, clock)
         self._awaiting_answers: set[str] = set()  # services whose last scan lacked only a device's answer
         self._scanner = LeftoverScanner(
-            deps.processes, deps.holdings, containers, devices, deps.is_started, clock
+            dependencies.processes, dependencies.holdings, containers, devices, dependencies.is_started, clock
         )
-        self._resetter = deps.resetter
-        self._hang_reset_timer = HungGuardianReset(deps.resetter, clock)
-        self._log = deps.log
-        self._stop_actions = deps.make_stops(self._on_stop_finished)
+        self._resetter = dependencies.resetter
+        self._hang_reset_timer = HungGuardianReset(dependencies.resetter, clock)
+        self._log = dependencies.log
+        self._stop_actions = dependencies.make_stops(self._on_stop_finished)
         self._server = GuardianServer(listener, selector, self._on_line, self._on_connection_closed, clock)
-        self._install_id = deps.release
-        self._record_stopped = deps.record_stopped
-        self._was_proven_stopped = deps.was_proven_stopped
+        self._install_id = dependencies.release
+        self._record_stopped = dependencies.record_stopped
+        self._was_proven_stopped = dependencies.was_proven_stopped
         self._clock = clock
         self._sleep = sleep
         self._memory = schedule.GuardianMemory()
@@ -109,7 +111,9 @@ class GuardianLoop:
         self._stop_retry_at = 0.0
         self._active_leftovers: dict[str, tuple[object, ...]] = {}
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last scan
-        self._notice = ResetNotice(deps.log.write, partial(self._report, alarm=True), deps.resetter.refusal)
+        self._notice = ResetNotice(
+            dependencies.log.write, partial(self._report, alarm=True), dependencies.resetter.refusal
+        )
 
     def run(self) -> None:
         while True:

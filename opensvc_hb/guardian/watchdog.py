@@ -56,10 +56,10 @@ class Facts(NamedTuple):
 
 def device_number(path: str) -> Optional[tuple[int, int]]:
     try:
-        dev_st = os.stat(path)  # noqa: PTH116  # the device is not opened
+        device = os.stat(path)  # noqa: PTH116  # the device is not opened
     except OSError:
         return None
-    return (os.major(dev_st.st_rdev), os.minor(dev_st.st_rdev)) if stat.S_ISCHR(dev_st.st_mode) else None
+    return (os.major(device.st_rdev), os.minor(device.st_rdev)) if stat.S_ISCHR(device.st_mode) else None
 
 
 def read_facts(

@@ -71,7 +71,9 @@ def _tuple_reader(type_args: tuple[Any, ...]) -> Callable[[Any], Any]:
 def _record_reader(cls: Any) -> Callable[[Any], Any]:
     field_types = get_type_hints(cls)
     field_readers = {field.name: _reader_for(field_types[field.name]) for field in fields(cls)}
-    mandatory = {fld.name for fld in fields(cls) if fld.default is MISSING and fld.default_factory is MISSING}
+    mandatory = {
+        field.name for field in fields(cls) if field.default is MISSING and field.default_factory is MISSING
+    }
 
     def read_object(json_value: Any) -> Any:
         json_object: Mapping[str, Any] = _as(dict, json_value, "an object")

@@ -32,5 +32,5 @@ def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
 
     text = _SVCMGR_COMMAND.sub(rewrite_command, json.dumps(document))
     text = text.replace(TO_REMOVE, "the agent needs that even for a stop; to remove it, do that, then:")
-    reworded_doc: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
-    return reworded_doc
+    reworded: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
+    return reworded

@@ -132,8 +132,8 @@ class DiskMd(Resource):
         array_entries = re.split(r"^(?=ARRAY )", output, flags=re.MULTILINE)
         entry = next((text for text in array_entries if f"uuid={self.uuid}" in text.lower().split()), "")
         devices: list[str] = []
-        for devs in re.findall(r"\sdevices=(\S+)", entry):
-            devices += devs.split(",")
+        for device_list in re.findall(r"\sdevices=(\S+)", entry):
+            devices += device_list.split(",")
         return tuple(devices)
 
     def start(self) -> None:

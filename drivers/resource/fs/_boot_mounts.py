@@ -54,8 +54,8 @@ def _unit_mounts(root_dir: Path) -> Iterator[BootMount]:
     """Yield mount units that start at boot, directly or by their automount."""
     enabled_units: dict[str, list[str]] = {}
     for folder in ENABLED_UNIT_DIRS:
-        for dep_type in ("wants", "requires"):
-            for link in sorted((root_dir / folder).glob(f"*.{dep_type}/*.*mount")):
+        for dependency_type in ("wants", "requires"):
+            for link in sorted((root_dir / folder).glob(f"*.{dependency_type}/*.*mount")):
                 enabled_units.setdefault(link.stem, []).append(link.name)
     for unit_stem, unit_names in enabled_units.items():
         unit_paths = (root_dir / folder / f"{unit_stem}.mount" for folder in UNIT_FOLDERS)

@@ -53,7 +53,7 @@ SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint i
 def read_io_counters(sys_dir: Path) -> tuple[int, int]:
     """Return how many requests a device has completed, and how many wait, from `stat` in its sysfs folder."""
     counters = [int(word) for word in text_of(sys_dir / "stat").split()] + [0] * 16  # old kernels have fewer
-    return sum(counters[i] for i in (0, 4, 11, 15)), counters[8]
+    return sum(counters[column] for column in (0, 4, 11, 15)), counters[8]
 
 
 def mapper_name(device: str) -> str:
@@ -137,8 +137,10 @@ class DeviceFileSystem(FileSystem):
     def _autoclear_loops(self) -> list[str]:
         """Return the image's loop devices that go with their last reader, such as udev."""
         loop_devices = loop_devices_of(self.dev, self.sys_path) if device_number(self.dev) == "" else ()
-        sys_blk = self.sys_path / "block"
-        return [loop for loop in loop_devices if text_of(sys_blk / Path(loop).name / "loop/autoclear") == "1"]
+        block_folder = self.sys_path / "block"
+        return [
+            loop for loop in loop_devices if text_of(block_folder / Path(loop).name / "loop/autoclear") == "1"
+        ]
 
     def _release_device(self, old_mounts: Sequence[Mount]) -> None:
         """Unmount the device in other namespaces, and end the users of its files."""
@@ -355,7 +357,8 @@ class DeviceFileSystem(FileSystem):
             except ActionError:  # the search timed out on a hung disk: fall back on udev's link
                 disks = (label.link,) if device_number(label.link) else ()
             local = {mount.device for mount in mounts_at(self.mounts(), self.mnt)} if disks[1:] else set()
-            self._cache = (now + CACHE_S, tuple(sorted(disks, key=lambda d: device_number(d) not in local)))
+            local_first = sorted(disks, key=lambda disk: device_number(disk) not in local)
+            self._cache = (now + CACHE_S, tuple(local_first))
         return self._cache[1]
 
     def _clone_warning(self) -> str:

@@ -177,7 +177,9 @@ class Unmounter:
         return False
 
     def _is_mounted(self, mount: Mount, ns: Optional[Namespace]) -> bool:
-        tables = [self.mounts()] if ns is None else [s.mounts for s in read_ns_mounts(self._context, [ns])]
+        tables = (
+            [self.mounts()] if ns is None else [table.mounts for table in read_ns_mounts(self._context, [ns])]
+        )
         return any(entry.mount_id == mount.mount_id for mount_list in tables for entry in mount_list)
 
     def _sync(self, mount: Mount) -> bool:

@@ -31,32 +31,41 @@ class FsBtrfs(DeviceFileSystem):
             return lambda mount: mount.fs_type == "btrfs" and mount.source == self.dev
         disks = {path, *self._member_disks(path)}
         devno = device_number(path)
-        own_by_src: dict[str, bool] = {}
+        own_by_source: dict[str, bool] = {}
 
         def is_own(mount: Mount) -> bool:
             if mount.fs_type != "btrfs":
                 return False
-            if mount.source not in own_by_src:
-                own_by_src[mount.source] = mount.source in disks or device_number(mount.source) == devno != ""
-            return own_by_src[mount.source]
+            if mount.source not in own_by_source:
+                own_by_source[mount.source] = (
+                    mount.source in disks or device_number(mount.source) == devno != ""
+                )
+            return own_by_source[mount.source]
 
         return is_own
 
     def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of our subvolume, except those of the service's other resources."""
-        other_mnts = sibling_mounts_of(self.context, self.rid, mount_list)
-        return tuple(mount for mount in super().own_mounts(mount_list) if mount.mount_point not in other_mnts)
+        other_mounts = sibling_mounts_of(self.context, self.rid, mount_list)
+        return tuple(
+            mount for mount in super().own_mounts(mount_list) if mount.mount_point not in other_mounts
+        )
 
     def is_our_subtree(self, mount: Mount, on_mnt: Sequence[Mount]) -> bool:
         """Tell whether a mount shows our subvolume, or a directory of it."""
-        vol_opts = {option for option in self.mount_options if option.startswith(("subvol=", "subvolid="))}
+        subvolume_options = {
+            option for option in self.mount_options if option.startswith(("subvol=", "subvolid="))
+        }
         ids = set()
         for entry in on_mnt[-1:]:
             for option in entry.options:
                 if option.startswith("subvolid="):
                     ids.add(option)
-        subvols = {f"subvol=/{opt[7:].lstrip('/')}" if opt.startswith("subvol=") else opt for opt in vol_opts}
-        return bool((ids or subvols) & mount.options)
+        subvolumes = {
+            f"subvol=/{choice[7:].lstrip('/')}" if choice.startswith("subvol=") else choice
+            for choice in subvolume_options
+        }
+        return bool((ids or subvolumes) & mount.options)
 
     def _member_disks(self, path: str) -> frozenset[str]:
         """Return the device nodes of every disk of the file system that this device is part of."""

@@ -85,7 +85,8 @@ def due_addresses(
         for after_s in REPEAT_AFTER_S:
             times.append((record.sent_at + after_s, record))
     later = [due for due, _ in times if due > now]
-    return list(dict.fromkeys(rec for due, rec in times if last_run < due <= now)), min(later, default=None)
+    due_records = dict.fromkeys(record for due, record in times if last_run < due <= now)
+    return list(due_records), min(later, default=None)
 
 
 def main(runtime_dir: str, lock_fd: str) -> None:

@@ -50,10 +50,14 @@ class ServiceAddress:
         if self.literal is not None:
             return self.literal
         record = self.record()
-        rec = record if record is not None and record.name == self.name else None
-        if rec is not None and rec.is_active and network.entry_on(rec.address, rec.interface) is not None:
-            return rec.address
-        return self._resolve_name() or (rec.address if rec is not None else None)
+        own_record = record if record is not None and record.name == self.name else None
+        if (
+            own_record is not None
+            and own_record.is_active
+            and network.entry_on(own_record.address, own_record.interface) is not None
+        ):
+            return own_record.address
+        return self._resolve_name() or (own_record.address if own_record is not None else None)
 
     def _resolve_name(self) -> Optional[Address]:
         """Resolve the name with a time limit; a success is cached, and a failure for a while."""

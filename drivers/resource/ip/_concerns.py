@@ -84,9 +84,9 @@ def networkd_concerns(
     )
 
 
-def network_manager_concerns(interface: Interface, address: Address, nm_dir: Path) -> tuple[str, ...]:
+def network_manager_concerns(interface: Interface, address: Address, devices_folder: Path) -> tuple[str, ...]:
     """Warn if NetworkManager manages the interface; the warning is left out for a monitored address."""
-    if interface.is_loopback or "managed=true" not in text_of(nm_dir / str(interface.index)).split():
+    if interface.is_loopback or "managed=true" not in text_of(devices_folder / str(interface.index)).split():
         return ()
     problem = f"NetworkManager removes {address} if {interface.name} has no link for some seconds"
     return (f"{problem}, and nothing restores it: write monitor = true and restart = 2",)

@@ -203,10 +203,12 @@ class ShareNfs(Resource):
         exports.exportfs(self.context, "-i", *options, export_spec)
         new_exports = self._exports_of(path_mounts)
         added_exports = [export for export in new_exports if export not in old_exports]
-        new_exp = added_exports[0] if len(added_exports) == 1 else self._per_client(new_exports).get(client)
-        if new_exp is None:
+        new_export = (
+            added_exports[0] if len(added_exports) == 1 else self._per_client(new_exports).get(client)
+        )
+        if new_export is None:
             raise ActionError(f"exportfs succeeded, but {self.etab} has no {export_spec}")
-        return new_exp
+        return new_export
 
     def _own_exports(self) -> tuple[exports.Export, ...]:
         """Return the exports that a stop removes.

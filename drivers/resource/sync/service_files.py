@@ -158,7 +158,9 @@ class InternalSync(RsyncCopy):
 _REPLACED_FILE = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # rsync's line for a file with changed content
 
 
-def _backup_note(node: str, dest: str, suffix: str, result: CommandResult) -> str:
+def _backup_note(node: str, destination: str, suffix: str, result: CommandResult) -> str:
     """Return a message on the files that a transfer has replaced, and their backup; "" for none."""
     names = _REPLACED_FILE.findall(result.stdout)
-    return f"{node} had another {', '.join(names)}: kept there as {dest}/{names[0]}{suffix}" if names else ""
+    if not names:
+        return ""
+    return f"{node} had another {', '.join(names)}: kept there as {destination}/{names[0]}{suffix}"

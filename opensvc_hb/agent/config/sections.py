@@ -110,7 +110,9 @@ _nodes_key = partial(Keyword, convert=valid_node_list, default=())
 _bool_keyword = partial(scoped, convert=boolean, default=False)
 _seconds_keyword = partial(scoped, convert=seconds, default=600.0)
 _command_keyword = partial(scoped, convert=command, default=(), kind=Kind.COMMAND)
-_paths = partial(scoped, convert=lambda v: tuple(map(absolute_path, v.split())), default=(), kind=Kind.PATHS)
+_paths = partial(
+    scoped, convert=lambda text: tuple(map(absolute_path, text.split())), default=(), kind=Kind.PATHS
+)
 
 # The keywords of [DEFAULT] that have an effect here, except those common to all resources.
 DEFAULT_KEYWORDS: tuple[Keyword, ...] = (

@@ -33,16 +33,20 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     is_locked = is_svc_busy(root, svcname)
     if not is_locked and is_started(root, svcname):
         protect(service)
-    svc_status = evaluate(loader, service, run_probes=run_in_threads)
+    service_status = evaluate(loader, service, run_probes=run_in_threads)
     is_locked = is_locked or is_svc_busy(root, svcname)
-    status_doc = {**status_document(svc_status, started_at), "in_hand": is_locked, **holdings_fields(service)}
-    if not is_locked and svc_status.totals.avail not in (Status.UP, Status.WARN):
-        status_doc["lacks"] = Prerequisites(loader, service).first_obstacle()
+    document = {
+        **status_document(service_status, started_at),
+        "in_hand": is_locked,
+        **holdings_fields(service),
+    }
+    if not is_locked and service_status.totals.avail not in (Status.UP, Status.WARN):
+        document["lacks"] = Prerequisites(loader, service).first_obstacle()
     elif not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     if service.checks:
-        status_doc["checks"] = status_checks(loader, svcname, service.checks)
-    return status_doc
+        document["checks"] = status_checks(loader, svcname, service.checks)
+    return document
 
 
 def holdings_fields(service: Service) -> dict[str, Any]:

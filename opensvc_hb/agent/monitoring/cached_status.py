@@ -40,7 +40,7 @@ def _lock_used_at(root: Root, svcname: str) -> float:
         return 0.0
 
 
-def _is_cache_valid(root: Root, svcname: str, status_doc: Mapping[str, Any]) -> bool:
+def _is_cache_valid(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
     """Tell whether a cached status is still valid although the service's lock was used since.
 
     The imports are local, because svcmon must start fast and rarely gets here.
@@ -48,25 +48,25 @@ def _is_cache_valid(root: Root, svcname: str, status_doc: Mapping[str, Any]) -> 
     from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
     from opensvc_hb.agent.support.lock import last_use_was_sync
 
-    return is_svc_busy(root, svcname) or (not status_doc.get("in_hand") and last_use_was_sync(root, svcname))
+    return is_svc_busy(root, svcname) or (not document.get("in_hand") and last_use_was_sync(root, svcname))
 
 
 def refresh_hb_status(
-    root: Root, svcname: str, status_doc: Mapping[str, Any], instance_info: Mapping[str, Any]
+    root: Root, svcname: str, document: Mapping[str, Any], instance_info: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Update a cached status with the current freeze flag, and the hb status from `instance_info`."""
     hb_statuses: dict[str, tuple[Status, tuple[str, ...]]] = {}
     driver_finder = DriverFinder(None)
-    for rid in heartbeat_rids(status_doc):
-        hb_type = str(status_doc["resources"][rid].get("type", "hb.openha")).partition(".")[2]
+    for rid in heartbeat_rids(document):
+        hb_type = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
         driver = driver_finder.choose("hb", hb_type)
         if isinstance(driver, NoDriver):
             continue  # a site's driver may need more context than we have: keep its cached status
         resource = driver(rid, {}, _resource_context(svcname, instance_info))
         hb_statuses[rid] = (resource.status(), tuple(resource.messages))
-    live_doc = with_live_heartbeat(status_doc, hb_statuses)
-    live_doc["frozen"] = is_frozen(root, svcname)
-    return live_doc
+    live_document = with_live_heartbeat(document, hb_statuses)
+    live_document["frozen"] = is_frozen(root, svcname)
+    return live_document
 
 
 def _resource_context(svcname: str, instance_info: Mapping[str, Any]) -> ResourceContext:

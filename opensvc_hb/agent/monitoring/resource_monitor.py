@@ -69,7 +69,9 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
 def monitored_resources(service: Service) -> tuple[ServiceResource, ...]:
     start_order = group_order(START_ORDER, {resource.group for resource in service.members})
     monitored_resources = [
-        m for m in service.members if m.monitor and not m.disable and m.group in start_order
+        member
+        for member in service.members
+        if member.monitor and not member.disable and member.group in start_order
     ]
     sorted_resources = sorted(monitored_resources, key=lambda resource: start_order.index(resource.group))
     return tuple(resource for resource in sorted_resources if resource.group != "hb")
@@ -203,14 +205,15 @@ class ResourceMonitorCommand:
         if is_frozen(self._loader.root, svcname):
             log.info(REFUSAL_TEXT)
             return 1
-        svc_status = evaluate(self._loader, service)
+        service_status = evaluate(self._loader, service)
         has_heartbeat = any(not member.disable for member in service.of_group("hb"))
-        if not has_heartbeat or svc_status.totals.groups["hb"] is not Status.UP:
+        if not has_heartbeat or service_status.totals.groups["hb"] is not Status.UP:
             return 0
-        status_by_rid = {resource.rid: resource for resource in svc_status.resources}
+        status_by_rid = {resource.rid: resource for resource in service_status.resources}
         resource_probes = ((member, status_by_rid[member.rid]) for member in monitored_resources(service))
         failed = next(
-            ((m, probe) for m, probe in resource_probes if _status_of(probe) is ProbeStatus.DOWN), None
+            ((member, probe) for member, probe in resource_probes if _status_of(probe) is ProbeStatus.DOWN),
+            None,
         )
         if failed is None:
             return 0
@@ -232,14 +235,16 @@ class ResourceMonitorCommand:
         log.info(f"monitored resource {member.rid} is in state {probed_status.status.text}{message_text}")
         log.info(f"start monitor action '{action.value}'")
         if not dry_run:
-            self._report_to_daemon(service, svc_status)
+            self._report_to_daemon(service, service_status)
         return 0
 
     def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
         """Report the monitored resources' statuses to the daemon, which decides whether to move."""
-        mon_rids = {resource.rid for resource in monitored_resources(service)}
+        monitored_rids = {resource.rid for resource in monitored_resources(service)}
         reports: list[list[str]] = [
-            [r.rid, _status_of(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in mon_rids
+            [probe.rid, _status_of(probe).value, "; ".join(probe.messages)]
+            for probe in status.resources
+            if probe.rid in monitored_rids
         ]
         request: dict[str, object] = {"request": "monitor", "service": service.name}
         request.update(avail=Avail.UNKNOWN.value, resources=reports)

@@ -37,7 +37,7 @@ class ExternalUse(NamedTuple):
         for rid, app in self.applications.items():
             yield from ((rid, warning) for warning in app.dangers(lambda: self.holdings))
 
-    def extend_status(self, status_doc: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
+    def extend_status(self, document: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
         """Protect a service that runs here, and add its holdings and alarms to its status document."""
         crash_reports = []
         if is_started(root, svcname):
@@ -47,9 +47,9 @@ class ExternalUse(NamedTuple):
                     crash = "" if app.units else app.crash_report(svcname, must_run=False).reason
                     crash_reports.append((rid, crash))
         for rid, warning in (*self.dangers(), *crash_reports):
-            if warning and rid in status_doc["resources"]:
-                status_doc["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
-        return {**status_doc, "holds": comparable_names(self.holdings)}
+            if warning and rid in document["resources"]:
+                document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
+        return {**document, "holds": comparable_names(self.holdings)}
 
     def probe_leftovers(self, root: Root, svcname: str) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""

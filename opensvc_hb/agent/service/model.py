@@ -92,7 +92,11 @@ class Service(NamedTuple):
     @property
     def reservations(self) -> tuple[ServiceResource, ...]:
         """The enabled SCSI reservations, except standby ones, which belong to no instance."""
-        return tuple(m for m in self.enabled if m.resource.type_name == SCSIRESERV_TYPE and not m.standby)
+        return tuple(
+            member
+            for member in self.enabled
+            if member.resource.type_name == SCSIRESERV_TYPE and not member.standby
+        )
 
     @property
     def replicas(self) -> tuple[ServiceResource, ...]:

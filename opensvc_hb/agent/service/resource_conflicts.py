@@ -219,10 +219,14 @@ def _hidden_mount_errors(locator: Locator, service: Service, mounts: _Mounts) ->
                 yield locator.error(location, problem)
 
 
-def _files_on_later_mounts(locator: Locator, svc: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
+def _files_on_later_mounts(
+    locator: Locator, service: Service, mounts: _Mounts
+) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
     path_uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
-    path_uses += [(-1, member, "file") for member in svc.enabled if member.resource.type_name == "disk.loop"]
+    path_uses += [
+        (-1, member, "file") for member in service.enabled if member.resource.type_name == "disk.loop"
+    ]
     for index, member, keyword in path_uses:  # `index` is the position in the mount order
         path = str(member.resource.options.get(keyword) or "")
         later_indexes = [position for position, _ in mounts.parents(path) if position > index]

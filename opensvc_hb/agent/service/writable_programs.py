@@ -29,11 +29,16 @@ def permission_notices(service: Service, config_file: Configuration) -> Iterator
     problem_text = writable_warning(config_file.path)
     if problem_text:
         yield Notice(config_file.path, 1, DEFAULT, problem_text)
-    pw_entry = find_password(config_file)
-    reader = non_root_reader(config_file.path) if pw_entry is not None else ""
-    if pw_entry is not None and reader:
+    password_entry = find_password(config_file)
+    reader = non_root_reader(config_file.path) if password_entry is not None else ""
+    if password_entry is not None and reader:
         problem_text = f"{reader} can read this password: chmod 600 {config_file.path}, on each node"
-        yield Notice(config_file.path, pw_entry.line, f"{pw_entry.section}.{pw_entry.keyword}", problem_text)
+        yield Notice(
+            config_file.path,
+            password_entry.line,
+            f"{password_entry.section}.{password_entry.keyword}",
+            problem_text,
+        )
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
     for section, keyword, program in _service_programs(service):
         problem_text = writable_warning(program)
@@ -75,15 +80,17 @@ def writable_warning(program: str) -> str:
             continue
         try:
             file_stat = (walked_path / name).lstat()
-            link_dst = (walked_path / name).readlink() if stat.S_ISLNK(file_stat.st_mode) else None
+            link_target = (walked_path / name).readlink() if stat.S_ISLNK(file_stat.st_mode) else None
         except OSError:
             return ""
-        if link_dst is not None:
+        if link_target is not None:
             link_count += 1
             if link_count > _MAX_SYMLINKS:
                 return ""
-            walked_path = Path("/") if link_dst.is_absolute() else walked_path
-            pending_parts.extend(reversed(link_dst.parts[1:] if link_dst.is_absolute() else link_dst.parts))
+            walked_path = Path("/") if link_target.is_absolute() else walked_path
+            pending_parts.extend(
+                reversed(link_target.parts[1:] if link_target.is_absolute() else link_target.parts)
+            )
             continue
         walked_path /= name
         writer = _non_root_writer(file_stat)

@@ -19,14 +19,14 @@ _STATUS_OF_TEXT = {status.text: status for status in Status}
 
 def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any]:
     """Return the agents' status document; `mtime` is when the evaluation began."""
-    status_doc: dict[str, Any] = {group: status.totals.groups[group].text for group in STATUS_GROUPS}
+    document: dict[str, Any] = {group: status.totals.groups[group].text for group in STATUS_GROUPS}
     service_info = {
         "type": status.service_type,
         "mode": status.mode,
         "app": status.app_code,
         "node": status.node,
     }
-    status_doc.update(
+    document.update(
         avail=status.totals.avail.text,
         overall=status.totals.overall.text,
         encap={},
@@ -39,7 +39,7 @@ def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any
         unknown=list(status.unknown),
         updated=utc_text(wall_clock_s),
     )
-    return status_doc
+    return document
 
 
 def utc_text(wall_clock_s: float) -> str:
@@ -70,12 +70,12 @@ def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
     }
 
 
-def json_status_document(svc_status: ServiceStatus) -> dict[str, Any]:
+def json_status_document(service_status: ServiceStatus) -> dict[str, Any]:
     """Return the document of `json status` in the format of June 2014: one raw `# text` line a message."""
-    status_doc: dict[str, Any] = {group: svc_status.totals.groups[group].text for group in STATUS_GROUPS}
-    status_doc["avail"] = svc_status.totals.avail.text
-    status_doc["overall"] = svc_status.totals.overall.text
-    status_doc["resources"] = {
+    document: dict[str, Any] = {group: service_status.totals.groups[group].text for group in STATUS_GROUPS}
+    document["avail"] = service_status.totals.avail.text
+    document["overall"] = service_status.totals.overall.text
+    document["resources"] = {
         resource.rid: {
             "status": resource.status.text,
             "monitor": resource.monitor,
@@ -85,9 +85,9 @@ def json_status_document(svc_status: ServiceStatus) -> dict[str, Any]:
             "optional": resource.optional,
             "log": "".join(f"# {message}\n" for message in resource.messages),
         }
-        for resource in svc_status.resources
+        for resource in service_status.resources
     }
-    return status_doc
+    return document
 
 
 class ServiceRow(NamedTuple):
@@ -102,40 +102,40 @@ class ServiceRow(NamedTuple):
     frozen: bool
 
 
-def row_of_document(svcname: str, status_doc: Mapping[str, Any]) -> ServiceRow:
+def row_of_document(svcname: str, document: Mapping[str, Any]) -> ServiceRow:
     """Convert a status document to a row; a status missing in another release's document is undef."""
-    service_info = status_doc.get("service", {})
+    service_info = document.get("service", {})
     return ServiceRow(
         svcname=svcname,
         service_type=str(service_info.get("type", "")),
         mode=str(service_info.get("mode", "hosted")),
-        statuses={group: str(status_doc.get(group, Status.UNDEF.text)) for group in STATUS_GROUPS},
-        avail=str(status_doc.get("avail", Status.UNDEF.text)),
-        overall=str(status_doc.get("overall", Status.UNDEF.text)),
-        frozen=bool(status_doc.get("frozen")),
+        statuses={group: str(document.get(group, Status.UNDEF.text)) for group in STATUS_GROUPS},
+        avail=str(document.get("avail", Status.UNDEF.text)),
+        overall=str(document.get("overall", Status.UNDEF.text)),
+        frozen=bool(document.get("frozen")),
     )
 
 
 def with_live_heartbeat(
-    status_doc: Mapping[str, Any], hb_statuses: Mapping[str, tuple[Status, tuple[str, ...]]]
+    document: Mapping[str, Any], hb_statuses: Mapping[str, tuple[Status, tuple[str, ...]]]
 ) -> dict[str, Any]:
     """Return the document with the hb resources' current statuses and messages, and a new overall."""
-    resources = {rid: dict(resource) for rid, resource in status_doc.get("resources", {}).items()}
+    resources = {rid: dict(resource) for rid, resource in document.get("resources", {}).items()}
     for rid, (hb_state, messages) in hb_statuses.items():
         log_level = "warn" if hb_state is Status.WARN else "info"
         log_text = "".join(f"{log_level}: {message}\n" for message in messages)
         resources[rid].update(status=hb_state.text, log=log_text)
-    hb_states = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(status_doc))
+    hb_states = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(document))
     hb_status = aggregate.merge_all((Merged(hb_state) for hb_state in hb_states), start=Merged.NA).shown
     all_syncs = [resource for rid, resource in resources.items() if rid.startswith("sync#")]
     syncs = [resource for resource in all_syncs if not resource.get("disable")]
     sync_statuses = [status_of_text(str(resource.get("status"))) for resource in syncs]
-    overall = aggregate.overall_status(status_of_text(str(status_doc.get("avail"))), hb_status, sync_statuses)
-    return {**status_doc, "resources": resources, "hb": hb_status.text, "overall": overall.text}
+    overall = aggregate.overall_status(status_of_text(str(document.get("avail"))), hb_status, sync_statuses)
+    return {**document, "resources": resources, "hb": hb_status.text, "overall": overall.text}
 
 
-def heartbeat_rids(status_doc: Mapping[str, Any]) -> tuple[str, ...]:
-    resources = status_doc.get("resources", {})
+def heartbeat_rids(document: Mapping[str, Any]) -> tuple[str, ...]:
+    resources = document.get("resources", {})
     hb_rids = [rid for rid in resources if rid.startswith("hb#")]
     return tuple(rid for rid in hb_rids if not resources[rid].get("disable"))
 

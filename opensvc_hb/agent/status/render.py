@@ -36,9 +36,9 @@ TABLE_HEADERS: tuple[tuple[str, str, str], ...] = (
 )
 
 
-def render_tree(svc_status: ServiceStatus) -> str:
-    status_totals = svc_status.totals
-    tree_lines = [svc_status.svcname, _group_line("overall", status_totals.overall)]
+def render_tree(service_status: ServiceStatus) -> str:
+    status_totals = service_status.totals
+    tree_lines = [service_status.svcname, _group_line("overall", status_totals.overall)]
     tree_branches = (
         ("|- avail", status_totals.avail, AVAIL_GROUPS, "|  "),
         ("|- sync", status_totals.groups["sync"], ("sync",), "|  "),
@@ -46,7 +46,7 @@ def render_tree(svc_status: ServiceStatus) -> str:
     )
     for line_start, group_status, group_names, indent in tree_branches:
         tree_lines.append(_group_line(line_start, group_status))
-        group_resources = [resource for resource in svc_status.resources if resource.group in group_names]
+        group_resources = [resource for resource in service_status.resources if resource.group in group_names]
         for position, resource in enumerate(group_resources, start=1):
             tree_lines.extend(_resource_lines(resource, indent, position == len(group_resources)))
     return sanitize("".join(f"{line}\n" for line in tree_lines))

@@ -22,17 +22,17 @@ NAME_WIDTH = 7
 COLOR_RESET = "\x1b[000m"  # the escape code before each message line, also without a terminal
 
 
-def render_tree(svc_status: ServiceStatus) -> str:
-    status_totals = svc_status.totals
+def render_tree(service_status: ServiceStatus) -> str:
+    status_totals = service_status.totals
     sorted_resources = sorted(
-        svc_status.resources, key=lambda resource: (GROUP_ORDER.index(resource.group), resource.rid)
+        service_status.resources, key=lambda resource: (GROUP_ORDER.index(resource.group), resource.rid)
     )
     accessory_resources = [resource for resource in sorted_resources if resource.group in ACCESSORY_GROUPS]
     avail_resources = [resource for resource in sorted_resources if resource.group not in ACCESSORY_GROUPS]
-    frozen_text = "frozen" if svc_status.frozen else ""
+    frozen_text = "frozen" if service_status.frozen else ""
     avail_heading = "|- avail" if accessory_resources else "'- avail"
     lines = [
-        svc_status.svcname,
+        service_status.svcname,
         f"{'overall':<{STATUS_COL}}{status_totals.overall.text:<{STATUS_WIDTH}} {frozen_text}",
         f"{avail_heading:<{STATUS_COL}}{status_totals.avail.text:<{STATUS_WIDTH}} ",
     ]

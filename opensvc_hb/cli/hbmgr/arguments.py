@@ -192,14 +192,18 @@ _VALUE_OPTIONS = frozenset(
 def reorder_arguments(argv: Sequence[str], command_names: Collection[str]) -> list[str]:
     """Return the arguments in the order that the parser expects: first the command."""
     # Raises WrongInvocation, with a suggestion, if there is no such command.
-    i = 0
-    while i < len(argv) and argv[i].startswith("-") and argv[i] not in ("-h", "--help", "--version"):
-        i += 2 if argv[i] in _VALUE_OPTIONS else 1
-    if i >= len(argv) or argv[i].startswith("-"):
+    position = 0
+    while (
+        position < len(argv)
+        and argv[position].startswith("-")
+        and argv[position] not in ("-h", "--help", "--version")
+    ):
+        position += 2 if argv[position] in _VALUE_OPTIONS else 1
+    if position >= len(argv) or argv[position].startswith("-"):
         return list(argv)
-    command = argv[i]
-    args_before = argv[:i]
-    args_after = argv[i + 1 :]
+    command = argv[position]
+    args_before = argv[:position]
+    args_after = argv[position + 1 :]
     if command == "help":
         return [*(reorder_arguments(args_after[:1], command_names) if args_after else ()), "--help"]
     if command not in command_names:

@@ -159,7 +159,9 @@ def _decode_own_format(captured: bytes, key_path: Path, keyring: Optional[Keyrin
         "longest_timeout_s": beat.longest_timeout_s,
         "restarting_for_s": beat.restarting_for_s,
         "left": beat.left,
-        "services": None if beat.table is None else {e.service: e.state.openha.name for e in beat.table},
+        "services": None
+        if beat.table is None
+        else {entry.service: entry.state.openha.name for entry in beat.table},
         "hearings": [
             {
                 "node": ack.node,

@@ -74,7 +74,8 @@ class Procedure:
     def show_plan(self, steps: Sequence[Step]) -> None:
         """Print the numbered plan."""
         self.result["plan"] = [step.text for step in steps]
-        self.report("\n".join(["This will:", *(f"{n:3}. {step.text}" for n, step in enumerate(steps, 1))]))
+        numbered = [f"{number:3}. {step.text}" for number, step in enumerate(steps, 1)]
+        self.report("\n".join(["This will:", *numbered]))
 
     def run_steps(self, steps: Sequence[Step]) -> None:
         """Do the steps in their order; raise StepsFailed if one fails or a signal arrives."""

@@ -117,7 +117,11 @@ def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     _refuse_foreign_files(prefix, entries, old_record)
     recorded_paths = [path for path, _, _ in old_record.entries] if old_record else []
     # Directories that existed before our installation are not recorded, so that `remove` leaves them.
-    existing_dirs = {e.path for e in entries if e.kind is EntryKind.DIRECTORY and (prefix / e.path).is_dir()}
+    existing_dirs = {
+        entry.path
+        for entry in entries
+        if entry.kind is EntryKind.DIRECTORY and (prefix / entry.path).is_dir()
+    }
     owned = [entry for entry in entries if entry.path in recorded_paths or entry.path not in existing_dirs]
     record = TreeRecord(prefix, tuple((entry.path, entry.kind, entry.fingerprint) for entry in owned))
     root.var.mkdir(parents=True, exist_ok=True)
@@ -232,7 +236,10 @@ def read_record(root: Root) -> Optional[TreeRecord]:
     path = root.var / TREE_RECORD_FILE
     try:
         record_json: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-        entries = tuple((str(p), EntryKind(kind), str(digest)) for p, kind, digest in record_json["pieces"])
+        entries = tuple(
+            (str(entry_path), EntryKind(kind), str(digest))
+            for entry_path, kind, digest in record_json["pieces"]
+        )
         return TreeRecord(Path(record_json["prefix"]), entries)
     except FileNotFoundError:
         return None

@@ -201,6 +201,9 @@ def _check_resulting_file(path: Path, lines: Sequence[str], nodes: Sequence[str]
             read_monitor(draft_path, nodes)
         except ConfigurationErrors as errors:
             line_errors = [error for error in errors.errors if error.line]
-            messages = [str(ConfigurationError(str(path), e.line, e.where, e.what)) for e in line_errors]
+            messages = [
+                str(ConfigurationError(str(path), line_error.line, line_error.where, line_error.what))
+                for line_error in line_errors
+            ]
             if messages:
                 raise LinkRefused("interface", *messages) from None

@@ -82,7 +82,11 @@ def daemon_facts(pid: int) -> Optional[DaemonInfo]:
             rss_bytes=memory_info.rss,
             vsz_bytes=memory_info.vms,
             memory_percent=process.memory_percent(),
-            threads=tuple(sorted((t for t in threads if t is not None), key=lambda t: t.thread_id)),
+            threads=tuple(
+                sorted(
+                    (thread for thread in threads if thread is not None), key=lambda thread: thread.thread_id
+                )
+            ),
         )
     except (psutil.Error, OSError):
         return None

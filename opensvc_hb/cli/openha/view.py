@@ -69,7 +69,8 @@ def services_view(status: NodeStatus, root: Root) -> tuple[ServiceView, ...]:
     for line in lines:
         unmanaged_view = ServiceView(line.name, line.name, line.primary, line.secondary, _BOTH_FROZEN)
         view = _view_from_status(line.name, status) if line.name in managed_services else unmanaged_view
-        confs = (root.etc / f"{view.svcname}{ext}" for ext in (".env", ".conf"))  # an agent's service file
+        # an agent's service file
+        confs = (root.etc / f"{view.svcname}{suffix}" for suffix in (".env", ".conf"))
         is_script = linked_service(line.script) is None and not any(file.exists() for file in confs)
         views.append(replace(view, is_script=is_script, script=line.script, check_script=line.check_script))
     listed = {line.name for line in lines}

@@ -102,10 +102,11 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
         else:
             turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {text}")
         return
-    agent_error = refusal(turn.state, event.service) if event.verb in _AGENT_VERBS and not event.force else ""
-    if agent_error:
-        _reply_error(turn, event, ExitCode.REFUSED, agent_error)
-        return
+    if event.verb in _AGENT_VERBS and not event.force:
+        why_frozen_or_disabled = refusal(turn.state, event.service)
+        if why_frozen_or_disabled:
+            _reply_error(turn, event, ExitCode.REFUSED, why_frozen_or_disabled)
+            return
     if is_frozen_in_agent(turn, event.service):
         svcname = turn.config.services[event.service].svcname
         if event.verb is Verb.UNFREEZE and instance.state is State.FROZEN_STOP:

@@ -40,16 +40,22 @@ def prefetch_likely_starts(turn: Turn) -> None:
     late_peers = {peer.node for peer in turn.peers.values() if _is_nearly_silent(turn, peer)}
     new_names = [name for name in _likely_takeovers(turn, late_peers) if name not in prefetch_times]
 
-    def likely_starts(needs_prefetch: bool) -> Iterator[str]:
-        names = (name for name in new_names if services[name].asks_ahead == needs_prefetch)
-        return (n for n in names if _would_start(turn.current(), turn.instances[n], late_peers, turn.now))
+    def likely_starts(needs_probe: bool) -> Iterator[str]:
+        for name in new_names:
+            if services[name].asks_ahead != needs_probe:
+                continue
+            if _would_start(turn.current(), turn.instances[name], late_peers, turn.now):
+                yield name
 
-    probed_names = list(itertools.islice(likely_starts(needs_prefetch=True), PROBES_MAX))
-    no_probe = [] if prefetch_times else list(likely_starts(needs_prefetch=False))
-    if probed_names or no_probe or len(prefetch_times) < len(turn.state.prefetched):
-        turn.update(prefetched={**prefetch_times, **dict.fromkeys((*probed_names, *no_probe), turn.now)})
-    for names in filter(None, (*([name] for name in probed_names), no_probe)):
-        turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in names)))
+    probed_names = list(itertools.islice(likely_starts(needs_probe=True), PROBES_MAX))
+    unprobed_names = [] if prefetch_times else list(likely_starts(needs_probe=False))
+    new_times = dict.fromkeys(probed_names + unprobed_names, turn.now)
+    if new_times or len(prefetch_times) < len(turn.state.prefetched):
+        turn.update(prefetched={**prefetch_times, **new_times})
+    for name in probed_names:
+        turn.effects.append(fx.PrefetchServices((services[name].svcname,)))
+    if unprobed_names:
+        turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in unprobed_names)))
 
 
 def changes_at(state: NodeState) -> Iterator[float]:
@@ -69,10 +75,10 @@ def _likely_takeovers(turn: Turn, silent_nodes: AbstractSet[str]) -> Sequence[st
     if silent_nodes:
         return turn.summary().idle
     stopping_names = set()
-    for p in turn.peers.values():
-        for n, e in p.table.items():
-            if e.state is State.STOPPING:
-                stopping_names.add(n)
+    for peer in turn.peers.values():
+        for name, entry in peer.table.items():
+            if entry.state is State.STOPPING:
+                stopping_names.add(name)
     return sorted(stopping_names.intersection(turn.instances)) if stopping_names else ()
 
 

@@ -68,7 +68,7 @@ def _depends_on(container: Container, dependency: Container) -> bool:
     if container.labels.get("com.docker.compose.version", "").startswith("1."):
         return container.started_at > dependency.started_at
     dependencies = container.labels.get("com.docker.compose.depends_on", "").split(",")
-    return service_of(dependency) in (dep_spec.partition(":")[0] for dep_spec in dependencies if dep_spec)
+    return service_of(dependency) in (entry.partition(":")[0] for entry in dependencies if entry)
 
 
 def _grace_s(container: Container) -> float:

@@ -31,7 +31,10 @@ def loop_devices_of(image: str, sys_path: Path) -> tuple[str, ...]:
     """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
     sys_dir = f"{sys_path}/block"
     real_image = os.path.realpath(image)
-    loops = sorted((name for name in names_in(sys_dir) if name.startswith("loop")), key=lambda n: (len(n), n))
+    loops = sorted(
+        (name for name in names_in(sys_dir) if name.startswith("loop")),
+        key=lambda loop_name: (len(loop_name), loop_name),
+    )
     backing_files = {name: text_of(f"{sys_dir}/{name}/loop/backing_file") for name in loops}
     return tuple(f"/dev/{name}" for name in loops if _is_same_file(backing_files[name], image, real_image))
 

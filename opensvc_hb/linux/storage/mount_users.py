@@ -56,7 +56,10 @@ def mount_user_test(mount_ids: frozenset[int], device: str) -> HolderTest:
     def is_holder(folder: Path) -> bool:
         if any(_mount_of_link(folder / name) in mount_ids for name in PROC_LINKS):
             return True
-        if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
+        if any(
+            _mount_of_descriptor(folder / "fdinfo" / descriptor) in mount_ids
+            for descriptor in names_in(folder / "fdinfo")
+        ):
             return True
         links = (folder / "map_files" / address_range for address_range in _mapped_ranges(folder, device))
         return any(_mount_of_link(proc_link) in mount_ids for proc_link in links)

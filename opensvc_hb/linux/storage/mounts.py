@@ -63,9 +63,10 @@ def parse_mountinfo(mountinfo_text: str) -> tuple[Mount, ...]:
 @functools.lru_cache(maxsize=256)  # a node's mounts have few distinct options
 def _parse_options(mount_options: str, fs_options: str) -> tuple[frozenset[str], bool]:
     """Return all options of a mount, and whether the kernel refuses writes to its file system."""
-    mount_opts = frozenset(mount_options.split(","))
-    fs_opts = frozenset(fs_options.split(","))
-    return mount_opts | fs_opts, "ro" in fs_opts - mount_opts or not FAILED_OPTIONS.isdisjoint(fs_opts)
+    of_mount = frozenset(mount_options.split(","))
+    of_file_system = frozenset(fs_options.split(","))
+    has_failed = "ro" in of_file_system - of_mount or not FAILED_OPTIONS.isdisjoint(of_file_system)
+    return of_mount | of_file_system, has_failed
 
 
 def read_mounts(proc_path: Path = Path("/proc")) -> tuple[Mount, ...]:

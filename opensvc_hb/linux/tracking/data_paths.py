@@ -183,7 +183,9 @@ class DataFinder:
     def is_on_local_disk(self, path: str) -> bool:
         """Tell whether a path lies on a disk, and not in a covered directory."""
         device, _ = locate_path(self._mounts, path) or ("", "")
-        is_on_a_disk = any(m.device == device and _DISK_FS_TYPES.fullmatch(m.fs_type) for m in self._mounts)
+        is_on_a_disk = any(
+            mount.device == device and _DISK_FS_TYPES.fullmatch(mount.fs_type) for mount in self._mounts
+        )
         return is_on_a_disk and not is_below(path, self._skipped)
 
     def _host_paths_of(self, mount: Mount) -> Iterator[str]:

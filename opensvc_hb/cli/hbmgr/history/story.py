@@ -77,8 +77,12 @@ class Story(NamedTuple):
             "had_since": self.previous_since_s,
             "went_down": None if outage.begin.is_exact else [round(at_s, 3) for at_s in outage.begin[1:]],
             "away_s": round(outage.away_s(0.0), 1) if is_exact else None,
-            "away_between": None if outage.end is None else [round(s, 1) for s in outage.duration_range(0.0)],
-            "steps": [{"at": round(s.at_s, 3), "node": s.node, "text": s.text} for s in self.steps],
+            "away_between": None
+            if outage.end is None
+            else [round(away_s, 1) for away_s in outage.duration_range(0.0)],
+            "steps": [
+                {"at": round(step.at_s, 3), "node": step.node, "text": step.text} for step in self.steps
+            ],
             "parts": [phase._asdict() for phase in self.parts],
             "order": list(self.remarks),
         }

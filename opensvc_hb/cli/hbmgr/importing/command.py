@@ -140,7 +140,7 @@ def write_plan(plan: ImportPlan, root: Root) -> Optional[Path]:
         if service.is_ours:
             _set_started_flag(root, service)
     _reset_stored_states(root, len(plan.services))
-    states = {svc.line.name: svc.state.name for svc in plan.services if svc.state is not None}
+    states = {service.line.name: service.state.name for service in plan.services if service.state is not None}
     _save(root, states)
     for file in plan.files:
         if file.change != "unchanged":

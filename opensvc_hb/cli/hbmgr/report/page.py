@@ -153,7 +153,9 @@ class _ReportPage:
         return f'<i class="{css}" {self._style(outage.begin.at_s, self._end_s(outage))} title="{title}"></i>'
 
     def _axis_html(self) -> str:
-        tick_step_s = next((s for s in _TICK_STEPS_S if self._period_s / s <= _TICKS_MAX), _TICK_STEPS_S[-1])
+        tick_step_s = next(
+            (step_s for step_s in _TICK_STEPS_S if self._period_s / step_s <= _TICKS_MAX), _TICK_STEPS_S[-1]
+        )
         time_format = "%-d %b" if tick_step_s >= 86400 else "%H:%M"
         at = local_moment(self._report.begin_s, self._zone).replace(hour=0, minute=0, second=0, microsecond=0)
         tick_marks: list[str] = []

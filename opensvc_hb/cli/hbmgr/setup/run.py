@@ -282,10 +282,10 @@ class Setup:
             self._request(node, "unpack", service=service, archive=archive)()
 
         steps = []
-        for svc in sorted(set(sources) - set(listing_by_node[node]["all"])):
-            undo_step = self._request(node, "discard", service=svc, but=listing_by_node[node]["entries"])
-            text = f"send the files of {svc} from {sources[svc]} to {node}"
-            steps.append(Step(text, partial(send_service, svc), undo_step))
+        for svcname in sorted(set(sources) - set(listing_by_node[node]["all"])):
+            undo_step = self._request(node, "discard", service=svcname, but=listing_by_node[node]["entries"])
+            text = f"send the files of {svcname} from {sources[svcname]} to {node}"
+            steps.append(Step(text, partial(send_service, svcname), undo_step))
             self._next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         return steps
 
