@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Collection, Mapping, Optional
 
 from opensvc_hb.core.lease.renewal import uses_lease
+from opensvc_hb.core.lease.waiver import is_waived
 from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Instance, NextStart, Switchover, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Claim, Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.relations import NEEDS, RelationKind
@@ -282,6 +283,10 @@ def _lease_problem(state: NodeState, peer: Peer, now: float) -> Optional[Answer]
     is_slot_read = not slot_problem(peer) if peer.liveness in OVERDUE else peer.links[link.id].up
     if not is_slot_read:
         return answer_of(f"{node} does not read the slot of {peer.node} on {link.device}")
+    if is_waived(state, peer):
+        return not_ready(f"the slot of {peer.node} says that {node} was confirmed dead")
+    if peer.liveness not in OVERDUE and not peer.ack.sequence:  # it may still hold such a confirmation
+        return unknown(f"{peer.node} has not heard {node} yet")
     return None
 
 

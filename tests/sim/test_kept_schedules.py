@@ -409,6 +409,39 @@ KEPT = {
            3.11    resume deb2
            4.5     resume deb1
         """,
+    "a start has failed on the last node, which must ask before a takeover": """
+        scene links=net:0.5,dio:0.5 start_s=0.05 takeover=ask gone=kill@deb2
+           0.0     boot deb1
+           0.0     boot deb2
+           0.1     action svc1 start on deb1 fails
+           0.5     unfreeze svc1 on deb1
+           1.0     unfreeze svc1 on deb2
+           2.0     action svc1 start on deb1 works
+        """,
+    "a node dies while its slot still says that the node that has just booted is dead": """
+        scene seed=813327924 links=dio:1.0 rates=0.9898,0.9862 start_s=0.1 limit_s=3.0 \
+            restart_within_s=2.0 leave_within_s=8.0 evaluate_every_s=3.0 reboot_s=0.338 has_twins=True \
+            gone=kill@deb2
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           3.5137  boot deb1
+        """,
+    "a leave waits for the checks of a node that dies": """
+        scene links=net:0.5,dio:0.5 services=svc1@deb2+deb1,svc2@deb1+deb2,svc3@deb2+deb1 start_s=0.15 \
+            limit_s=5.0 restart_within_s=1.0 leave_within_s=4.0 evaluate_every_s=1.5 reboot_s=1.744 \
+            max_moves=5 move_window_s=30.0 check_s=0.5 failback_s=0.25 \
+            relations=svc3/hard_anti_affinity/svc1,svc2/hard_anti_affinity/svc1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.25    unfreeze svc1 on deb2
+           0.25    unfreeze svc1 on deb1
+           0.55    unfreeze svc2 on deb1
+           0.7     unfreeze svc3 on deb1
+           0.7     unfreeze svc3 on deb2
+           1.2545  crash deb2 pause 5
+           1.4176  try-leave deb1
+           1.9838  cut net deb1<>deb2
+        """,
 }
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Callable, Mapping, Optional
 
+from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import node_tag
 from opensvc_hb.core.model.states import Avail, State
@@ -77,12 +78,13 @@ def _was_confirmed_dead(world: World, host: Host, _instance: Instance) -> bool:
 
 
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
-    """Tell whether a retry is unsafe: a peer may have resources active, or would lose its disks."""
+    """Tell whether a retry is unsafe: a peer may run it, would lose its disks, or a person must decide."""
     if _is_active_elsewhere(world, host, instance):
         return True
     assert host.core is not None, "it shows a row"
     unfenced_peers = [peer for peer in host.core.peers.values() if not peer.confirmed_dead]
-    return host.config.services[instance.service].reserves and bool(unfenced_peers)
+    must_ask = host.config.policies.takeover is TakeoverPolicy.ASK
+    return bool(unfenced_peers) and (must_ask or host.config.services[instance.service].reserves)
 
 
 def _is_related(_world: World, host: Host, instance: Instance) -> bool:
@@ -109,7 +111,7 @@ HOLDS: Mapping[str, Hold] = {
 # The rules that may keep a service down when the other node is gone for good, by rule ID.
 OUTAGES_WITHOUT_PEER: Mapping[str, Hold] = {
     **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3", "R1", "R2", "R3")},
-    "O15": Hold("each try takes the disks of a silent node", "confirm-dead {peer} on {node}", _may_not_retry),
+    "O15": Hold("a try would take over from a silent node", "confirm-dead {peer} on {node}", _may_not_retry),
     "U7": Hold("takeover = ask", "start {service} on {node}", _always_true),
     "U6": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always_true),
     "U5": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always_true),
