@@ -53,6 +53,12 @@ def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> l
     return [command, "-s", path, "get", "--param", keyword_path, "--eval"]
 
 
+def python_argv(agent: InstalledAgent) -> list[str]:
+    """Return the command that runs the agent's Python: a link in agent 1.5, a wrapper in later ones."""
+    python_paths = (agent.tree / "bin" / name for name in ("python", "opensvc"))
+    return [next((str(path) for path in python_paths if path.exists()), "python")]
+
+
 def config_suffix(agent: InstalledAgent) -> str:
     """Return the suffix that this agent expects for services' files."""
     return ".conf" if agent.family is Family.V2 or is_1_8(agent) else ".env"

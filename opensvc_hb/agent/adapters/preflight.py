@@ -16,6 +16,7 @@ from opensvc_hb.agent.adapters.comparison import KINDS, probe, unit_prerequisite
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_needs import driver_findings, mount_tool_findings
 from opensvc_hb.agent.adapters.installed_services import installed_svcnames
 from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
 from opensvc_hb.agent.config.named import named_in
@@ -171,11 +172,31 @@ class _NodeChecker:
         if svcname == NODE_ITSELF:
             has_systemd = self._root.top == Path("/") and Path("/run/systemd/system").is_dir()
             findings = list(boot_findings(self._loader.run, self._occasion)) if has_systemd else []
+            findings += self._of_our_driver()
             return [self._unless_accepted(finding, self.svcnames()) for finding in findings]
         line = find_script_service(self._root, svcname)
         if line is not None:
             return list(self._of_script_service(line))
         return [self._unless_accepted(finding, [svcname]) for finding in self._of_file(self._config(svcname))]
+
+    def _of_our_driver(self) -> Iterator[NodeFinding]:
+        agent = self._choice.active
+        if agent is None or not any(map(self._hb_name, installed_svcnames(self._root, agent))):
+            return
+        for finding in driver_findings(agent, self._loader.run):
+            yield NodeFinding(NODE_ITSELF, "agent.driver", finding.severity, finding.cause, finding.fix)
+
+    def _of_agents_tools(self, service: Service) -> Iterator[NodeFinding]:
+        agent = self._choice.active
+        is_own_machine = self._root.top == Path("/")
+        if agent is None or not is_own_machine:
+            return
+        if not any(member.resource.options.get("mnt") for member in service.enabled):
+            return
+        for finding in mount_tool_findings(agent, self._root.top):
+            subject = f"agent.{finding.keyword}"
+            cause = f"{service.name}: {finding.cause}"
+            yield NodeFinding(service.name, subject, finding.severity, cause, finding.fix, is_hint=True)
 
     def _config(self, svcname: str) -> ResolvedConfig:
         return self._loader.read_config(svcname)
@@ -238,6 +259,7 @@ class _NodeChecker:
         except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
             return [NodeFinding(svcname, "drivers", Severity.ERROR, cause)]
+        findings += self._of_agents_tools(service)
         if self._choice.active is not None and self._occasion.wants_dangers:
             adapter = InstalledAdapter(self._root, self._loader.node, self._choice.active)
             with contextlib.suppress(HbError):  # the status reports an agent that does not answer

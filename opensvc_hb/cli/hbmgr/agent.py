@@ -24,7 +24,7 @@ def agent_document(root: Root) -> dict[str, Any]:
             "tree": str(agent.tree),
             "command": str(agent.command),
             "actions_max": agent.actions_max,
-            "shows_heartbeat": agent_driver.has_our_driver(agent, root),
+            "shows_heartbeat": agent_driver.has_our_driver(agent, root) and not agent_driver.check(agent),
         }
     return agent_info
 

@@ -22,6 +22,8 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
+from opensvc_hb.agent.adapters.installed_commands import python_argv
+from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -34,7 +36,6 @@ from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, 
 from opensvc_hb.node.paths import Root
 
 LEGACY_DIR = Path(opensvc_hb.__file__).parent / "drivers/legacy"
-DRIVER_PY = "resHbOpenHA.py"
 PTH_FILE_NAME = "opensvc-hb-agent.pth"
 BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
 CHANGES_FILE_NAME = "hb.agent-driver"
@@ -153,7 +154,7 @@ def verify(root: Root) -> str:
 def check(agent: InstalledAgent) -> str:
     """Load our driver with the agent's own Python; return the error text, "" on success."""
     test_script = _DRIVER_TEST_SCRIPT if agent.family is Family.V1 else _HOOK_TEST_SCRIPT
-    argv = [*_python(agent), "-W", "ignore", "-c", test_script, str(agent.library)]
+    argv = [*python_argv(agent), "-W", "ignore", "-c", test_script, str(agent.library)]
     try:
         process_result = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
     except AgentRefused as error:
@@ -162,7 +163,7 @@ def check(agent: InstalledAgent) -> str:
 
 
 def has_our_driver(agent: InstalledAgent, root: Root) -> bool:
-    """Tell whether the agent finds our driver."""
+    """Tell whether the file that `install` made is still there; the agent may not load it."""
     if agent.family is Family.V1:
         return (agent.library / DRIVER_PY).is_symlink()
     changes = _read_driver_changes(root)
@@ -246,7 +247,7 @@ def _remove_empty_dirs(directory: Path) -> None:
 def _write_site_file(agent: InstalledAgent) -> DriverChanges:
     """Write the site file that loads our hook, only in the agent's own processes."""
     site_script = "import site, sys; print(sys.version_info[0]); print('\\n'.join(site.getsitepackages()))"
-    py_major, *site_dirs = _run([*_python(agent), "-c", site_script]).stdout.split("\n")
+    py_major, *site_dirs = _run([*python_argv(agent), "-c", site_script]).stdout.split("\n")
     if py_major != "3":
         remedy = "OSVC_PYTHON=python3 in /etc/default/opensvc, then hbmgr agent install"
         raise AgentRefused(f"{agent.name} runs on Python {py_major}, and our driver in it needs 3: {remedy}")
@@ -261,12 +262,6 @@ def _write_site_file(agent: InstalledAgent) -> DriverChanges:
 
 
 # -- helpers for all agent versions ---------------------------------------------------------
-
-
-def _python(agent: InstalledAgent) -> list[str]:
-    """Return the command that runs the agent's Python: a link in agent 1.5, a wrapper in later ones."""
-    python_paths = (agent.tree / "bin" / name for name in ("python", "opensvc"))
-    return [next((str(path) for path in python_paths if path.exists()), "python")]
 
 
 def _run(

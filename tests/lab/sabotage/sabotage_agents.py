@@ -11,7 +11,19 @@ from dataclasses import replace
 
 from agent_lab import AgentLab
 from sabotage_bed import NODE_SETUP, Bed, ClientLab, Scene, Way, shell
-from sabotage_ways import DISKS, FILES, NETWORK, ORDERS, PROGRAMS, RELATIONS, SHORT, STORAGE, edited, gone
+from sabotage_ways import (
+    DISKS,
+    FILES,
+    MANAGERS,
+    NETWORK,
+    ORDERS,
+    PROGRAMS,
+    RELATIONS,
+    SHORT,
+    STORAGE,
+    edited,
+    gone,
+)
 
 from opensvc_hb.node.installed_agent import Family
 
@@ -102,7 +114,6 @@ losetup --set-capacity /srv/disk
         Way("the disk is read-only", "read-only", "blockdev --setro /srv/disk", "blockdev --setrw /srv/disk"),
         *chosen(STORAGE, "disk is gone", "point is a file", "user is missing", "a boot mounts"),
         *chosen(NETWORK, "interface is down", "another address"),
-        *chosen(FILES, "application is disabled", "production only"),
     ),
 )
 
@@ -111,7 +122,9 @@ CLUSTER = replace(
     setup=RELATIONS.setup + DISKS.setup,
     ways=(
         *chosen(RELATIONS, "parent is frozen", "db is gone", "hard_affinity is"),
-        *chosen(DISKS, "type = loop", "type = lvm", "filer"),
+        *chosen(DISKS, "type = loop", "type = lvm"),
+        Way("the agent has lost our driver", "lacks our driver", "hbmgr agent remove"),
+        *chosen(FILES, "application is disabled", "production only"),
         *chosen(ORDERS, "standby"),
         Way(
             "the agent has frozen it",
@@ -119,6 +132,16 @@ CLUSTER = replace(
             "svcmgr -s web freeze $(command -v om >/dev/null && echo --local)",
         ),
         edited("the file is another one", "web.conf", "$ETC/web.conf", "/^start/d"),
+    ),
+)
+
+# Each of these ways adds a section for the spare node, so one file can have them all.
+DRIVERS = Scene(
+    setup=DISKS.setup + MANAGERS.setup,
+    defaults="accept_differences = *.disable",
+    ways=(
+        *chosen(DISKS, "type = lvm", "type = md", "type = zpool", "filer", "path = /srv/none", "pc(ro)"),
+        *chosen(MANAGERS, "name = none", "name = image", "name = bridged"),
     ),
 )
 

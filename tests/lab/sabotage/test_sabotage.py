@@ -15,7 +15,7 @@ import pytest
 from agents.trees import REAL
 from docker_node import FOREVER, DockerNodes, write_image
 from power_strip import PowerStrip
-from sabotage_agents import AGENT_SCENES, AgentBed, AgentClientLab, shared_disk
+from sabotage_agents import AGENT_SCENES, DRIVERS, AgentBed, AgentClientLab, shared_disk
 from sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true
 from sabotage_ways import SCENES
 
@@ -68,7 +68,7 @@ def try_way(bed, way):
     bed.wait_until_well(f"after the repair of: {way.name}")
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400 if REAL else 1200)
 def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
     """Each way shows everywhere and can be repaired. Then all outputs are green, and n1 loses its power."""
     for way in bed.scene.ways:
@@ -103,6 +103,23 @@ def test_error_that_only_a_round_finds_keeps_a_planned_move_away(workdir, needs_
         bed.wait_until_well("after the fix")
         n1.hbmgr("switch", "web").check()
         lab.wait_state("n2", "web", "STARTED")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+def test_check_names_each_group_array_pool_share_and_guest_that_a_node_lacks(workdir, needs_root):
+    """One fault does not hide another, and none of these types is merely unknown."""
+    ways = []
+    for number, way in enumerate(DRIVERS.ways, start=1):
+        sections = way.sections.replace("#1", f"#{number}")
+        ways.append(Way(way.name, way.says.replace("#1", f"#{number}"), sections=sections))
+    with AgentClientLab(workdir, Path(REAL)) if REAL else ClientLab(workdir) as lab:
+        bed = AgentBed(lab, DRIVERS) if REAL else Bed(lab, DRIVERS, "")
+        bed.spoil(*ways)
+        result = lab.node("n2").hbmgr("check")
+        text = " ".join((result.out + result.err).split())
+        assert [way.name for way in ways if not re.search(way.says, text)] == [], text
+        assert "only the installed agent knows" not in text
 
 
 def test_each_keyword_that_names_something_has_a_way():

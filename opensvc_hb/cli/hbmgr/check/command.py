@@ -10,7 +10,6 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
 from opensvc_hb.agent.config.names import misnamed_files
 from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
-from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
@@ -209,8 +208,8 @@ class _ConfigChecker:
         from opensvc_hb.agent.service.loader import Loader
 
         for finding in node_findings(Loader(self._root, self._node)):
-            would_miss_boot = finding.svcname == NODE_ITSELF and finding.severity is Severity.WARNING
-            if finding.prevents or would_miss_boot:
+            endangers_node = finding.svcname == NODE_ITSELF and finding.severity is Severity.WARNING
+            if finding.prevents or endangers_node:
                 self._obstacles.append(finding.text)
             elif finding.severity is Severity.ADVICE:
                 self._notes.append(finding.text)
@@ -269,8 +268,6 @@ class _ConfigChecker:
 
         hints = tuple(edit_config_errors(self._root, active_agent))
         self._notes += hints
-        if self._check_machine and not has_our_driver(active_agent, self._root):
-            self._notes.append(f"{active_agent.name} does not show the heartbeat: hbmgr agent install")
         return hints
 
 

@@ -78,7 +78,7 @@ def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, mo
     python = str(tmp_path / "python/bin/python")
     root = Root(make_tree(tmp_path / "node", "1.8", python))
     monkeypatch.setenv("OSVC_ROOT", str(root.top))
-    monkeypatch.setattr(agent_driver, "_python", lambda _agent: [python])
+    monkeypatch.setattr(agent_driver, "python_argv", lambda _agent: [python])
     run(["agent", "install"])
     library = root.top / "usr/share/opensvc/lib"
     for path in [*library.glob("*.py"), library / "resHbOpenHA.py.opensvc-hb-kept"]:

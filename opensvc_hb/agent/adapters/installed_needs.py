@@ -1,0 +1,51 @@
+"""What does an installed agent itself need on this node, beyond what the services' files name?
+
+Without our driver the agent asks nobody before it mounts a disk. `preflight` reports these findings.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Callable, Iterator
+
+from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
+from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Severity
+from opensvc_hb.agent.service.presence import find_program
+from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+
+DRIVER_PY = "resHbOpenHA.py"  # the driver of agents 1.5 to 1.8 that a link to ours replaces
+PYTHON_LIMIT_S = 10.0
+_HOOK_QUERY = "import sys; print('opensvc_hb_hook' in sys.modules)"
+
+
+def finds_our_driver(agent: InstalledAgent, run: Callable[..., CommandResult]) -> bool:
+    """Tell whether the agent's next command finds our driver; raises ActionError if that is unknown."""
+    if agent.family is Family.V1:
+        link = agent.library / DRIVER_PY
+        return link.is_symlink() and link.exists()
+    # Our site file proves nothing: an upgrade or OSVC_PYTHON may have given the agent another Python.
+    result = run([*python_argv(agent), "-c", _HOOK_QUERY], PYTHON_LIMIT_S, {"PYTHONPATH": f"{agent.tree}:"})
+    if result.status != 0:
+        raise ActionError(result.error_text)
+    return result.stdout.split()[-1:] == ["True"]
+
+
+def driver_findings(agent: InstalledAgent, run: Callable[..., CommandResult]) -> Iterator[Finding]:
+    try:
+        if not finds_our_driver(agent, run):
+            cause = f"{agent.name} lacks our driver, so its commands can mount a disk that another node uses"
+            yield Finding(cause, "hbmgr agent install", Severity.WARNING)
+    except ActionError as error:
+        yield Finding(f"whether {agent.name} has our driver is unknown: {error}", "", Severity.UNKNOWN)
+
+
+def mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[Finding]:
+    """Report the missing tools that the agent calls for a file system; a finding's keyword is the tool."""
+    if find_program("fuser") is None:
+        cause = f"without fuser, {agent.name} cannot stop the service while another process uses its mounts"
+        yield Finding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
+    udevadm = find_program("udevadm")
+    if is_1_8(agent) and udevadm is not None and not (top / "sbin/udevadm").exists():
+        cause = f"{agent.name} calls /sbin/udevadm for file systems, which does not exist on this node"
+        yield Finding(cause, f"ln -s {udevadm} /sbin/udevadm", Severity.WARNING, "udevadm")

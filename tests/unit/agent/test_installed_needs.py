@@ -1,0 +1,63 @@
+"""An installed agent that lacks our driver or a tool is reported."""
+
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+from agents.trees import make_tree
+
+from opensvc_hb.agent.adapters import installed_needs
+from opensvc_hb.agent.adapters.preflight import NODE_ITSELF, round_findings
+from opensvc_hb.agent.resource import Severity
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.cli.hbmgr import agent_driver
+from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.paths import Root
+
+WEB = "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\n"
+MISSING = [(Severity.WARNING, "hbmgr agent install")]
+
+
+def found(root):
+    return [(finding.severity, finding.fix) for finding in round_findings(Loader(root, "n1"), NODE_ITSELF)]
+
+
+@pytest.mark.patient
+def test_agent_without_our_driver_is_reported_once_it_has_a_service_of_the_heartbeat(tmp_path):
+    """An archive of agent 1.8 brings its own driver."""
+    root = Root(make_tree(tmp_path, "1.8"))
+    assert found(root) == []
+    (root.etc / "web.conf").write_text(WEB)
+    assert found(root) == MISSING
+    agent_driver.install(root)
+    assert found(root) == []
+
+
+@pytest.mark.patient
+def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
+    """Our site file is still there. A Python that fails tells nothing."""
+    root = Root(make_tree(tmp_path / "node", "2.1"))
+    (root.etc / "web.conf").write_text(WEB)
+    wrapper = root.top / "usr/share/opensvc/bin/opensvc"
+    for name in ("old", "new"):
+        venv.create(tmp_path / name, symlinks=True)
+        wrapper.write_text(f'#!/bin/sh\nexec {tmp_path / name}/bin/python "$@"\n')
+        assert found(root) == MISSING
+        agent_driver.install(root)
+        assert found(root) == []
+    wrapper.write_text("#!/bin/sh\nexit 1\n")
+    assert found(root) == [(Severity.UNKNOWN, "")]
+
+
+@pytest.mark.parametrize(
+    ("version", "installed", "missing"),
+    [("2.1", ["udevadm"], ["fuser"]), ("1.8", ["fuser", "udevadm"], ["udevadm"]), ("1.8", ["fuser"], [])],
+)
+def test_tools_for_file_systems_are_looked_for(tmp_path, monkeypatch, version, installed, missing):
+    """Agent 1.8 calls /sbin/udevadm only if PATH has that name."""
+    agent = find_agent(make_tree(tmp_path, version))
+    monkeypatch.setattr(installed_needs, "find_program", {name: f"/bin/{name}" for name in installed}.get)
+    assert [finding.keyword for finding in installed_needs.mount_tool_findings(agent, tmp_path)] == missing
