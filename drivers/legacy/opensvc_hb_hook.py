@@ -75,7 +75,7 @@ def with_orders(module):
         def by_agent(other_verb=None):
             return act(self, other_verb or verb, dict(options or {}, local=True) if other_verb else options)
 
-        if os.environ.get(CALLER):
+        if os.environ.get(CALLER) == "1":
             status = run_command(verb, by_agent)
         elif self.kind == "vol":
             status = on_volume(self, verb, options, by_agent)

@@ -14,7 +14,7 @@ from opensvc_hb_daemon import DAEMON, IDLE, NO_SUCH_SERVICE, UNDETERMINED, Daemo
 from opensvc_hb_daemon import has_started_flag, is_halting, refusal, report_change
 
 CALLER = "OPENSVC_HB_CALLER"
-"""Set in the commands of our daemon. A person who sets it overrules a refusal."""
+"""Set to 1 in the commands of our daemon. A person who does so overrules a refusal."""
 SERVICE_TAG = "OPENSVC_HB_SERVICE"
 """Names the service that our daemon or its guardian starts or stops: see `node/ownership.py`."""
 ANSWER_S = 10.0
@@ -121,7 +121,7 @@ def check_owners(owners, effect, action_text, log):
         try:
             check(owner, effect)
         except DaemonError as error:
-            if tag or not os.environ.get(CALLER):
+            if tag or os.environ.get(CALLER) != "1":
                 raise
             text = "%s of %s: %s overrules this refusal: %s" % (action_text, owner.name, CALLER, error)
             log.warning(text)

@@ -165,7 +165,7 @@ class Hb(resHb.Hb):
             orders.let_programs_wait(service)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]
-            is_checked = meaning in (actions.MONITOR, actions.WHEN_OFF) and not os.environ.get(permission.CALLER)
+            is_checked = meaning in (actions.MONITOR, actions.WHEN_OFF) and os.environ.get(permission.CALLER) != "1"
             is_direct = options.get("cluster") and not is_checked
             # Leave these to OpenSVC: it calls our `freeze` and `thaw`, and refuses to move a frozen service.
             if is_direct or verb in ("freeze", "thaw") or (verb in MOVES and service.frozen()):

@@ -200,10 +200,13 @@ class _Takeover:
         by_rule = f"rule {rule.id} on {node}: {rule.sentence}"
         if rule.id in _PASSING_RULE_IDS:
             return unknown(by_rule)
-        if instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT:
+        frozen_by = instance.freeze.who if instance.freeze is not None else ""
+        is_fault = frozen_by in _FREEZES_BY_FAULT
+        # An installed agent's `freeze` is also an order to us, and only its `thaw` ends both freezes.
+        has_flag = instance.state is State.FROZEN_STOP and name in (self._real.frozen_in_agent or ())
+        if frozen_by == FROZEN_BY_AGENT or (has_flag and not is_fault):
             return chosen(f"it is frozen in the agent of {node}", f"svcmgr -s {service.svcname} thaw")
         if instance.state is State.FROZEN_STOP:
-            is_fault = instance.freeze is not None and instance.freeze.who in _FREEZES_BY_FAULT
             return (not_ready if is_fault else chosen)(f"it is frozen on {node}", f"hbmgr unfreeze {name}")
         if instance.state in (State.START_FAILED, State.STOP_FAILED):
             return not_ready(f"it is {instance.state.name} on {node}", f"hbmgr {retry_verb(instance)} {name}")

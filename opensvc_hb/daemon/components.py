@@ -412,12 +412,17 @@ class Components:
 
     def _recheck_faults(self) -> None:
         """Ask again about all that has an alarm here, because an operator may just have repaired it."""
-        verdict = self._reports.verdict
-        if verdict:
-            for name in {alarm.service for alarm in verdict.own_alarms} - {""}:
-                self._status_cache.probe_next(self.board.svcname_of(name), invalidate=False)
         if not all(status.is_healthy for status in self._fences.statuses.values()):
             self._fences.poll_now()
+        verdict = self._reports.verdict
+        if not verdict:
+            return
+        svcnames = {self.board.svcname_of(alarm.service) for alarm in verdict.own_alarms if alarm.service}
+        if self._agent.is_installed:  # its status takes longer than the round, whose end answers the operator
+            self._status_cache.renew(sorted(svcnames))
+            return
+        for svcname in svcnames:
+            self._status_cache.probe_next(svcname, invalidate=False)
 
     def _acknowledge_crash(self) -> None:
         self._has_crashed = False

@@ -14,7 +14,7 @@ from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
 from opensvc_hb.node.paths import Root
 
 TO_REMOVE = "to remove it, first:"  # a phrase of the alarm about a missing or invalid service file
-_SVCMGR_COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop)\b)?")
+_SVCMGR_COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop|thaw)\b)?")
 
 
 def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -25,6 +25,8 @@ def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, A
     def rewrite_command(match: re.Match[str]) -> str:
         path = object_path(match[1])
         verb = match[2]
+        if agent.family is Family.V2 and verb == "thaw":  # without --local it needs the agent's own daemon
+            return f"om {path} thaw --local"
         if agent.family is Family.V2:  # agent 2.1 has no --cluster; the variable bypasses our hook
             return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
         is_svcmgr_in_path = agent.tree.parent.name != "opt"

@@ -10,12 +10,15 @@ from typing import Callable, Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
 from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Severity
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 
 DRIVER_PY = "resHbOpenHA.py"  # the driver of agents 1.5 to 1.8 that a link to ours replaces
 PYTHON_LIMIT_S = 10.0
+# The agent's module for addresses, in its library.
+_ADDRESS_DRIVERS = {Family.V1: "resIpLinux.py", Family.V2: "drivers/resource/ip/host/linux.py"}
 _HOOK_QUERY = "import sys; print('opensvc_hb_hook' in sys.modules)"
 
 
@@ -40,12 +43,30 @@ def driver_findings(agent: InstalledAgent, run: Callable[..., CommandResult]) ->
         yield Finding(f"whether {agent.name} has our driver is unknown: {error}", "", Severity.UNKNOWN)
 
 
-def mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[Finding]:
-    """Report the missing tools that the agent calls for a file system; a finding's keyword is the tool."""
+def tool_findings(agent: InstalledAgent, service: Service, top: Path) -> Iterator[Finding]:
+    """Report the missing tools that the agent calls for a service; a finding's keyword is the tool."""
+    if any(member.resource.options.get("mnt") for member in service.enabled):
+        yield from _mount_tool_findings(agent, top)
+    if any(member.group == "ip" and not member.optional for member in service.enabled):
+        yield from _address_tool_findings(agent)
+
+
+def _address_tool_findings(agent: InstalledAgent) -> Iterator[Finding]:
+    if not (agent.library / _ADDRESS_DRIVERS[agent.family]).exists():
+        return  # we know only what that module calls
+    fixes = {"ping": install_command("iputils-ping", "iputils")}
+    if agent.family is Family.V1:
+        fixes["ifconfig"] = install_command("net-tools")
+    for tool, fix in fixes.items():
+        if find_program(tool) is None:
+            yield Finding(f"without {tool}, {agent.name} cannot start an address", fix, Severity.ERROR, tool)
+
+
+def _mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[Finding]:
     if find_program("fuser") is None:
         cause = f"without fuser, {agent.name} cannot stop the service while another process uses its mounts"
         yield Finding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
     udevadm = find_program("udevadm")
     if is_1_8(agent) and udevadm is not None and not (top / "sbin/udevadm").exists():
-        cause = f"{agent.name} calls /sbin/udevadm for file systems, which does not exist on this node"
+        cause = f"{agent.name} calls /sbin/udevadm when it stops a file system, and this node lacks it"
         yield Finding(cause, f"ln -s {udevadm} /sbin/udevadm", Severity.WARNING, "udevadm")

@@ -16,7 +16,7 @@ from opensvc_hb.agent.adapters.comparison import KINDS, probe, unit_prerequisite
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
-from opensvc_hb.agent.adapters.installed_needs import driver_findings, mount_tool_findings
+from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.installed_services import installed_svcnames
 from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
 from opensvc_hb.agent.config.named import named_in
@@ -191,9 +191,7 @@ class _NodeChecker:
         is_own_machine = self._root.top == Path("/")
         if agent is None or not is_own_machine:
             return
-        if not any(member.resource.options.get("mnt") for member in service.enabled):
-            return
-        for finding in mount_tool_findings(agent, self._root.top):
+        for finding in tool_findings(agent, service, self._root.top):
             subject = f"agent.{finding.keyword}"
             cause = f"{service.name}: {finding.cause}"
             yield NodeFinding(service.name, subject, finding.severity, cause, finding.fix, is_hint=True)

@@ -41,6 +41,10 @@ class NodeAgent:
         self._inotify: Optional[DirectoryWatch] = None
         self._shown_statuses: dict[str, tuple[object, ...]] = {}
 
+    @property
+    def is_installed(self) -> bool:
+        return self._agent is not None
+
     def actions_max(self, configured_max: Optional[int]) -> Optional[int]:
         """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
         if self._agent is None:

@@ -30,7 +30,7 @@ from opensvc_hb.runner.client.api import STATUS_LIMIT_S, QueryFailed, StatusAnsw
 from opensvc_hb.runner.protocol.status_codec import decode_status, service_report
 
 STATUS_INTERVAL_S = 55.0
-RENEWAL_LIMIT_S = 5.0
+RENEWAL_LIMIT_S = 10.0  # a round may wait twice, and `hbmgr check` waits 30 s for it
 RENEWAL_POLL_S = 0.05
 
 # The type of `Runner.status`. Arguments: svcnames, a callback that gets each answer, a time limit in seconds.

@@ -238,3 +238,18 @@ def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_
         lambda: "start app#1 of web was overruled by root" in " ".join(n2.hbmgr("events").out.split()),
         "it is logged",
     )
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("timeout_s", [20.0])
+def test_check_after_a_repair_waits_for_the_agents_new_status(lab):
+    """Otherwise it would repeat the alarm that the operator has just repaired."""
+    _, n2 = lab.nodes
+    n2.write("opt/gate", "#!/bin/sh\nexit 1\n", 0o755)
+    _edit(lab, "[ip#1]\n", "[check#1]\ncheck = /bin/true\ncheck@n2 = /opt/gate\n[ip#1]\n")
+    lab.wait(lambda: "check#1 fails" in n2.hbmgr("status").out, "n2 has the alarm")
+    # Only the daemon's call is slow, so that the command's own call gives the daemon no lead.
+    n2.write("opt/gate", '#!/bin/sh\n[ "$BY_HAND" ] || sleep 5\n', 0o755)
+    n2.machine.environment["BY_HAND"] = "1"
+    result = n2.hbmgr("check")
+    assert "check#1 fails" not in result.out + result.err

@@ -113,6 +113,7 @@ losetup --set-capacity /srv/disk
         gone("/srv/bin/hook", "fs#3.blocking_pre_start"),
         Way("the disk is read-only", "read-only", "blockdev --setro /srv/disk", "blockdev --setrw /srv/disk"),
         *chosen(STORAGE, "disk is gone", "point is a file", "user is missing", "a boot mounts"),
+        gone("/usr/bin/ping", "without ping"),
         *chosen(NETWORK, "interface is down", "another address"),
     ),
 )
@@ -140,7 +141,7 @@ DRIVERS = Scene(
     setup=DISKS.setup + MANAGERS.setup,
     defaults="accept_differences = *.disable",
     ways=(
-        *chosen(DISKS, "type = lvm", "type = md", "type = zpool", "filer", "path = /srv/none", "pc(ro)"),
+        *chosen(DISKS, "type = lvm", "type = md", "type = zpool", "filer", "pc(ro)"),
         *chosen(MANAGERS, "name = none", "name = image", "name = bridged"),
     ),
 )

@@ -10,6 +10,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_needs
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.preflight import NODE_ITSELF, round_findings
 from opensvc_hb.agent.resource import Severity
 from opensvc_hb.agent.service.loader import Loader
@@ -18,6 +19,8 @@ from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 
 WEB = "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\n"
+MOUNT = "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\n"
+ADDRESS = "[ip#1]\nipname = 192.0.2.10\nipdev = eth0\n"
 MISSING = [(Severity.WARNING, "hbmgr agent install")]
 
 
@@ -53,11 +56,26 @@ def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("version", "installed", "missing"),
-    [("2.1", ["udevadm"], ["fuser"]), ("1.8", ["fuser", "udevadm"], ["udevadm"]), ("1.8", ["fuser"], [])],
+    ("version", "section", "installed", "missing"),
+    [
+        ("2.1", MOUNT, ["udevadm"], ["fuser"]),
+        ("1.8", MOUNT, ["fuser", "udevadm"], ["udevadm"]),
+        ("1.8", MOUNT, ["fuser"], []),
+        ("1.8", ADDRESS, ["ping"], ["ifconfig"]),
+        ("1.8", f"{ADDRESS}optional = true\n", [], []),
+        ("2.1", ADDRESS, [], ["ping"]),
+    ],
 )
-def test_tools_for_file_systems_are_looked_for(tmp_path, monkeypatch, version, installed, missing):
+def test_tools_that_the_agent_calls_are_looked_for(
+    tmp_path, monkeypatch, version, section, installed, missing
+):
     """Agent 1.8 calls /sbin/udevadm only if PATH has that name."""
-    agent = find_agent(make_tree(tmp_path, version))
+    root = Root(make_tree(tmp_path, version))
+    agent = find_agent(tmp_path)
+    address_driver = agent.library / installed_needs._ADDRESS_DRIVERS[agent.family]
+    address_driver.parent.mkdir(parents=True, exist_ok=True)
+    address_driver.touch()
+    (root.etc / "web.conf").write_text(WEB + section)
+    service = InstalledAdapter(root, "n1", agent).loader().service("web")
     monkeypatch.setattr(installed_needs, "find_program", {name: f"/bin/{name}" for name in installed}.get)
-    assert [finding.keyword for finding in installed_needs.mount_tool_findings(agent, tmp_path)] == missing
+    assert [finding.keyword for finding in installed_needs.tool_findings(agent, service, tmp_path)] == missing

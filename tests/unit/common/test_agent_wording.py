@@ -20,6 +20,7 @@ from opensvc_hb.node.paths import Root
     [
         ("2.1", "svcmgr -s web --cluster stop", f"{CALLER_VARIABLE}=1 om web stop --local"),
         ("2.1", "svcmgr -s web startstandby", "om web startstandby"),
+        ("2.1", "svcmgr -s web thaw", "om web thaw --local"),
         ("2.1", "svcmgr -s web print status", "om web print status"),
         ("1.8", "svcmgr -s web --cluster stop", "svcmgr -s web --cluster stop"),
         ("1.8", "tail /var/log/opensvc/guardian.log", "tail TOP/var/log/opensvc-hb/guardian.log"),

@@ -616,6 +616,7 @@ except LookupError:
         ("STOPPED STARTED", "unprovision standby", "refused"),
         ("STOPPED STARTED", "stop volume", "done"),
         ("STOPPED STARTED", "start CALLER=1", "logged, done"),
+        ("STOPPED STARTED", "start CALLER=0", "refused"),
         ("STOPPED STARTED", "start CALLER=1 SERVICE=other", "refused"),
         ("STOPPED UNKNOWN", "start", "refused"),
         ("FROZEN_STOP STOPPED", "start", "refused"),
