@@ -29,6 +29,7 @@ import product  # noqa: E402
 from benchmarks import BENCHMARKS  # noqa: E402
 from clusters import Opensvc  # noqa: E402
 from figures import Results, processor_time  # noqa: E402
+from goals import with_goals  # noqa: E402
 from keepalived import Keepalived  # noqa: E402
 from machine import LabError  # noqa: E402
 from pacemaker import Pacemaker  # noqa: E402
@@ -36,6 +37,9 @@ from plan import Plan, column_of, say  # noqa: E402
 
 RESULTS = TREE / "build/bench"
 SOFTWARE = (Opensvc, Pacemaker, Keepalived)
+REFERENCES = {"none": figures.NO_CLUSTER, "release": figures.RELEASE}
+"""The further columns that `--software` can name."""
+NAMES = (*(kind.name for kind in SOFTWARE), *REFERENCES)
 
 
 def parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -47,9 +51,9 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--full", action="store_true", help="three times as many samples")
     parser.add_argument("--services", type=_numbers(int), default=(), metavar="N[,N]")
     parser.add_argument("--timeout", type=float, default=0.0, metavar="SECONDS")
-    parser.add_argument("--repeat", type=int, default=0, help="samples; minutes for false, seconds for idle")
+    parser.add_argument("--repeat", type=int, default=0, help="samples; minutes for false")
     parser.add_argument(
-        "--software", type=lambda text: tuple(text.split(",")), default=(), help="who takes part; all"
+        "--software", type=lambda text: tuple(text.split(",")), default=(), help=f"{','.join(NAMES)}; all"
     )
     parser.add_argument("--output", type=Path, help=f"JSON; default {RESULTS}/BENCHMARKS.json")
     earlier = "earlier runs; of what was measured again, the last one"
@@ -59,10 +63,9 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     for name in options.benchmarks:
         if name not in BENCHMARKS:
             parser.error(f"no benchmark {name} (have {', '.join(BENCHMARKS)})")
-    known = [kind.name for kind in SOFTWARE]
     for name in options.software:
-        if name not in known:
-            parser.error(f"no software {name} (have {', '.join(known)})")
+        if name not in NAMES:
+            parser.error(f"no software {name} (have {', '.join(NAMES)})")
     return options
 
 
@@ -70,14 +73,20 @@ def _numbers(kind: Callable[[str], float]) -> Callable[[str], tuple[float, ...]]
     return lambda text: tuple(kind(part) for part in text.split(","))
 
 
+def read_runs(paths: Sequence[Path]) -> Results:
+    """Return earlier runs as one; a goal may compare figures of two of them."""
+    results = figures.joined([figures.read(path) for path in paths])
+    return Results(results.machine, with_goals(results.figures))
+
+
 def main(argv: Sequence[str]) -> int:
     """Run benchmarks, or show those that were run."""
     options = parse(argv)
     if options.table:
-        print(figures.text_table(figures.joined([figures.read(path) for path in options.table])), end="")
+        print(figures.text_table(read_runs(options.table)), end="")
         return 0
     if options.document:
-        results = figures.joined([figures.read(path) for path in options.document])
+        results = read_runs(options.document)
         page = TREE / "docs/performance.md"
         page.write_text(figures.documented(page.read_text(), results))
         return 0
@@ -100,7 +109,8 @@ def installed_versions(wanted: Sequence[str]) -> dict[str, str]:
     versions = {}
     for kind in SOFTWARE:
         if not wanted or kind.name in wanted:
-            if version := kind.version():
+            version = kind.version()
+            if version:
                 versions[column_of(kind)] = version
             else:
                 say(f"{kind.name} is not installed: not compared")
@@ -114,7 +124,8 @@ def installed_versions(wanted: Sequence[str]) -> dict[str, str]:
 def run(options: argparse.Namespace) -> int:
     """Run the chosen benchmarks, and print their table; return the exit status."""
     versions = installed_versions(options.software)
-    plan = Plan(tuple(versions), options.full, options.services, options.timeout, options.repeat)
+    references = [column for name, column in REFERENCES.items() if name in (options.software or NAMES)]
+    plan = Plan((*versions, *references), options.full, options.services, options.timeout, options.repeat)
     machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
     path = options.output or RESULTS / f"{'-'.join(options.benchmarks) or 'all'}.json"
     for name in options.benchmarks or BENCHMARKS:
@@ -125,7 +136,7 @@ def run(options: argparse.Namespace) -> int:
             "processor time taken by the host": figures.taken_text(time_before, processor_time()),
             "duration": f"{(time.monotonic() - began_at) / 60:.0f} min",
         }
-        figures.write(Results(facts, tuple(plan.figures)), path)
+        figures.write(Results(facts, with_goals(plan.figures)), path)
     results = figures.read(path)
     print(figures.text_table(results))
     aimed_at = sum(figure.target is not None for figure in results.figures)

@@ -1,7 +1,6 @@
 """The benchmarks: what each one measures, how often, and against which limit.
 
-Each figure is a row of docs/performance.md. All benchmarks together take half an hour.
-The limits for an outage come from the same run: from Pacemaker's time, or from the application's own.
+Each figure is a row of docs/performance.md. Limits that come from other figures of the run are in `goals`.
 """
 
 from __future__ import annotations
@@ -9,27 +8,41 @@ from __future__ import annotations
 import contextlib
 import io
 import random
-from typing import Callable, Iterator, Optional, Sequence
+import statistics
+import time
+from typing import Callable, Iterator
 
 import container
+import goals
+import idle
 import outage
-from clusters import READY_LIMIT_S, Cluster, Opensvc, OpensvcWithDisk
+from clusters import READY_LIMIT_S, Cluster, Opensvc, OpensvcWithDisk, now_s
 from commands import kept_results, time_command
 from control_socket import longest_gap_while_asked_s
-from database import OpensvcDatabase, PacemakerDatabase
+from database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
 from false_takeovers import watch_under_load
-from figures import NO_CLUSTER, OURS, PACEMAKER, Target
+from figures import NO_CLUSTER, OURS, Target
+from growth.computation import SimulatedCluster, allocated_kib, processor_s
+from growth.real_nodes import SizedCluster
+from growth.sizes import SIZES, ClusterSize
 from guarded import OpensvcWithBoth, OpensvcWithDevice, OpensvcWithEtcd, PacemakerWithDevice
-from idle import measure
 from keepalived import Keepalived
 from pacemaker import Pacemaker
-from plan import Plan, column_of, relative_target
-from takeover import PowerCut, cold_start, cut_power, halt, planned_switch, switch_of_many
+from plan import Plan, column_of
+from references.earlier_release import EarlierRelease
+from references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
+from takeover import PowerCut, cold_start, cut_power, halt, planned_switch
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
-CUT, MOVED = "power cut, after the timeout", "moved"
+SAMPLES = 5
+OUTAGE_TIMEOUT_S = 3.0
+PACEMAKER_SERVICES_MAX = 100
+"""With more resources Pacemaker takes many minutes, so it then runs only if `--services` asks for them."""
+CUT = "power cut, after the timeout"
+MOVED = "moved"
 GUARDS = (
     ("no guard", Opensvc),
+    ("no guard", Pacemaker),
     ("a lease on a shared disk", OpensvcWithDisk),
     ("a lease in etcd", OpensvcWithEtcd),
     ("a fencing device", OpensvcWithDevice),
@@ -48,68 +61,55 @@ def services_text(count: int) -> str:
 # -- how long users are without their service -------------------------------------------------
 
 
-def _page_outages(plan: Plan, case: str, kind: type[Cluster], times: int) -> dict[str, list[float]]:
-    """Cut n1's power and move the service back, again and again; return the outages of both kinds."""
-    outages: dict[str, list[float]] = {CUT: [], MOVED: []}
-    chance = random.Random(2)
-    with plan.attempt(f"{case}, {kind.name}"), kind(plan.timeout(5.0)) as cluster:
-        cluster.begin()
-        cluster.lab.ask()
-        for _ in range(plan.times(times)):
-            outages[CUT].append(outage.cut(cluster, "n1", chance))
-            outages[MOVED].append(outage.move(cluster, "n2"))
-    return outages
+def _page_outages(plan: Plan, benchmark: str, case: str, *kinds: type[Cluster]) -> None:
+    """Cut n1's power and move the service back, again and again."""
+    for kind in plan.among(*kinds):
+        cuts = []
+        moves = []
+        chance = random.Random(2)
+        with plan.attempt(f"{case}, {kind.name}"), kind(plan.timeout(OUTAGE_TIMEOUT_S)) as cluster:
+            cluster.begin()
+            cluster.lab.ask()
+            for _ in range(plan.times(SAMPLES)):
+                cuts.append(outage.cut(cluster, "n1", chance))
+                moves.append(outage.move(cluster, "n2"))
+        plan.add(benchmark, case, CUT, column_of(kind), cuts)
+        plan.add(benchmark, case, MOVED, column_of(kind), moves)
 
 
 def bench_outage(plan: Plan) -> None:
     """Users ask for a page while a node loses its power, and while the service is moved."""
-    for case, kinds, times in (
-        (outage.SMALL.name, (outage.OpensvcForUsers, outage.PacemakerForUsers), 5),
-        (outage.LARGE.name, (outage.LargeOpensvc, outage.LargePacemaker), 3),
-    ):
-        by_column = {column_of(kind): _page_outages(plan, case, kind, times) for kind in plan.among(*kinds)}
-        for what, share in ((CUT, 1 / 3), (MOVED, 1 / 4)):
-            target = relative_target(by_column.get(PACEMAKER, {}).get(what, ()), share)
-            for column, outages in by_column.items():
-                plan.add("outage", case, what, column, outages[what], target)
+    small_kinds = (outage.OpensvcForUsers, PlainPage, outage.PacemakerForUsers)
+    _page_outages(plan, "outage", outage.SMALL.name, *small_kinds)
+    large_kinds = (outage.LargeOpensvc, LargePlainPage, outage.LargePacemaker)
+    _page_outages(plan, "outage", outage.LARGE.name, *large_kinds)
 
 
 def bench_database(plan: Plan) -> None:
-    """A client writes rows into a PostgreSQL that restarts, loses its power, and is moved."""
-    case, restarts = "PostgreSQL", []
-    for kind in plan.among(OpensvcDatabase, PacemakerDatabase):
-        column, cuts, moves, lost = column_of(kind), [], [], []
+    """A client writes rows into a PostgreSQL that loses its power, and is moved."""
+    case = "PostgreSQL"
+    for kind in plan.among(OpensvcDatabase, PlainDatabase, PacemakerDatabase):
+        cuts = []
+        moves = []
+        lost = []
+        chance = random.Random(2)
         # the nodes print each command; an error repeats what matters of that
         quiet = contextlib.redirect_stdout(io.StringIO())
-        with plan.attempt(f"{case}, {kind.name}"), quiet, kind(plan.timeout(5.0)) as cluster:
+        with plan.attempt(f"{case}, {kind.name}"), quiet, kind(plan.timeout(OUTAGE_TIMEOUT_S)) as cluster:
             cluster.begin()
-            for _ in range(plan.times(5)):
-                if column == OURS:
-                    restarts.append(cluster.restart())
-                cuts.append(cluster.cut())
+            for _ in range(plan.times(SAMPLES)):
+                cuts.append(cluster.cut(chance))
                 moves.append(cluster.move())
             lost.append(len(cluster.lost()))
-        plan.add("database", case, CUT, column, cuts, relative_target(restarts, plus_ms=100))
-        plan.add("database", case, MOVED, column, moves, relative_target(restarts, plus_ms=150))
-        plan.add("database", case, "confirmed rows that were lost", column, lost, NONE, unit="")
-    plan.add("database", case, MOVED, NO_CLUSTER, restarts)
+        plan.add("database", case, CUT, column_of(kind), cuts)
+        plan.add("database", case, MOVED, column_of(kind), moves)
+        plan.add("database", case, "confirmed rows that were lost", column_of(kind), lost, NONE, unit="")
 
 
 def bench_container(plan: Plan) -> None:
-    """Users ask for the page of a container, in a cluster and with docker alone."""
-    for kind in plan.among(container.DockerForUsers):
-        outages = _page_outages(plan, container.NAME, kind, 5)
-        own: dict[str, list[float]] = {CUT: [], MOVED: []}
-        with plan.attempt(f"{container.NAME}, {NO_CLUSTER}"), container.PlainDocker(1.0) as docker:
-            docker.begin()
-            docker.lab.ask()
-            for _ in range(plan.times(5)):
-                own[CUT].append(docker.start_after_cut())
-                own[MOVED].append(docker.restart())
-        for what, plus_ms in ((CUT, 150), (MOVED, 200)):
-            target = relative_target(own[what], plus_ms=plus_ms)
-            plan.add("container", container.NAME, what, OURS, outages[what], target)
-            plan.add("container", container.NAME, what, NO_CLUSTER, own[what])
+    """Users ask for the page of a container."""
+    kinds = (container.DockerForUsers, PlainDocker, container.PacemakerDocker)
+    _page_outages(plan, "container", container.NAME, *kinds)
 
 
 # -- how long the cluster software takes ------------------------------------------------------
@@ -133,64 +133,68 @@ def _power_cuts(plan: Plan, kind: type[Cluster], count: int, timeout_s: float, t
     return cuts
 
 
+def _kinds_for(plan: Plan, count: int) -> list[type[Cluster]]:
+    """Return the clusters that are compared with so many services."""
+    if count <= PACEMAKER_SERVICES_MAX:
+        return plan.among(*COMPARED, PlainScripts)
+    on_request = (Pacemaker,) if plan.services else ()
+    return plan.among(OpensvcWithDisk, EarlierRelease, Keepalived, PlainScripts, *on_request)
+
+
 def bench_takeover(plan: Plan) -> None:
     """A node with one service, or with many, loses its power."""
     for count in plan.counts(1, 100, 1000):
-        # Pacemaker takes many minutes to set up a thousand resources.
-        for kind in plan.among(*(COMPARED if count <= 100 else (OpensvcWithDisk,))):
+        for kind in _kinds_for(plan, count):
             timeout_s = plan.timeout(1.0 if count <= 100 else 2.0)
-            cuts = _power_cuts(plan, kind, count, timeout_s, 5 if count == 1 else 3)
-            what = f"power cut, from the timeout to the {'start' if count == 1 else 'last start'}"
+            cuts = _power_cuts(plan, kind, count, timeout_s, SAMPLES)
+            what = "power cut, from the timeout to the start" if count == 1 else goals.CUT_OF_MANY
             samples = [cut.from_beat_s + cut.spread_s for cut in cuts]
             target = {1: Target(20.0), 100: Target(350.0)}.get(count)
             plan.add("takeover", services_text(count), what, column_of(kind), samples, target)
 
 
 def bench_cold(plan: Plan) -> None:
-    """Both daemons start for the first time, and all services are unfrozen."""
+    """The software starts for the first time, and starts all services."""
+    what = "cold start, from the daemons' start to the last start"
     for count in plan.counts(1000):
-        for kind in plan.among(OpensvcWithDisk):
-            case, samples = services_text(count), []
-            with plan.attempt(f"cold start, {case}"):
-                for _ in range(plan.times(3)):
+        case = services_text(count)
+        for kind in _kinds_for(plan, count):
+            samples = []
+            with plan.attempt(f"cold start, {case}, {kind.name}"):
+                for _ in range(plan.times(2)):
                     with kind(count, plan.timeout(2.0)) as cluster:
                         samples.append(cold_start(cluster))
-            plan.add(
-                "cold", case, "cold start, from the daemons' start to the last start", OURS, samples, unit="s"
-            )
-
-
-def _planned_moves(
-    plan: Plan,
-    benchmark: str,
-    what: str,
-    move: Callable[[Cluster, str], float],
-    kinds: Sequence[type[Cluster]],
-    count: int,
-    target: Optional[Target] = None,
-) -> None:
-    case = services_text(count)
-    for kind in plan.among(*kinds):
-        samples = []
-        with plan.attempt(f"{benchmark}, {case}, {kind.name}"), kind(count, plan.timeout(1.0)) as cluster:
-            cluster.begin()
-            samples.extend(move(cluster, owner) for owner, _ in _owners(plan.times(5 if count == 1 else 3)))
-        plan.add(benchmark, case, what, column_of(kind), samples, target)
+            plan.add("cold", case, what, column_of(kind), samples, unit="s")
 
 
 def bench_halt(plan: Plan) -> None:
     """A node shuts down cleanly."""
-    _planned_moves(
-        plan, "halt", "clean shutdown, from the stop to the start", halt, COMPARED, 1, Target(50.0)
-    )
+    for kind in _kinds_for(plan, 1):
+        samples = []
+        with plan.attempt(f"halt, {kind.name}"), kind(1, plan.timeout(1.0)) as cluster:
+            cluster.begin()
+            for owner, _ in _owners(plan.times(SAMPLES)):
+                samples.append(halt(cluster, owner))
+        plan.add("halt", services_text(1), goals.SHUTDOWN, column_of(kind), samples)
 
 
 def bench_switch(plan: Plan) -> None:
     """An operator moves one service, or a hundred."""
-    what = "moved, from the stop to the start"
-    _planned_moves(plan, "switch", what, planned_switch, COMPARED, 1, Target(100.0))
-    what = "moved, from the first stop to the last start"
-    _planned_moves(plan, "switch", what, switch_of_many, (OpensvcWithDisk,), 100)
+    for count in plan.counts(1, 100):
+        case = services_text(count)
+        for kind in _kinds_for(plan, count):
+            moves = []
+            with plan.attempt(f"switch, {case}, {kind.name}"), kind(count, plan.timeout(1.0)) as cluster:
+                cluster.begin()
+                for owner, _ in _owners(plan.times(SAMPLES)):
+                    moves.append(planned_switch(cluster, owner))
+            column = column_of(kind)
+            what = goals.MOVE_OF_ONE if count == 1 else goals.MOVE_OF_MANY
+            plan.add("switch", case, what, column, [move.whole_s for move in moves])
+            if count > 1:
+                medians_s = [statistics.median(move.away_s) for move in moves]
+                plan.add("switch", case, goals.MEDIAN_AWAY, column, medians_s)
+                plan.add("switch", case, goals.LONGEST_AWAY, column, [max(move.away_s) for move in moves])
 
 
 def bench_guards(plan: Plan) -> None:
@@ -204,11 +208,17 @@ def bench_guards(plan: Plan) -> None:
 # -- while nothing fails ----------------------------------------------------------------------
 
 
-def _begin_all(plan: Plan, running: contextlib.ExitStack, count: int, timeout_s: float) -> list[Cluster]:
-    """Begin a cluster of each software; all of them run until `running` is closed."""
-    clusters = [running.enter_context(kind(count, timeout_s)) for kind in plan.among(*COMPARED)]
-    for cluster in clusters:
-        cluster.begin()
+def _begin_each(
+    plan: Plan, running: contextlib.ExitStack, kinds: list[type[Cluster]], count: int, timeout_s: float
+) -> list[Cluster]:
+    """Return a cluster of each kind that could begin; all of them run until `running` is closed."""
+    clusters = []
+    for kind in kinds:
+        with plan.attempt(f"begin, {services_text(count)}, {kind.name}"), contextlib.ExitStack() as beginning:
+            cluster = beginning.enter_context(kind(count, timeout_s))
+            cluster.begin()
+            running.push(beginning.pop_all())
+            clusters.append(cluster)
     return clusters
 
 
@@ -217,7 +227,7 @@ def bench_false(plan: Plan) -> None:
     minutes, timeout_s = plan.times(2), plan.timeout(1.0)
     case = f"{minutes} min of overload, timeout {timeout_s:g} s"
     with plan.attempt(case), contextlib.ExitStack() as running:
-        clusters = _begin_all(plan, running, 1, timeout_s)
+        clusters = _begin_each(plan, running, plan.among(*COMPARED), 1, timeout_s)
         all_moves = watch_under_load(clusters, 60.0 * minutes)
         for cluster, moves in zip(clusters, all_moves):
             column = column_of(type(cluster))
@@ -243,16 +253,31 @@ def bench_control(plan: Plan) -> None:
 
 
 def bench_idle(plan: Plan) -> None:
-    """Nothing happens, in all software at the same time."""
+    """Nothing happens. Each sample is a cluster of its own, and all are watched at the same time."""
+    timeout_s = plan.timeout(10.0)
+    further_count = (plan.repeat or SAMPLES) - 1  # not more with --full: they would not fit side by side
+    peers = plan.among(Pacemaker, Keepalived)
     for count in plan.counts(100):
         case = f"an idle node with {services_text(count)}"
-        with plan.attempt(case), contextlib.ExitStack() as running:
-            clusters = _begin_all(plan, running, count, plan.timeout(10.0))
-            # ours checks each service once in 55 s, and Pacemaker once in 90 s
-            for cluster, cost in zip(clusters, measure(clusters, plan.times(110))):
-                column = column_of(type(cluster))
-                plan.add("idle", case, "share of one processor", column, [cost.cpu_percent], unit="%")
-                plan.add("idle", case, "memory", column, [cost.pss_mib], unit="MiB")
+        with plan.attempt(case), contextlib.ExitStack() as running, contextlib.ExitStack() as further:
+            first = _begin_each(plan, running, plan.among(*COMPARED), count, timeout_s)
+            others = _begin_each(plan, further, further_count * plan.among(OpensvcWithDisk), count, timeout_s)
+            settled_at = now_s() + idle.SETTLE_S
+            others += _begin_each(plan, further, further_count * peers, count, timeout_s)
+            time.sleep(max(timeout_s, settled_at - now_s()))
+            _add_idle_processor(plan, case, [*first, *others])
+            further.close()  # they share pages with the first clusters, whose memory would seem smaller
+            for cluster in first:
+                memory_mib = idle.memory_mib(cluster.lab.node("n1").machine)
+                plan.add("idle", case, "memory", column_of(type(cluster)), [memory_mib], unit="MiB")
+
+
+def _add_idle_processor(plan: Plan, case: str, clusters: list[Cluster]) -> None:
+    by_column: dict[str, list[float]] = {}
+    for cluster, percent in zip(clusters, idle.cpu_percents(clusters)):
+        by_column.setdefault(column_of(type(cluster)), []).append(percent)
+    for column, percents in by_column.items():
+        plan.add("idle", case, goals.PROCESSOR, column, percents, unit="%")
 
 
 def bench_commands(plan: Plan) -> None:
@@ -278,6 +303,39 @@ def _time_commands(plan: Plan, cluster: Cluster, case: str) -> None:
         plan.add("commands", case, f"`{command}`", OURS, time_command(node, argv, plan.times(5)), target)
 
 
+# -- at ten times the size --------------------------------------------------------------------
+
+
+def bench_growth(plan: Plan) -> None:
+    """The verdict, the choice of a node and the comparison, in larger clusters."""
+    if OURS not in plan.columns:
+        return
+    for size in SIZES:
+        if not size.has_full_journal:
+            with plan.attempt(f"computation, {size.column}"):
+                _measure_computation(plan, size)
+    for size in SIZES:
+        with plan.attempt(f"real nodes, {size.column}"), SizedCluster(size) as cluster:
+            cluster.begin()
+            for case, what, measure, unit in (
+                ("a comparison", "processor time of two nodes", cluster.comparison_s, "ms"),
+                ("a comparison", "most memory of the running node", cluster.comparison_mib, "MiB"),
+                ("the status with its verdict", "the daemon's answer", cluster.status_s, "ms"),
+                ("a node for each service", "the daemon's answers", cluster.choice_s, "ms"),
+            ):
+                samples = [measure() for _ in range(plan.times(SAMPLES))]
+                plan.add("growth", case, what, size.column, samples, unit=unit)
+
+
+def _measure_computation(plan: Plan, size: ClusterSize) -> None:
+    cluster = SimulatedCluster(size)
+    for case, function in (("the verdict", cluster.judge), ("a node for each service", cluster.choose)):
+        times_s = [processor_s(function) for _ in range(plan.times(SAMPLES))]
+        plan.add("growth", case, "computing time", size.column, times_s)
+        sizes_kib = [allocated_kib(function) for _ in range(plan.times(SAMPLES))]
+        plan.add("growth", case, "allocated memory", size.column, sizes_kib, unit="KiB")
+
+
 BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "outage": bench_outage,
     "database": bench_database,
@@ -291,4 +349,5 @@ BENCHMARKS: dict[str, Callable[[Plan], None]] = {
     "control": bench_control,
     "idle": bench_idle,
     "commands": bench_commands,
+    "growth": bench_growth,
 }

@@ -9,6 +9,7 @@ from __future__ import annotations
 import shutil
 import sys
 import tempfile
+import time
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Sequence
@@ -18,6 +19,7 @@ from lab import Lab, Node
 from machine import LabError
 from readiness import is_ready
 from stamps import Stamps
+from wire import Wire
 
 from opensvc_hb.core.model.config import beat_interval_for
 
@@ -25,13 +27,18 @@ READY_LIMIT_S = 300.0
 """A thousand services on a slow machine are waited for."""
 
 
+def now_s() -> float:
+    """Return the seconds of CLOCK_BOOTTIME."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
 class BenchLab(Lab):
     """The lab with as many cables as asked for, and a shared disk only if asked for."""
 
-    def __init__(self, workdir: Path, cables: int, with_disk: bool) -> None:
+    def __init__(self, workdir: Path, cables: int, with_disk: bool, nodes: Sequence[str]) -> None:
         self.interfaces = tuple(f"eth{number}" for number in range(1, cables + 1))
         self._with_disk = with_disk
-        super().__init__(workdir)
+        super().__init__(workdir, nodes)
 
     def _disk(self) -> tuple[str, str]:
         return super()._disk() if self._with_disk else ("", "")
@@ -51,6 +58,7 @@ class Cluster(ABC):
     """The software, as it stands in the table."""
     frames: str
     """Kind of the frames by which a node shows that it lives."""
+    node_names: Sequence[str] = ("n1", "n2")
     cables = 2
     with_disk = False
     lab_class = BenchLab
@@ -63,7 +71,7 @@ class Cluster(ABC):
         self._directory.chmod(0o755)
         self.stamps = Stamps(self._directory / "fifo")
         try:
-            self.lab = self.lab_class(self._directory / "lab", self.cables, self.with_disk)
+            self.lab = self.lab_class(self._directory / "lab", self.cables, self.with_disk, self.node_names)
         except BaseException:
             self._remove()
             raise
@@ -72,10 +80,12 @@ class Cluster(ABC):
         return self
 
     def __exit__(self, kind: object, error: object, _traceback: object) -> None:
-        if isinstance(error, LabError):
-            print(f"{self.name}: {error}\n{self.lab.report()}", file=sys.stderr)
-        self.lab.close()
-        self._remove()
+        try:
+            if isinstance(error, LabError):
+                print(f"{self.name}: {error}\n{self.lab.report()}", file=sys.stderr)
+        finally:  # nodes that stay would spoil all later measurements
+            self.lab.close()
+            self._remove()
 
     def _remove(self) -> None:
         self.stamps.close()
@@ -115,6 +125,19 @@ class Cluster(ABC):
     @abstractmethod
     def after_switch(self, node: Node) -> None:
         """Make the node that was switched from ready to take over again."""
+
+    def begin_cold(self) -> float:
+        """Have n1 start all services as soon as it can; return when the software was started."""
+        begun_at = now_s()
+        self.begin()
+        return begun_at
+
+    def after_power_cut(self) -> None:  # noqa: B027  # only a plain script must be told
+        """Let the other node learn of a power cut; cluster software notices it by itself."""
+
+    def timeout_ended_at(self, wire: Wire, dead: Node) -> float:
+        """Return when a node had been silent for the timeout."""
+        return wire.last(dead.number, self.frames) + self.detection_s
 
     def return_node(self, name: str) -> None:
         """Boot a node that was killed, and make it ready to take over."""
@@ -156,6 +179,15 @@ class Opensvc(Cluster):
         self._wait_own(n1, "STARTED")
         n2.hbmgr("unfreeze", "--all", timeout_s=READY_LIMIT_S).check()
         self._wait_ready(n2)
+
+    def begin_cold(self) -> float:
+        """Start both daemons, and unfreeze all services at once."""
+        self.configure()
+        begun_at = now_s()
+        self.lab.start_daemons()
+        for node in self.lab.nodes:
+            node.hbmgr("unfreeze", "--all", timeout_s=READY_LIMIT_S).check()
+        return begun_at
 
     def _settings(self) -> str:
         """Return more lines of hb.conf."""

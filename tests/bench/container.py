@@ -1,17 +1,18 @@
 """How long is the page of a container away, and how much of that time is docker's own?
 
-The container has an engine of its own, whose data move with the service. `PlainDocker` runs the same
-container on the same kind of disk without any cluster software.
+The container has an engine of its own, whose data move with the service. Pacemaker and the plain script
+run that engine with `plain_engine`.
 """
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 
 from docker_node import DockerNodes, write_image
 from lab import Node
-from outage import OpensvcForUsers
+from outage import OpensvcForUsers, PacemakerForUsers
 from programs import page_client, plain_engine
 
 NAME = "a container with its own docker engine"
@@ -51,17 +52,23 @@ run_image = bench/web:1
 run_args = -p 80:80
 run_command = /bin/serve
 """
-_PLAIN_NODE = """
-mkdir -p {disk.place} && mount {disk.path} {disk.place}
-ip address add {address}/24 dev eth0
+_BRIDGE = """
 ip link add {bridge} up type bridge && ip address add 172.20.0.1/24 dev {bridge}
 cd /proc/sys/net/ipv4/neigh/{bridge} && echo 50 >retrans_time_ms && echo 60 >mcast_solicit
 """
-"""What a node has before docker's time is counted. The bridge has the settings that the product gives it."""
+"""The bridge of `plain_engine` exists from the boot on, with the settings that the product gives its own."""
+_LAUNCHER = """\
+#!/bin/sh
+case $1 in
+start) exec {command} engine start ;;
+*) exec {command} "$1" ;;
+esac
+"""
+_REMOVE_RULES = "for table in filter nat; do iptables -t $table -F; iptables -t $table -X; done"
 
 
-class DockerForUsers(OpensvcForUsers):
-    """Ours with a container, and an engine of its own on the service's file system."""
+class WithDockerNodes:
+    """Part of a cluster: an engine can run on its nodes."""
 
     def __init__(self, timeout_s: float) -> None:
         super().__init__(timeout_s)
@@ -90,6 +97,10 @@ class DockerForUsers(OpensvcForUsers):
         self._prepare(self.lab.node(name))
         self.start_node(name)
 
+
+class DockerForUsers(WithDockerNodes, OpensvcForUsers):
+    """Ours with a container, and an engine of its own on the service's file system."""
+
     def begin(self) -> None:
         """Bring the image to the service's disk, then have n1 run it."""
         lab = self.lab
@@ -105,44 +116,38 @@ class DockerForUsers(OpensvcForUsers):
         self._wait_ready(lab.node("n2"))
 
 
-class PlainDocker(DockerForUsers):
-    """The same container on n1, with no cluster software."""
+class WithEngine(WithDockerNodes):
+    """Part of a cluster: the service's disk has the container, and a launcher that calls `plain_engine`."""
+
+    def _prepare(self, node: Node) -> None:
+        super()._prepare(node)
+        node.run(["sh", "-euc", _BRIDGE.format(bridge=plain_engine.BRIDGE)]).check()
+
+    def engine_command(self, *verbs: str) -> list[str]:
+        """Return the command line for verbs of `plain_engine`."""
+        data = f"{self.lab.disks[0].place}/docker"
+        return [sys.executable, "-I", "-S", plain_engine.__file__, data, self.lab.addresses[0], *verbs]
 
     def begin(self) -> None:
-        """Create the container, and start it."""
-        self.start_node("n1")
-        self._run_engine("engine")
-        node, client = self.lab.node("n1"), ["docker", "-H", f"unix://{plain_engine.SOCKET}"]
+        """Create the container, and have n1 run it."""
+        node = self.lab.node("n1")
+        disk = self.lab.disks[0]
+        client = ["docker", "-H", f"unix://{plain_engine.SOCKET}"]
+        launcher = _LAUNCHER.format(command=shlex.join(self.engine_command()))
+        node.run(["mount", "--mkdir", disk.path, disk.place]).check()
+        node.run(["tee", f"{disk.place}/launcher"], text=launcher).check()
+        node.run(self.engine_command("engine")).check()
         node.run([*client, "import", str(self._write_image()), IMAGE]).check()
         node.run([*client, "create", "-t", "-i", "--name=web", "-p", "80:80", IMAGE, "/bin/serve"]).check()
-        self._run_engine("start")
+        node.run(self.engine_command("stop")).check()
+        node.run(["umount", disk.place]).check()
+        super().begin()
 
-    def start_node(self, name: str) -> None:
-        """Give a node the file system, the address and a bridge."""
-        lab = self.lab
-        script = _PLAIN_NODE.format(disk=lab.disks[0], address=lab.addresses[0], bridge=plain_engine.BRIDGE)
-        lab.node(name).run(["sh", "-euc", script]).check()
+    def after_switch(self, node: Node) -> None:
+        """Remove the rules that docker has left, because they would slow down its next start."""
+        node.run(["sh", "-euc", _REMOVE_RULES]).check()
+        super().after_switch(node)
 
-    def _run_engine(self, *verbs: str) -> float:
-        """Run verbs of `plain_engine`; return when the first one began."""
-        lab = self.lab
-        argv = [sys.executable, "-I", "-S", plain_engine.__file__, f"{lab.disks[0].place}/docker"]
-        return float(lab.node("n1").run([*argv, lab.addresses[0], *verbs]).check().out)
 
-    def start_after_cut(self) -> float:
-        """Cut the power, and boot; return the seconds from the engine's start until the page is back."""
-        lab = self.lab
-        lab.node("n1").run(["sync", "--file-system", lab.disks[0].place]).check()
-        lab.cut_power("n1")
-        self.return_node("n1")
-        began_at = self._run_engine("engine", "start")
-        lab.wait_for_page()
-        return lab.away(began_at)[1] - began_at
-
-    def restart(self) -> float:
-        """Stop and start the container and its engine; return for how long the page was away."""
-        lab = self.lab
-        began_at = self._run_engine("stop", "engine", "start")
-        lab.wait_for_page()
-        gone_at, back_at = lab.away(began_at)
-        return back_at - gone_at
+class PacemakerDocker(WithEngine, PacemakerForUsers):
+    """Pacemaker with the same container and engine."""

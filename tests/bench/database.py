@@ -1,8 +1,8 @@
 """How long is a PostgreSQL away, and is every row there that it has confirmed?
 
 Two Debian nodes with systemd. The database is a unit, its data are on a disk that both nodes reach, and a
-client on n2 writes rows all the time. Pacemaker runs the same: Filesystem, IPaddr2 and `systemd:`. What users
-miss while somebody restarts the unit in its place is what the database itself takes.
+client on n2 writes rows all the time. Pacemaker runs the same: Filesystem, IPaddr2 and `systemd:`. A plain
+script does the same work without a cluster.
 """
 
 from __future__ import annotations
@@ -10,21 +10,24 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import random
 import shutil
 import subprocess
 import tempfile
 import time
 from pathlib import Path
-from typing import Callable
+from typing import IO, Callable, Iterator
 from xml.etree import ElementTree
 
-from installed_lab import CleanSystem
+from clusters import now_s
+from figures import NO_CLUSTER
+from installed_lab import PATH, CleanSystem
 from machine import LabError
 from outage import DataDisk
 from pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
 from shared_disk import SharedDisk
 from systemd_node import SystemdNode
-from takeover import now_s
+from wire import Wire
 
 BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"
 ADDRESS = "10.9.0.50"
@@ -32,12 +35,19 @@ UNIT = "postgresql@15-main"
 DATA = "/var/lib/postgresql"
 READY_LIMIT_S = 120.0
 LOG_END_BYTES = 256
-NEEDS = "systemd-sysv dbus iproute2 e2fsprogs postgresql python3-psycopg2"
+WRITING_S = 1.0
+"""For so long the client writes between a checkpoint and an outage: each recovery has the same work."""
+CABLE = "eth1-1-0"
+"""The name by which `Wire` knows the frames of n1."""
+PACKAGES = (
+    "systemd-sysv dbus iproute2 e2fsprogs postgresql python3-psycopg2 python3-cryptography python3-psutil "
+    "corosync pacemaker pacemaker-cli-utils resource-agents psmisc kmod busybox"
+)
 OPEN_TO_ALL = """
 pg_conftool 15 main set listen_addresses '*'
 pg_conftool 15 main set port 5432
 echo 'host all all 10.9.0.0/24 trust' >>/etc/postgresql/15/main/pg_hba.conf
-systemctl disable postgresql
+systemctl disable postgresql corosync pacemaker
 pg_ctlcluster 15 main start && su postgres -c "psql -c 'create table rows (number int)'"
 pg_ctlcluster 15 main stop
 """
@@ -47,6 +57,13 @@ ip link add switch type veth peer name wall; ip link set wall up
 ip link set switch up master eth1; ip link set eth1 address 02:00:00:00:09:0{number} up
 """
 """The cable ends with a node; the other one's interface stays, as on a switch, with its hardware address."""
+_PLAIN_START = f"""
+ip address add {ADDRESS}/24 dev eth1
+busybox arping -U -c 1 -I eth1 {ADDRESS} >/dev/null 2>&1 &
+mount -t ext4 /dev/data {DATA}
+systemctl start {UNIT}
+"""
+_PLAIN_STOP = f"systemctl stop {UNIT}; umount {DATA}; ip address delete {ADDRESS}/24 dev eth1; echo"
 
 
 class Database:
@@ -57,7 +74,6 @@ class Database:
     """
 
     name = ""
-    packages = ""
 
     def __init__(self, timeout_s: float) -> None:
         self.timeout_s = timeout_s
@@ -74,7 +90,7 @@ class Database:
 
     def begin(self) -> None:
         """Install and configure both nodes; returns when n1 has the database and n2 could take it."""
-        system = CleanSystem(self._folder / "n1")
+        system = CleanSystem(self._folder / "n1", packages=PACKAGES, label="database")
         self.install(system)
         self._slots = SharedDisk(self._folder / "slots.img", self._folder / "slots")
         self._open.callback(self._slots.detach)
@@ -96,8 +112,6 @@ class Database:
 
     def install(self, system: CleanSystem) -> None:
         """Make of a stock Debian what both nodes begin with."""
-        wanted = f"{NEEDS} {self.packages}"
-        system.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {wanted}")
         system.run(OPEN_TO_ALL)
         shutil.copy(Path(__file__).parent / "programs/row_writer.py", system.root / "srv")
         self.configure(system)
@@ -110,35 +124,47 @@ class Database:
         node.run(f"cp --archive /dev/{devices[0]} /dev/data; cp --archive /dev/{devices[1]} /dev/slots")
         node.run(_NETWORK.format(number=name[1:]))
         if name == "n1":
-            node.connect(self.n2, "cable")
+            node.connect(self.n2, CABLE)
             for one in (node, self.n2):
-                one.run("ip address flush dev cable && ip link set cable master eth1")
+                one.run(f"ip address flush dev {CABLE} && ip link set {CABLE} master eth1")
         return node
 
-    def restart(self) -> float:
-        """Restart the unit in its place; return for how long no row was confirmed."""
-        asked_at = now_s()
-        self.n1.run(f"systemctl restart {UNIT}")
-        return self._wait_back(asked_at)
+    def _write_after_checkpoint(self) -> None:
+        self.n2.run(f"psql -h {ADDRESS} -U postgres -c checkpoint")
+        time.sleep(WRITING_S)
 
-    def cut(self) -> float:
-        """Cut the power of n1; return the same less the timeout, when n1 is ready again."""
-        cut_at = now_s()
-        self.n1.run(f"systemctl kill --signal=STOP {UNIT}")  # a disk that goes takes writes for a moment
-        self._data.fail("n1")
-        self.n1.__exit__()
-        away_s = self._wait_back(cut_at + self.timeout_s / 2)
+    def cut(self, chance: random.Random) -> float:
+        """Cut the power of n1, and boot it again; return the time from the timeout to the next row."""
+        with Wire(self.n2) as wire:
+            time.sleep(chance.random())
+            self._write_after_checkpoint()
+            self.n1.run(f"systemctl kill --signal=STOP {UNIT}")  # a disk that goes takes writes for a moment
+            cut_at = now_s()
+            self._data.fail("n1")
+            self.n1.__exit__()
+            self.after_power_cut()
+            back_at = self._wait_back(cut_at + self.timeout_s / 2)
         self.n1 = self._boot("n1")
         self.start()
         self.wait_ready("n2")
-        return away_s - self.timeout_s
+        return back_at - self.timeout_ended_at(wire)
+
+    def after_power_cut(self) -> None:
+        """Let n2 learn of the power cut; cluster software notices it by itself."""
+
+    def timeout_ended_at(self, wire: Wire) -> float:
+        """Return when n1 had been silent for the timeout."""
+        return wire.last(1, "udp") + self.timeout_s
 
     def move(self) -> float:
-        """Move the database to n1 in order; return the same as `restart`."""
+        """Move the database to n1 in order; return for how long no row was confirmed."""
+        self._write_after_checkpoint()
         asked_at = now_s()
         self.switch()
+        self._wait_back(now_s())
         self.wait_ready("n1")
-        return self._wait_back(asked_at)
+        times = [at for _, at in self._confirmed()]
+        return max(end - begin for begin, end in zip(times, times[1:]) if end > asked_at)
 
     def lost(self) -> list[int]:
         """Return the rows that were confirmed, and are not there."""
@@ -158,10 +184,9 @@ class Database:
         return float(whole_lines[-1].split()[1]) if whole_lines else 0.0
 
     def _wait_back(self, since: float) -> float:
-        """Wait for a row behind a moment; return the longest time without one."""
+        """Wait for a row after a moment; return when the first one was confirmed."""
         self.wait(lambda: self._last_confirmed_at() > since, "a row is confirmed")
-        at = [at for _, at in self._confirmed()]
-        return max((end - begin for begin, end in zip(at, at[1:]) if end > since), default=0.0)
+        return next(at for _, at in self._confirmed() if at > since)
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
         """Return when something is so."""
@@ -188,11 +213,57 @@ class Database:
         raise NotImplementedError
 
 
+class PlainDatabase(Database):
+    """No cluster software: a script on the next node waits for a line on its standard input."""
+
+    name = NO_CLUSTER
+    _ordered_at = 0.0
+
+    def configure(self, system: CleanSystem) -> None:
+        """There are no files."""
+
+    def start(self) -> None:
+        """Start the database on n1, the first time."""
+        if not self._ordered_at:
+            self.n1.run(_PLAIN_START)
+
+    def wait_ready(self, owner: str) -> None:
+        """A node is ready when it has booted."""
+
+    @contextlib.contextmanager
+    def _waiting_start(self, node: SystemdNode) -> Iterator[IO[bytes]]:
+        """Yield the input of a script that waits for its order; afterwards wait for the script's end."""
+        argv = _shell_on(node, f"read -r order; {_PLAIN_START}")
+        with subprocess.Popen(argv, stdin=subprocess.PIPE) as script:
+            yield script.stdin
+        if script.returncode != 0:
+            raise LabError(f"the script on {node.name} has failed")
+
+    def after_power_cut(self) -> None:
+        """Start the database on n2 when the timeout is over."""
+        with self._waiting_start(self.n2) as orders:
+            time.sleep(self.timeout_s)
+            self._ordered_at = now_s()
+            orders.write(b"\n")
+
+    def timeout_ended_at(self, wire: Wire) -> float:
+        """Return when the start was ordered."""
+        return self._ordered_at
+
+    def switch(self) -> None:
+        """The last line of the stop orders the start."""
+        with self._waiting_start(self.n1) as orders:
+            subprocess.run(_shell_on(self.n2, _PLAIN_STOP), stdout=orders, check=True, timeout=READY_LIMIT_S)
+
+
+def _shell_on(node: SystemdNode, script: str) -> list[str]:
+    return ["nsenter", "--all", "--target", str(node.pid), "env", "-i", f"PATH={PATH}", "sh", "-euc", script]
+
+
 class OpensvcDatabase(Database):
     """Ours, with the lease."""
 
     name = "opensvc_hb with disk"
-    packages = "python3-cryptography python3-psutil"
 
     def configure(self, system: CleanSystem) -> None:
         """One service of four sections."""
@@ -242,7 +313,6 @@ class PacemakerDatabase(Database):
     """Pacemaker over corosync, without fencing."""
 
     name = "pacemaker"
-    packages = "corosync pacemaker pacemaker-cli-utils resource-agents psmisc kmod"
 
     def configure(self, system: CleanSystem) -> None:
         """A group of three resources."""
@@ -256,7 +326,6 @@ class PacemakerDatabase(Database):
         )
         (place / "authkey").write_text("b" * 128)
         (place / "authkey").chmod(0o400)
-        system.run("systemctl disable corosync pacemaker")
         options = "".join(OPTION.format(name=name, value=value) for name, value in Pacemaker.options.items())
         (system.root / "srv/cib.xml").write_text(CIB.format(resources=_RESOURCES, options=options))
 

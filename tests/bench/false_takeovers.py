@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import Iterator, Sequence
 
 import load
-from clusters import Cluster, Opensvc
-from takeover import now_s
+from clusters import Cluster, Opensvc, now_s
 from wire import Wire
 
 LEAVE_MIB = 4096

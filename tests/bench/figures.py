@@ -17,9 +17,21 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
-OURS, PACEMAKER, KEEPALIVED, NO_CLUSTER = "opensvc_hb", "Pacemaker", "keepalived", "no cluster"
-"""The columns of a table. The last one has the time that an application takes by itself."""
-COLUMNS = (OURS, PACEMAKER, KEEPALIVED, NO_CLUSTER)
+OURS = "opensvc_hb"
+PACEMAKER = "Pacemaker"
+KEEPALIVED = "keepalived"
+RELEASE = "release 7873d9f8"
+NO_CLUSTER = "no cluster"  # a plain script that does the same work
+OUR_SHARE = "our share"  # our time minus that of the plain script
+USUAL_SIZE = "usual size"
+MANY_SERVICES = "100 services"
+MANY_NODES = "16 nodes"
+FULL_JOURNAL = "full journal"
+COLUMNS = (
+    *(OURS, PACEMAKER, KEEPALIVED, RELEASE, NO_CLUSTER, OUR_SHARE),
+    *(USUAL_SIZE, MANY_SERVICES, MANY_NODES, FULL_JOURNAL),
+)
+"""A table has those of these columns for which it has figures."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +67,11 @@ class Figure:
     software: str
     samples: tuple[float, ...]
     target: Optional[Target] = None
+
+    @property
+    def row(self) -> str:
+        """Return the label of its row in the documentation."""
+        return f"{self.case}: {self.what}"
 
     @property
     def median(self) -> float:
@@ -205,7 +222,7 @@ def ratio_text(figure: Figure, figures: Sequence[Figure]) -> str:
         f"{number(figure.median / other.median)} x {other.software}"
         for other in figures
         if (other.benchmark, other.case, other.what) == same
-        and other.software != OURS
+        and other.software not in (OURS, OUR_SHARE)
         and other.median > 0
         and figure.median > 0
     ]
@@ -271,7 +288,7 @@ def markdown_table(figures: Sequence[Figure]) -> str:
     columns = [name for name in COLUMNS if any(figure.software == name for figure in figures)]
     by_row: dict[str, dict[str, Figure]] = {}
     for figure in figures:
-        by_row.setdefault(f"{figure.case}: {figure.what}", {})[figure.software] = figure
+        by_row.setdefault(figure.row, {})[figure.software] = figure
     lines = [f"| | {' | '.join(columns)} | samples |", "|---|" + "--:|" * (len(columns) + 1)]
     for label, by_software in by_row.items():
         count = min(len(figure.samples) for figure in by_software.values())
@@ -293,6 +310,7 @@ TABLES = {
     "guards": ("guards",),
     "overload": ("false", "control"),
     "cost": ("idle", "commands"),
+    "growth": ("growth",),
 }
 """The tables of the documentation, and the benchmarks that each of them shows."""
 

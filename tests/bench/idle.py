@@ -4,42 +4,27 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass
 from typing import Sequence
 
-from clusters import Cluster
+from clusters import Cluster, now_s
 from machine import Machine
 from programs import node_init
-from takeover import now_s
 
 SETTLE_S = 65.0
 """What a cluster does once, as it begins, is no part of it: a minute later ours reads its files again."""
+WATCH_S = 110.0
+"""Ours checks each service once in 55 s, and Pacemaker once in 90 s."""
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
-@dataclass(frozen=True)
-class IdleCost:
-    """What one node used, all its processes together.
-
-    Args:
-        cpu_percent: of one processor.
-        pss_mib: memory, pages shared with others counted in parts.
-    """
-
-    cpu_percent: float
-    pss_mib: float
-
-
-def measure(clusters: Sequence[Cluster], for_s: float) -> list[IdleCost]:
-    """Leave all clusters alone at the same time; return the cost of n1, which runs the services, in each."""
-    time.sleep(SETTLE_S)
+def cpu_percents(clusters: Sequence[Cluster]) -> list[float]:
+    """Leave all clusters alone at the same time; return the share of one processor that each n1 has used."""
     machines = [cluster.lab.node("n1").machine for cluster in clusters]
-    before_s, began = [_cpu_s(machine) for machine in machines], now_s()
-    time.sleep(for_s)
-    return [
-        IdleCost(100 * (_cpu_s(machine) - used_s) / (now_s() - began), _pss_mib(machine))
-        for machine, used_s in zip(machines, before_s)
-    ]
+    began_at = now_s()
+    before_s = [cpu_s(machine) for machine in machines]
+    time.sleep(WATCH_S)
+    watched_s = now_s() - began_at
+    return [100 * (cpu_s(machine) - used_s) / watched_s for machine, used_s in zip(machines, before_s)]
 
 
 def _processes(machine: Machine) -> dict[int, str]:
@@ -47,7 +32,7 @@ def _processes(machine: Machine) -> dict[int, str]:
     return node_init.descendants(machine.pid)
 
 
-def _cpu_s(machine: Machine) -> float:
+def cpu_s(machine: Machine) -> float:
     """Return the processor time of a node, that of ended children included."""
     total = 0
     for pid in [*_processes(machine), machine.pid]:
@@ -60,12 +45,13 @@ def _cpu_s(machine: Machine) -> float:
     return total / TICKS_PER_S
 
 
-def _pss_mib(machine: Machine) -> float:
+def memory_mib(machine: Machine, kind: str = "Pss") -> float:
+    """Return the memory of a node's processes, by a line of smaps_rollup; a shared page counts in parts."""
     total_kib = 0
     for pid in _processes(machine):
         try:
             with open(f"/proc/{pid}/smaps_rollup") as file:
-                total_kib += sum(int(line.split()[1]) for line in file if line.startswith("Pss:"))
+                total_kib += sum(int(line.split()[1]) for line in file if line.startswith(f"{kind}:"))
         except OSError:  # it ended
             continue
     return total_kib / 1024

@@ -20,13 +20,12 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk
+from clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk, now_s
 from lab import TREE, Node
 from machine import Machine
 from pacemaker import Pacemaker
 from programs import page_client
 from shared_disk import LOOP_GET_STATUS64, LOOP_INFO64_BYTES, LOOP_INFO64_OFFSET_AT, LOOP_SET_STATUS64
-from takeover import now_s
 from wire import Wire
 
 CLIENT = 9
@@ -299,10 +298,11 @@ def cut(cluster: Cluster, owner: str, chance: random.Random) -> float:
         time.sleep(2 * cluster.beat_interval_s + chance.random() * cluster.beat_interval_s)
         cut_at = now_s()
         lab.cut_power(owner)
+        cluster.after_power_cut()
         lab.wait(lambda: lab.away(cut_at)[1] > cut_at + cluster.timeout_s / 2, "the page", READY_LIMIT_S)
     back_at = lab.away(cut_at)[1]
     cluster.return_node(owner)
-    return back_at - wire.last(lab.node(owner).number, cluster.frames) - cluster.detection_s
+    return back_at - cluster.timeout_ended_at(wire, lab.node(owner))
 
 
 def move(cluster: Cluster, owner: str) -> float:

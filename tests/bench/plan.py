@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import statistics
 import sys
 import time
 from dataclasses import dataclass, field
@@ -86,10 +85,3 @@ class Plan:
         except Exception as error:  # the top of one measurement: half an hour of others must not be lost
             self.failures.append(f"{what}: {(str(error) or repr(error)).splitlines()[0]}")
             say(f"FAILED: {type(error).__name__}: {error}")
-
-
-def relative_target(
-    reference_s: Sequence[float], share: float = 1.0, plus_ms: float = 0.0
-) -> Optional[Target]:
-    """Return a limit in ms from the median of other samples of this run; None if there are none."""
-    return Target(1000 * share * statistics.median(reference_s) + plus_ms) if reference_s else None

@@ -11,8 +11,7 @@ import random
 import time
 from dataclasses import dataclass
 
-from clusters import READY_LIMIT_S, Cluster, Opensvc
-from stamps import Stamp
+from clusters import READY_LIMIT_S, Cluster, now_s
 from wire import Wire
 
 HALT_LIMIT_S = 120.0
@@ -31,9 +30,12 @@ class PowerCut:
     spread_s: float
 
 
-def now_s() -> float:
-    """Return the seconds of CLOCK_BOOTTIME."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+@dataclass(frozen=True)
+class Move:
+    """One planned move of all services, in seconds."""
+
+    whole_s: float  # from the end of the first stop to the last start
+    away_s: tuple[float, ...]  # for each service, from the end of its stop to its start
 
 
 def cut_power(cluster: Cluster, owner: str, chance: random.Random) -> PowerCut:
@@ -44,20 +46,16 @@ def cut_power(cluster: Cluster, owner: str, chance: random.Random) -> PowerCut:
         time.sleep(2 * cluster.beat_interval_s + chance.random() * cluster.beat_interval_s)
         killed_at = now_s()
         victim.kill()
+        cluster.after_power_cut()
         limit_s = cluster.timeout_s + READY_LIMIT_S
         starts = cluster.stamps.wait(killed_at, survivor.name, "start", cluster.count, limit_s)
     first, last = starts[0].at, starts[-1].at
-    beat_at = wire.last(victim.number, cluster.frames)
-    return PowerCut(from_beat_s=first - beat_at - cluster.detection_s, spread_s=last - first)
+    return PowerCut(from_beat_s=first - cluster.timeout_ended_at(wire, victim), spread_s=last - first)
 
 
-def cold_start(cluster: Opensvc) -> float:
-    """Start both daemons, and unfreeze all services; return the seconds until the last one is started."""
-    cluster.configure()
-    begun_at = now_s()
-    cluster.lab.start_daemons()
-    for node in cluster.lab.nodes:
-        node.hbmgr("unfreeze", "--all", timeout_s=READY_LIMIT_S).check()
+def cold_start(cluster: Cluster) -> float:
+    """Start the software for the first time; return the seconds until the last service is started."""
+    begun_at = cluster.begin_cold()
     return cluster.stamps.wait(begun_at, "n1", "start", cluster.count, READY_LIMIT_S)[-1].at - begun_at
 
 
@@ -74,24 +72,14 @@ def halt(cluster: Cluster, owner: str) -> float:
     return starts[0].at - stops[-1].at
 
 
-def planned_switch(cluster: Cluster, owner: str) -> float:
-    """Move one service in order; return the seconds from the end of its stop to its start."""
-    stops, starts = _switched(cluster, owner)
-    return starts[0].at - stops[-1].at
-
-
-def switch_of_many(cluster: Cluster, owner: str) -> float:
-    """Move many services in order; return the seconds from the end of the first stop to the last start."""
-    stops, starts = _switched(cluster, owner)
-    return starts[-1].at - stops[0].at
-
-
-def _switched(cluster: Cluster, owner: str) -> tuple[list[Stamp], list[Stamp]]:
-    """Move all services; return when each had stopped, and when each was started."""
+def planned_switch(cluster: Cluster, owner: str) -> Move:
+    """Move all services in order."""
     survivor = cluster.lab.peer_of(owner)
     begun_at = now_s()
     cluster.switch(cluster.lab.node(owner))
     stops = cluster.stamps.wait(begun_at, owner, "stopped", cluster.count, HALT_LIMIT_S)
     starts = cluster.stamps.wait(begun_at, survivor.name, "start", cluster.count, HALT_LIMIT_S)
     cluster.after_switch(cluster.lab.node(owner))
-    return stops, starts
+    stopped_at = {stop.service: stop.at for stop in stops}
+    away_s = tuple(start.at - stopped_at[start.service] for start in starts)
+    return Move(starts[-1].at - stops[0].at, away_s)

@@ -7,9 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import figures
+import goals
 import pytest
 from figures import Figure, Results, Target
-from plan import Plan, relative_target
+from plan import Plan
 
 OURS = Figure(
     "takeover", "1 service, 1 s", "first start, last beat + timeout", "ms", "opensvc_hb", (9.0, 3.0, 6.0)
@@ -101,11 +102,35 @@ def test_every_benchmark_has_a_table_in_the_documentation():
     assert all(figures.BEGIN.format(name) in page for name in figures.TABLES)
 
 
-def test_limit_is_computed_from_samples_of_the_same_run():
-    """A share of their median, or that median and a margin; without samples there is no limit."""
-    assert relative_target((0.2, 0.8, 0.9), share=1 / 4) == Target(200.0)
-    assert relative_target((0.25,), plus_ms=100) == Target(350.0)
-    assert relative_target(()) is None
+def test_limit_is_the_lowest_bound_from_other_figures_of_the_run():
+    """If one of those figures is missing, the goal is not shown as met."""
+    moved = Figure("switch", "100 services", goals.MOVE_OF_MANY, "ms", figures.OURS, (700.0,))
+    pacemaker = replace(moved, software=figures.PACEMAKER, samples=(900.0,))
+    takeover = replace(moved, benchmark="takeover", what=goals.CUT_OF_MANY, samples=(100.0, 200.0, 900.0))
+    assert goals.with_goals([moved, pacemaker, takeover])[0].target == Target(600.0)
+    assert goals.with_goals([moved, pacemaker])[0].verdict == ""
+
+
+@pytest.mark.parametrize(
+    ("ours_ms", "plain_ms", "verdict"),
+    [(300.0, 200.0, "ok"), (300.0, 190.0, "MISSED"), (2000.0, 1800.0, "ok"), (2000.0, 1790.0, "MISSED")],
+)
+def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verdict):
+    """It is our time minus the plain script's; a run that is read again gets no second one."""
+    ours = Figure("database", "PostgreSQL", "moved", "ms", figures.OURS, (ours_ms,))
+    judged = goals.with_goals([ours, replace(ours, software=figures.NO_CLUSTER, samples=(plain_ms,))])
+    (share,) = (figure for figure in judged if figure.software == figures.OUR_SHARE)
+    assert share.median == ours_ms - plain_ms
+    assert share.verdict == verdict
+    assert goals.with_goals(judged) == judged
+
+
+def test_cost_may_grow_as_fast_as_the_work():
+    """Nine times the time is good for ten times the services, and too much for eight times the nodes."""
+    usual = Figure("growth", "the verdict", "computing time", "ms", figures.USUAL_SIZE, (1.0,))
+    services = replace(usual, software=figures.MANY_SERVICES, samples=(9.0,))
+    nodes = replace(services, software=figures.MANY_NODES)
+    assert [figure.verdict for figure in goals.with_goals([usual, services, nodes])] == ["", "ok", "MISSED"]
 
 
 def test_failed_measurement_is_recorded_and_the_run_goes_on():

@@ -6,10 +6,11 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass
-from typing import IO, Optional
+from typing import IO, Optional, Union
 
 from machine import LabError, Machine
 from programs import sniffer
+from systemd_node import SystemdNode
 
 
 @dataclass(frozen=True)
@@ -36,7 +37,7 @@ class Wire:
     wire.frames
     """
 
-    def __init__(self, switch: Machine) -> None:
+    def __init__(self, switch: Union[Machine, SystemdNode]) -> None:
         self._switch = switch
         self._process: Optional[subprocess.Popen] = None
         self._written: Optional[IO[str]] = None

@@ -1,8 +1,8 @@
 """Docker without cluster software: `plain_engine.py DATA ADDRESS VERB...`. Runs on a node of the lab.
 
-The verbs are `engine` (start the engine), `start` (the container `web`) and `stop` (the container, then the
-engine). The program prints when it began, in seconds of CLOCK_BOOTTIME. It starts containerd next to dockerd,
-and uses neither docker's client nor a long pause, so its times are docker's own.
+The verbs are `wait` (for the end of standard input), `engine` (start the engine), `start` (the container
+`web`), `status` (fail unless it runs) and `stop` (the container, then the engine). The program starts
+containerd next to dockerd, and uses neither docker's client nor a long pause, so its times are docker's own.
 """
 
 import http.client
@@ -71,11 +71,12 @@ def stop():
 def main(data, address, *verbs):
     """Carry out the verbs in their order."""
     actions = {
+        "wait": sys.stdin.read,
         "engine": lambda: start_engine(data, address),
         "start": lambda: request("POST", "/containers/web/start"),
+        "status": lambda: request("GET", "/containers/web/top"),
         "stop": stop,
     }
-    print(time.clock_gettime(time.CLOCK_BOOTTIME))
     for verb in verbs:
         actions[verb]()
 
