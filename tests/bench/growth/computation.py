@@ -24,6 +24,7 @@ from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
 CALLS_PER_SAMPLE = 10
 TIMEOUT_S = 10.0
+SETTLE_S = 3.0  # simulated seconds
 
 
 class SimulatedCluster:
@@ -32,7 +33,7 @@ class SimulatedCluster:
     def __init__(self, size: ClusterSize) -> None:
         spec = Spec(
             nodes=size.nodes,
-            links=f"net:{TIMEOUT_S},dio:{TIMEOUT_S}",
+            links=f"net:{TIMEOUT_S}",
             services=",".join(service_names(size.services)),
             rates=",".join(["1.0"] * size.nodes),
         )
@@ -41,9 +42,9 @@ class SimulatedCluster:
         self._world, _network = spec.world()
         for node in spec.node_names:
             self._world.boot(node)
-        self._world.run(TIMEOUT_S)
+        self._world.run(SETTLE_S)
         self._world.command(self._owner, spec.services, Verb.ON)
-        self._world.run(TIMEOUT_S)
+        self._world.run(SETTLE_S)
         self._evidence = evidence_of(self._world, self._spare)
 
     def judge(self) -> None:
