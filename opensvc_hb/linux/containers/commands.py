@@ -46,6 +46,11 @@ class ContainerCommand(NamedTuple):
     compose: Optional[ComposeCall] = None  # the call, if only compose can tell its project
 
 
+def is_engine_client(program_path: str) -> bool:
+    """Tell whether a program could start containers, whatever its arguments are."""
+    return program_path.rpartition("/")[2] in ("docker", "docker.io", "docker-compose", "podman")
+
+
 def container_command(argv: Sequence[str], env_vars: Mapping[str, str]) -> Optional[ContainerCommand]:
     """Parse a command; None if the kernel's control group covers all that it starts."""
     program = argv[0].rpartition("/")[2]
@@ -53,7 +58,7 @@ def container_command(argv: Sequence[str], env_vars: Mapping[str, str]) -> Optio
     options: dict[str, list[str]] = {}
     if program == "docker-compose":
         args = ["compose", *argv[1:]]
-    elif program in ("docker", "docker.io", "podman"):
+    elif is_engine_client(program):
         options, args = _split_options(argv[1:])
     else:
         return None

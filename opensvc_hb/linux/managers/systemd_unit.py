@@ -38,6 +38,8 @@ _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itsel
 QUERIES_S = 15.0  # enough time for four state queries and the pauses between them
 
 _UNSUPPORTED_SUFFIXES = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
+# When a start was last tried, and when one last began.
+_START_TIMESTAMPS = ("ConditionTimestampMonotonic", "InactiveExitTimestampMonotonic")
 _UNIT_PROPERTIES = (
     *("Id", "Type", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus"),
     "StateChangeTimestampMonotonic",
@@ -45,6 +47,8 @@ _UNIT_PROPERTIES = (
     *("TriggeredBy", "PartOf", "RequiredBy"),
     *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
+    *_START_TIMESTAMPS,
+    "StartLimitIntervalUSec",
 )
 # The directories of unit files, in order of precedence.
 _UNIT_FOLDERS = (
@@ -183,7 +187,8 @@ class Unit(external_manager.ExternallyManaged):
 
     def order_start(self, limit_s: float) -> None:
         """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
-        self._run_tool(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
+        if needs_reset(self._last_properties, time.clock_gettime(time.CLOCK_MONOTONIC)):
+            self._run_tool(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
         result = self._run_tool(["systemctl", "start", "--", self.name], limit_s)
         if result.status != 0:
             raise ManagerError(f"systemctl start {self.name}: {self._failure_reason(result)}")
@@ -247,6 +252,16 @@ def reply_from(properties: Mapping[str, str], now_s: float) -> ManagerReply:
         reason = "" if state == "inactive" else f"it has failed ({properties.get('Result', '')})"
         return ManagerReply(ReportedState.DOWN, reason)
     return ManagerReply(ReportedState.UNKNOWN, f"systemd calls it {state or 'nothing'}")
+
+
+def needs_reset(properties: Mapping[str, str], now_s: float) -> bool:
+    """Tell whether a unit may have a failure or recent starts that count against its next start."""
+    is_complete = all(map(properties.get, (*_START_TIMESTAMPS, "StartLimitIntervalUSec")))
+    if not is_complete or properties.get("ActiveState") != "inactive":
+        return True
+    tried_at_s = max(int(properties[key]) for key in _START_TIMESTAMPS) / 1e6
+    counted_s = timespan_s(properties["StartLimitIntervalUSec"]) + 1.0  # `timespan_s` drops milliseconds
+    return tried_at_s > 0 and now_s - tried_at_s <= counted_s
 
 
 def was_stopped(props: Mapping[str, str]) -> bool:

@@ -70,6 +70,11 @@ class UnitGraph:
             property_words += self._unit_props[unit].get(key, "").split()
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in property_words]
 
+    def programs_of(self, unit: str, *keys: str) -> list[str]:
+        """Return the programs of these settings. Unlike their arguments, they need no further query."""
+        self.fetch([unit])
+        return [command.argv[0] for command in unit_settings.shown_commands(self._unit_props[unit], *keys)]
+
     def settings_of(self, unit: str) -> unit_settings.UnitSettings:
         if unit not in self._settings:
             self.fetch([unit])

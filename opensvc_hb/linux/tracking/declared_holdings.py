@@ -17,6 +17,7 @@ from opensvc_hb.linux.containers.commands import (
     ComposeCall,
     ContainerCommand,
     container_command,
+    is_engine_client,
     parse_variables,
 )
 from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
@@ -113,6 +114,8 @@ class DeclaredHoldings:
     def _container_commands(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
         """Yield the `ExecStart` lines that declare containers; root cannot see those of a user's podman."""
         for unit in units:
+            if not any(map(is_engine_client, self.graph.programs_of(unit, "ExecStart"))):
+                continue
             settings = self.graph.settings_of(unit)
             for line in settings.commands:
                 command = self.container_command_of(unit, line) if line.key == "ExecStart" else None
@@ -148,8 +151,7 @@ class DeclaredHoldings:
     def restarts_container(self) -> bool:
         """Whether the unit runs a container, and has a `Restart=` that the cluster's drop-in overrides."""
         for unit in self.units:
-            commands = self.graph.settings_of(unit).commands
-            programs = [command.argv[0] for command in commands if command.key == "ExecStart"]
+            programs = self.graph.programs_of(unit, "ExecStart")
             runs_container = any(program.endswith(("docker", "podman")) for program in programs)
             if runs_container and _RESTART_LINE.search(self._unit_text(unit)):
                 return True

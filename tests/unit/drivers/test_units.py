@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -421,6 +422,43 @@ def test_systemd_timer_does_not_repeat_job_that_already_ran_on_other_node(tmp_pa
     kind = type("Timer", (unit,), {"timer_stamps": tmp_path})
     kind("app#1", converted(unit, unit="backup.timer"), lent).prepare()
     assert stamp.stat().st_mtime == pytest.approx(now - age_s)
+
+
+@pytest.mark.parametrize(
+    ("state", "tried_ago_s", "interval", "is_reset"),
+    [
+        ("inactive", None, "10s", False),
+        ("inactive", 5.0, "2s", False),
+        ("inactive", 5.0, "1h", True),
+        ("inactive", 5.0, "infinity", True),
+        ("inactive", None, "", True),
+        ("failed", 5.0, "2s", True),
+    ],
+)
+def test_start_limit_is_cleared_if_earlier_starts_may_count(tmp_path, state, tried_ago_s, interval, is_reset):
+    """A start that our drop-in has blocked may count, too. Without an answer the limit is cleared."""
+    tried_at_s = 0.0 if tried_ago_s is None else time.monotonic() - tried_ago_s
+    properties = {
+        "ActiveState": state,
+        "ConditionTimestampMonotonic": round(tried_at_s * 1e6),
+        "InactiveExitTimestampMonotonic": 0,
+        "StartLimitIntervalUSec": interval,
+    }
+    systemd = FakeSystemd(tmp_path, {"db.service": properties})
+    unit = Unit("db.service", systemd.run)
+    unit.query()
+    unit.order_start(LIMIT_S)
+    assert ("systemctl reset-failed -- db.service" in systemd.ran) is is_reset
+    assert systemd.active == {"db.service"}
+
+
+def test_probe_before_start_reads_no_arguments_of_a_unit_without_containers(tmp_path):
+    """Users wait for this probe, and only the client of an engine can name a container."""
+    unit = driver("app.unit")
+    systemd = FakeSystemd(tmp_path, {"db.service": {"text": "ExecStart=/usr/bin/db --port 1"}})
+    resource = unit("app#1", converted(unit, unit="db"), context(tmp_path, systemd))
+    assert resource.held() == ()
+    assert {line.split()[0] for line in systemd.ran} == {"systemctl"}
 
 
 RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
