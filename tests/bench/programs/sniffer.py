@@ -44,7 +44,8 @@ def take_all(taps, out):
         except BlockingIOError:
             return
         port, _protocol, packet_type = address[:3]
-        if packet_type != socket.PACKET_OUTGOING and port.startswith("eth"):
+        is_cable = port.startswith("eth") and "-" in port  # a bridge would show the frame a second time
+        if packet_type != socket.PACKET_OUTGOING and is_cable:
             seconds, nanoseconds = TIMESPEC.unpack(ancillary[0][2])
             boot_minus_wall = time.clock_gettime(time.CLOCK_BOOTTIME) - time.time()
             kind, size_bytes = describe(frame)
