@@ -21,7 +21,7 @@ from xml.etree import ElementTree
 
 from clusters import now_s
 from figures import NO_CLUSTER
-from installed_lab import PATH, CleanSystem
+from installed_lab import PATH, SUITE, CleanSystem, stock_system
 from machine import LabError
 from outage import DataDisk
 from pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
@@ -90,14 +90,15 @@ class Database:
 
     def begin(self) -> None:
         """Install and configure both nodes; returns when n1 has the database and n2 could take it."""
-        system = CleanSystem(self._folder / "n1", packages=PACKAGES, label="database")
+        system = self._mount_root("n1")
         self.install(system)
         self._slots = SharedDisk(self._folder / "slots.img", self._folder / "slots")
         self._open.callback(self._slots.detach)
         self._data = DataDisk(self._folder / "data.img", system.root / DATA[1:])
         self._open.callback(self._data.detach_all)
         system.run(f"rm -r {DATA}/*")
-        subprocess.run(["cp", "--archive", system.root, self._folder / "n2"], check=True)
+        subprocess.run(["cp", "--archive", "n1.changes", "n2.changes"], cwd=self._folder, check=True)
+        self._mount_root("n2")
         self.n2 = self._boot("n2")
         self.n1 = self._boot("n1")
         self.start()
@@ -109,6 +110,19 @@ class Database:
         self._open.callback(client.wait)
         self._open.callback(client.kill)
         self._wait_back(0.0)
+
+    def _mount_root(self, name: str) -> CleanSystem:
+        """Lay a node's changes over the stock system: to copy and to delete that can take minutes."""
+        root = self._folder / name
+        changes = root.with_suffix(".changes")
+        work = root.with_suffix(".work")
+        for folder in (root, changes, work):
+            folder.mkdir(exist_ok=True)
+        stock = stock_system(SUITE, PACKAGES.split(), "database")
+        layers = f"lowerdir={stock},upperdir={changes},workdir={work}"
+        subprocess.run(["mount", "-t", "overlay", "overlay", "-o", layers, root], check=True)
+        self._open.callback(subprocess.run, ["umount", "--lazy", root], check=True)
+        return CleanSystem(root)
 
     def install(self, system: CleanSystem) -> None:
         """Make of a stock Debian what both nodes begin with."""

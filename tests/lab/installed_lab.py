@@ -51,7 +51,7 @@ class CleanSystem:
         self.root = root
         if not root.exists():
             subprocess.run(
-                ["cp", "--archive", _stock_system(suite, packages.split(), label), root], check=True
+                ["cp", "--archive", stock_system(suite, packages.split(), label), root], check=True
             )
 
     def run(self, script: str, timeout_s: float = 600.0) -> str:
@@ -73,7 +73,7 @@ class CleanSystem:
         return ended.stdout
 
 
-def _stock_system(suite: str, packages: Sequence[str], label: str) -> Path:
+def stock_system(suite: str, packages: Sequence[str], label: str) -> Path:
     """Return the directory of a stock system; made if it is not there."""
     stock = STOCK.with_name(f"{STOCK.name}-{suite}" if packages else f"{STOCK.name}-{suite}-bare")
     if label:
