@@ -53,12 +53,11 @@ class BenchService:
     name: str
     fifo: Path
     fs_image: str = ""
-    nodes: tuple[str, ...] = ("n1", "n2")
 
     def env_text(self, script: Path) -> str:
         """Return the service's file."""
         return (
-            f"[DEFAULT]\nservice_type = DEV\nnodes = {' '.join(self.nodes)}\n\n"
+            "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n\n"
             f"[app#1]\nscript = {script}\nstart = 10\nstop = 10\ncheck = 10\n\n[hb#0]\ntype = OpenHA\n"
         )
 

@@ -315,6 +315,8 @@ def bench_growth(plan: Plan) -> None:
             with plan.attempt(f"computation, {size.column}"):
                 _measure_computation(plan, size)
     for size in SIZES:
+        if size.nodes > 2:  # sixteen daemons with real-time priority would starve a small machine
+            continue
         with plan.attempt(f"real nodes, {size.column}"), SizedCluster(size) as cluster:
             cluster.begin()
             for case, what, measure, unit in (

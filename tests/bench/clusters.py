@@ -35,10 +35,10 @@ def now_s() -> float:
 class BenchLab(Lab):
     """The lab with as many cables as asked for, and a shared disk only if asked for."""
 
-    def __init__(self, workdir: Path, cables: int, with_disk: bool, nodes: Sequence[str]) -> None:
+    def __init__(self, workdir: Path, cables: int, with_disk: bool) -> None:
         self.interfaces = tuple(f"eth{number}" for number in range(1, cables + 1))
         self._with_disk = with_disk
-        super().__init__(workdir, nodes)
+        super().__init__(workdir)
 
     def _disk(self) -> tuple[str, str]:
         return super()._disk() if self._with_disk else ("", "")
@@ -58,7 +58,6 @@ class Cluster(ABC):
     """The software, as it stands in the table."""
     frames: str
     """Kind of the frames by which a node shows that it lives."""
-    node_names: Sequence[str] = ("n1", "n2")
     cables = 2
     with_disk = False
     lab_class = BenchLab
@@ -71,7 +70,7 @@ class Cluster(ABC):
         self._directory.chmod(0o755)
         self.stamps = Stamps(self._directory / "fifo")
         try:
-            self.lab = self.lab_class(self._directory / "lab", self.cables, self.with_disk, self.node_names)
+            self.lab = self.lab_class(self._directory / "lab", self.cables, self.with_disk)
         except BaseException:
             self._remove()
             raise

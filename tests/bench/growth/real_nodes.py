@@ -1,4 +1,4 @@
-"""What do the status, the choice of a node and a comparison cost on real nodes of each size?"""
+"""What do the status, the choice of a node and a comparison cost on two real nodes?"""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import concurrent.futures
 import time
 from pathlib import Path
 
-from bench_service import BenchService
-from clusters import READY_LIMIT_S, OpensvcWithDisk, now_s
+from clusters import OpensvcWithDisk, now_s
 from growth.sizes import ClusterSize
 from idle import cpu_s, memory_mib
 from machine import LabError
@@ -29,28 +28,18 @@ _STATES = ("STARTING", "STARTED", "STOPPING", "STOPPED")
 
 
 class SizedCluster(OpensvcWithDisk):
-    """n1 runs all services, and each other node could take them."""
-
-    cables = 1
+    """n1 runs all services, and n2 could take them."""
 
     def __init__(self, size: ClusterSize) -> None:
         self._size = size
-        self.node_names = tuple(f"n{number}" for number in range(1, size.nodes + 1))
         super().__init__(size.services, TIMEOUT_S)
 
     def begin(self) -> None:
         """Start all nodes and services; returns when the nodes have been compared once."""
-        lab = self.lab
-        services = [BenchService(name, self.stamps.fifo, nodes=self.node_names) for name in self.services]
-        lab.configure(self.timeout_s, services)
         if self._size.has_full_journal:
-            for name in self.node_names:
-                self._fill_journal(name)
-        lab.start_daemons()
-        owner = lab.node("n1")
-        self._wait_states(owner, {"FROZEN_STOP"})
-        owner.hbmgr("on", *self.services, timeout_s=READY_LIMIT_S).check()
-        self._wait_states(owner, {"STARTED", "STOPPED"})
+            for node in self.lab.nodes:
+                self._fill_journal(node.name)
+        super().begin()
         self._compare()
 
     def _fill_journal(self, name: str) -> None:
@@ -98,8 +87,8 @@ class SizedCluster(OpensvcWithDisk):
         return now_s() - began_at
 
     def comparison_s(self) -> float:
-        """Return the processor time of n1 and one spare node during a comparison."""
-        machines = [node.machine for node in self.lab.nodes[:2]]
+        """Return the processor time of both nodes during a comparison."""
+        machines = [node.machine for node in self.lab.nodes]
         before_s = sum(map(cpu_s, machines))
         self._compare()
         return sum(map(cpu_s, machines)) - before_s
