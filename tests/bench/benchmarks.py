@@ -138,13 +138,14 @@ def _kinds_for(plan: Plan, count: int) -> list[type[Cluster]]:
     if count <= PACEMAKER_SERVICES_MAX:
         return plan.among(*COMPARED, PlainScripts)
     on_request = (Pacemaker,) if plan.services else ()
-    return plan.among(OpensvcWithDisk, EarlierRelease, Keepalived, PlainScripts, *on_request)
+    return plan.among(OpensvcWithDisk, Keepalived, PlainScripts, *on_request)
 
 
 def bench_takeover(plan: Plan) -> None:
     """A node with one service, or with many, loses its power."""
     for count in plan.counts(1, 100, 1000):
-        for kind in _kinds_for(plan, count):
+        releases = plan.among(EarlierRelease) if count > 100 else []
+        for kind in (*releases, *_kinds_for(plan, count)):
             timeout_s = plan.timeout(1.0 if count <= 100 else 2.0)
             cuts = _power_cuts(plan, kind, count, timeout_s, SAMPLES)
             what = "power cut, from the timeout to the start" if count == 1 else goals.CUT_OF_MANY
