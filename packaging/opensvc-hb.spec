@@ -180,7 +180,7 @@ if [ -d /run/systemd/system ]; then
 fi
 # An OpenSVC agent that is installed here shows the heartbeat by our driver.
 if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
-    hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent does not show the heartbeat" >&2
+    hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our driver, so its commands are not guarded" >&2
 fi
 
 %posttrans
@@ -188,10 +188,10 @@ fi
 [ ! -d /run/systemd/system ] || systemctl try-restart opensvc-hb-web.service || :
 
 %triggerin -- opensvc
-hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent does not show the heartbeat" >&2
+hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our driver, so its commands are not guarded" >&2
 
 %triggerpostun -- opensvc
-hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent does not show the heartbeat" >&2
+hbmgr agent install >/dev/null || echo "opensvc-hb: the OpenSVC agent lacks our driver, so its commands are not guarded" >&2
 
 %preun
 [ $1 = 0 ] || exit 0

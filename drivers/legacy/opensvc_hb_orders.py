@@ -93,10 +93,12 @@ def restart(name, reason, by_agent):
     if state == "STARTED":
         DAEMON.order("hold", name, reason)
         try:
-            if by_agent("stop"):
-                raise DaemonError("the stop of %s has failed" % name)
+            stop_status = by_agent("stop")
         finally:
             reply_text = DAEMON.order("on", name, reason)  # "on" starts the stopped resources on this node
+        if stop_status:
+            problem = "the stop has failed, so what had stopped was started again (%s)" % reply_text
+            raise DaemonError("%s: repair the error above, and type restart again" % problem)
         return reply_text
     must_freeze = active_node and state == "STOPPED"
     if must_freeze:

@@ -49,6 +49,13 @@ class AgentNode(Node):
         assert found, f"the agent shows no {rid}:\n{text}"
         return found.group(1)
 
+    def install_driver(self) -> None:
+        """Give the agent its Python and the folders that its package's scripts make, and then our driver."""
+        line = "grep -qs ^OSVC_PYTHON= $0 || echo OSVC_PYTHON=python3 >>$0"
+        self.run(["sh", "-c", line, "/etc/default/opensvc"]).check()
+        self.run(["mkdir", "-p", "/var/lib/opensvc/node", "/var/lib/opensvc/lock"]).check()
+        self.hbmgr("agent", "install").check()
+
     def start_agent(self) -> None:
         """Start the daemon of the agent, where it has one."""
         agent = find_agent(self.root)

@@ -253,3 +253,12 @@ def test_planned_move_of_a_group_is_never_an_error():
         levels.update(cluster.status(node)["verdict"]["level"] for node in cluster.nodes)
     assert cluster.world.nodes_running("app") == ["deb2"]
     assert levels == {"unknown", "well"}
+
+
+def test_freeze_by_an_installed_agent_names_its_thaw():
+    """That command gives an order and then sets the agent's flag, which `hbmgr unfreeze` would leave."""
+    cluster = Cluster()
+    cluster.do("freeze-stop app on deb2")
+    cluster.world.freeze_in_agent("deb2", "app", is_frozen=True)
+    cluster.do()
+    assert [finding["command"] for finding in cluster.status()["findings"]] == ["svcmgr -s app thaw"]

@@ -19,6 +19,7 @@ DRIVER_PY = "resHbOpenHA.py"  # the driver of agents 1.5 to 1.8 that a link to o
 PYTHON_LIMIT_S = 10.0
 # The agent's module for addresses, in its library.
 _ADDRESS_DRIVERS = {Family.V1: "resIpLinux.py", Family.V2: "drivers/resource/ip/host/linux.py"}
+_DEVICE_READER = "rcDevTreeLinux.py"  # agent 1.8 runs this module before it unmounts
 _HOOK_QUERY = "import sys; print('opensvc_hb_hook' in sys.modules)"
 
 
@@ -66,7 +67,12 @@ def _mount_tool_findings(agent: InstalledAgent, top: Path) -> Iterator[Finding]:
     if find_program("fuser") is None:
         cause = f"without fuser, {agent.name} cannot stop the service while another process uses its mounts"
         yield Finding(cause, install_command("psmisc"), Severity.ADVICE, "fuser")
+    if not is_1_8(agent) or not (agent.library / _DEVICE_READER).exists():
+        return
+    if not (top / "dev/mapper").exists():
+        cause = f"without /dev/mapper, {agent.name} fails when it stops a file system"
+        yield Finding(cause, "modprobe dm_mod", Severity.WARNING, "mapper")
     udevadm = find_program("udevadm")
-    if is_1_8(agent) and udevadm is not None and not (top / "sbin/udevadm").exists():
+    if udevadm is not None and not (top / "sbin/udevadm").exists():
         cause = f"{agent.name} calls /sbin/udevadm when it stops a file system, and this node lacks it"
         yield Finding(cause, f"ln -s {udevadm} /sbin/udevadm", Severity.WARNING, "udevadm")

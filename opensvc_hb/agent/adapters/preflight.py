@@ -193,7 +193,7 @@ class _NodeChecker:
             return
         for finding in tool_findings(agent, service, self._root.top):
             subject = f"agent.{finding.keyword}"
-            cause = f"{service.name}: {finding.cause}"
+            cause = f"{service.name}: {subject}: {finding.cause}"
             yield NodeFinding(service.name, subject, finding.severity, cause, finding.fix, is_hint=True)
 
     def _config(self, svcname: str) -> ResolvedConfig:

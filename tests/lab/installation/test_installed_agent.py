@@ -35,7 +35,7 @@ def lab(request, workdir, needs_root, tmp_path, timeout_s):
         web = ProbeService("web", address="10.99.99.1", interface=device)
         made.configure(timeout_s=timeout_s, services=[web])
         for node in made.nodes:
-            node.hbmgr("agent", "install").check()
+            node.install_driver()
             node.start_agent()
         made.start_daemons()
         made.hand_over("web")

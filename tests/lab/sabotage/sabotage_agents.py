@@ -30,11 +30,8 @@ from opensvc_hb.node.installed_agent import Family
 AGENT_SETUP = f"""
 program /usr/bin/hbmgr 'exec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"'
 [ -e /sbin/udevadm ] || program /usr/sbin/udevadm true
-echo OSVC_PYTHON=python3 >/etc/default/opensvc
 printf '10.101.0.1 n1\\n10.101.0.2 n2\\n' >>/etc/hosts
 echo nameserver 127.0.0.1 >/etc/resolv.conf
-mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock
-hbmgr agent install
 """
 ENV_LINE = re.compile(r"(?m)^(?:config_paths|accept_differences) = .*\n")
 
@@ -57,6 +54,7 @@ class AgentBed(Bed):
 
     def prepare(self, node):
         shell(node, NODE_SETUP + AGENT_SETUP + self.scene.setup).check()
+        node.install_driver()
 
     def write_service(self, node, name, text):
         """Write a file in the agent's words."""

@@ -59,8 +59,8 @@ def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
     ("version", "section", "installed", "missing"),
     [
         ("2.1", MOUNT, ["udevadm"], ["fuser"]),
-        ("1.8", MOUNT, ["fuser", "udevadm"], ["udevadm"]),
-        ("1.8", MOUNT, ["fuser"], []),
+        ("1.8", MOUNT, ["fuser", "udevadm"], ["mapper", "udevadm"]),
+        ("1.8", MOUNT, ["fuser"], ["mapper"]),
         ("1.8", ADDRESS, ["ping"], ["ifconfig"]),
         ("1.8", f"{ADDRESS}optional = true\n", [], []),
         ("2.1", ADDRESS, [], ["ping"]),
@@ -75,6 +75,7 @@ def test_tools_that_the_agent_calls_are_looked_for(
     address_driver = agent.library / installed_needs._ADDRESS_DRIVERS[agent.family]
     address_driver.parent.mkdir(parents=True, exist_ok=True)
     address_driver.touch()
+    (agent.library / installed_needs._DEVICE_READER).touch()
     (root.etc / "web.conf").write_text(WEB + section)
     service = InstalledAdapter(root, "n1", agent).loader().service("web")
     monkeypatch.setattr(installed_needs, "find_program", {name: f"/bin/{name}" for name in installed}.get)

@@ -700,3 +700,19 @@ def test_restart_outlives_its_shell_and_uses_nothing_in_the_shells_directory(tmp
         )
         ours.settimeout(LIMIT_S)
         assert ours.recv(100) == b"uses []"
+
+
+FAILED_STOP = """
+import opensvc_hb_orders
+try:
+    opensvc_hb_orders.restart("web", "a test", lambda verb: 1)
+except opensvc_hb_orders.DaemonError as error:
+    print(error)
+"""
+
+
+def test_restart_whose_stop_fails_says_that_the_service_was_started_again(tmp_path, python):
+    """Otherwise the operator would take it for down."""
+    environment = {"OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
+    output = subprocess.check_output([python, "-B", "-c", FAILED_STOP], cwd=DRIVER.parent, env=environment)
+    assert b"the stop has failed, so what had stopped was started again" in output
