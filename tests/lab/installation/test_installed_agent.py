@@ -245,11 +245,9 @@ def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_
 def test_check_after_a_repair_waits_for_the_agents_new_status(lab):
     """Otherwise it would repeat the alarm that the operator has just repaired."""
     _, n2 = lab.nodes
-    n2.write("opt/gate", "#!/bin/sh\nexit 1\n", 0o755)
-    _edit(lab, "[ip#1]\n", "[check#1]\ncheck = /bin/true\ncheck@n2 = /opt/gate\n[ip#1]\n")
-    lab.wait(lambda: "check#1 fails" in n2.hbmgr("status").out, "n2 has the alarm")
-    # Only the daemon's call is slow, so that the command's own call gives the daemon no lead.
-    n2.write("opt/gate", '#!/bin/sh\n[ "$BY_HAND" ] || sleep 5\n', 0o755)
-    n2.machine.environment["BY_HAND"] = "1"
+    slow_check = "[check#1]\ncheck = /bin/sleep 2\n"
+    _edit(lab, "[ip#1]\n", f"{slow_check}[ip#1]\nblocking_pre_start@n2 = /opt/hook\n")
+    lab.wait(lambda: "/opt/hook" in n2.hbmgr("status").out, "n2 has the alarm")
+    n2.write("opt/hook", "#!/bin/sh\n", 0o755)
     result = n2.hbmgr("check")
-    assert "check#1 fails" not in result.out + result.err
+    assert "does not exist" not in " ".join((result.out + result.err).split())
