@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_needs
