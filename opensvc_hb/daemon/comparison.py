@@ -118,8 +118,10 @@ class NodeComparer:
         """Put the next round off until the services have settled. Runs in: the event loop."""
         if state.instances is not self._last_instances:
             self._last_instances = state.instances
+            former_settled_at = self._settled_at
             self._settled_at = boottime() + SETTLE_DELAY_S
-            self._wakeup.notify()
+            if boottime() >= former_settled_at:  # otherwise the thread wakes at that time
+                self._wakeup.notify()
 
     def refresh(self, reply: Reply) -> None:
         """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""

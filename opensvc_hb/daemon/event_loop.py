@@ -14,7 +14,6 @@ from typing import Callable, Optional
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.effects import DrainLinks
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.peers.membership import drain_is_incomplete
 from opensvc_hb.core.peers.start_permit import StartPermit, renew_permit
 from opensvc_hb.core.queries.snapshot import make_stored_state
@@ -23,10 +22,11 @@ from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox, Item, JournalFlushDue, OperatorRequest, Reconfigured, StoreDue
 from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 
-# While more than this many actions run, the result of a start waits this long to be batched with others.
-# Storing and announcing each result separately would take CPU time from the starts that still run.
+# While more than this many actions run, results and heartbeats wait this long to be handled together.
+# Storing, announcing and acknowledging each result separately would take more CPU time than the actions do.
 BUSY_ACTIONS = 4
-BATCH_WAIT_S = 0.03
+BATCH_WAIT_S = 0.025
+_ROUTINE_EVENTS = (ev.ActionFinished, ev.StartWaits, ev.ResourcesReported, ev.BeatReceived, ev.SlotWritten)
 
 
 @dataclass(eq=False)
@@ -56,19 +56,19 @@ class EventLoop:
                     continue
             else:
                 inbox_items = self.inbox.take(wait_s)
-            inbox_items = self._batch_start_results(inbox_items)
+            inbox_items = self._batch_routine_events(inbox_items)
             events = [*deferred, *(event for event in map(self._to_event, inbox_items) if event is not None)]
             deferred = events if inbox_items and drain_is_incomplete(self.state, events) else []
             if not deferred:
                 self._process_events(events or [ev.Ticked()])
         return self.executor.exit_reason
 
-    def _batch_start_results(self, batch: list[Item]) -> list[Item]:
-        """While many actions run, wait briefly for more finished starts, and return them as one batch."""
-        if not batch or self.executor.action_count <= BUSY_ACTIONS or not all(map(_is_start_result, batch)):
+    def _batch_routine_events(self, batch: list[Item]) -> list[Item]:
+        """While many actions run, wait briefly for more routine events, but never beyond a timer."""
+        if not batch or self.executor.action_count <= BUSY_ACTIONS or not all(map(_is_routine, batch)):
             return batch
         wait_s = min(BATCH_WAIT_S, self.executor.timer_at - self.clock())
-        return [*batch, *self.inbox.gather(wait_s, _is_start_result)]
+        return [*batch, *self.inbox.gather(wait_s, _is_routine)]
 
     def _process_events(self, events: list[ev.Event]) -> None:
         first_new_id = self.state.next_id
@@ -112,7 +112,5 @@ class EventLoop:
         return None if isinstance(inbox_item, (StoreDue, JournalFlushDue, GuardianUpdate)) else inbox_item
 
 
-def _is_start_result(inbox_item: Item) -> bool:
-    """Tell whether an item only reports the end of a start, or a service's resources."""
-    is_start_done = isinstance(inbox_item, ev.ActionFinished) and inbox_item.verb is ActionVerb.START
-    return is_start_done or isinstance(inbox_item, (ev.StartWaits, ev.ResourcesReported))
+def _is_routine(inbox_item: Item) -> bool:
+    return isinstance(inbox_item, _ROUTINE_EVENTS)

@@ -68,7 +68,17 @@ class EmbeddedAgent:
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         """Start the service, unless `may_begin`, called under the service's lock, returns False."""
-        return self._run_action(svcname, "start", _CLUSTER_OPTIONS, may_begin)
+        self._renew_loader()
+        try:
+            prefetched_service = self._prefetched.take(self._loader, svcname)
+            service = prefetched_service or self._loader.service(svcname, cluster=True)
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+        self.is_kept = all(
+            member.resource.keeps_process and is_builtin(member.resource) for member in service.members
+        )
+        return run_action(self._loader, service, "start", _CLUSTER_OPTIONS, may_begin=may_begin)
 
     def prefetch(self, svcname: str) -> None:
         """Build a service for a start that may follow, and run the slow, read-only checks of that start."""
@@ -90,15 +100,17 @@ class EmbeddedAgent:
             gives_notice: wait briefly first, so that the next node can probe the addresses before the stop:
                 only this node may have them now, and no probe is needed after the stop.
         """
-        if gives_notice and self._has_address(svcname):
-            time.sleep(ADDRESS_PROBE_WAIT_S)
         options = replace(_CLUSTER_OPTIONS, at_once=at_once, ignore_frozen=True)
-        return self._run_action(svcname, "stop", options, may_begin=lambda: True)
-
-    def _has_address(self, svcname: str) -> bool:
-        with contextlib.suppress(HbError):
-            return bool(self._loader.renewed().running(svcname, cluster=True).of_group("ip"))
-        return False
+        self._renew_loader()
+        try:
+            service = self._loader.running(svcname, cluster=True)
+            self._graphs_of_stop = {(svcname, rid): app.graph for rid, app in belongings_of(service).items()}
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+        if gives_notice and service.of_group("ip"):
+            time.sleep(ADDRESS_PROBE_WAIT_S)
+        return run_action(self._loader, service, "stop", options, may_begin=lambda: True)
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
@@ -233,23 +245,6 @@ class EmbeddedAgent:
 
     def _renew_loader(self) -> None:
         self._loader = self._loader.renewed()
-
-    def _run_action(self, svcname: str, action: str, options: Options, may_begin: Callable[[], bool]) -> int:
-        self._renew_loader()
-        try:
-            if action == "stop":
-                service = self._loader.running(svcname, cluster=True)
-                self._graphs_of_stop = {(svcname, rid): a.graph for rid, a in belongings_of(service).items()}
-            else:
-                prefetched_service = self._prefetched.take(self._loader, svcname)
-                service = prefetched_service or self._loader.service(svcname, cluster=True)
-        except HbError as error:
-            self._log_error(svcname, error)
-            return 1
-        self.is_kept = all(
-            member.resource.keeps_process and is_builtin(member.resource) for member in service.members
-        )
-        return run_action(self._loader, service, action, options, may_begin=may_begin)
 
 
 def _probe_result(

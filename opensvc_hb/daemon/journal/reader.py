@@ -100,12 +100,23 @@ def journal_lines_from(path: Path, start_line: bytes) -> Iterator[bytes]:
         files: list[BinaryIO] = []
         for file in _open_journal_files(path, stack):
             files.insert(0, file)
-            offset = file.read(os.fstat(file.fileno()).st_size).rfind(start_line) if start_line else -1
+            offset = _last_offset_of(start_line, file) if start_line else -1
             file.seek(max(0, offset))
             if offset >= 0:
                 break
         for file in files:
             yield from file
+
+
+def _last_offset_of(line: bytes, file: BinaryIO) -> int:
+    """Return where a line last occurs in a file, or -1. It is usually near the end, which is read first."""
+    size = os.fstat(file.fileno()).st_size
+    for start in (max(0, size - TAIL_BYTES), 0):
+        file.seek(start)
+        offset = file.read(size - start).rfind(line)
+        if offset >= 0:
+            return start + offset
+    return -1
 
 
 def tail_lines(path: Path) -> list[bytes]:

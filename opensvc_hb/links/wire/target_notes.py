@@ -108,13 +108,27 @@ def texts_by_service(notes: Mapping[int, bytes], service_count: int) -> Iterator
     """Return for each service its file's digest and its `_LINE_FIELDS`; "" for each unknown."""
     # Each of these notes begins with a zero byte (an unused counter), which is skipped.
     note_positions = range(service_count, service_count + 1 + len(_LINE_FIELDS))
-    text, *fields = (notes.get(position, b"")[1:].decode("utf-8", "replace") for position in note_positions)
-    text = text if len(text) == service_count * FILE_DIGEST_CHARS else _NO_DIGEST * service_count
-    digests = (text[pos : pos + FILE_DIGEST_CHARS] for pos in range(0, len(text), FILE_DIGEST_CHARS))
-    field_maps = (dict(line.partition(" ")[::2] for line in field_text.split("\n")) for field_text in fields)
-    service_indexes = list(map(str, range(service_count)))
-    field_values = ([field_map.get(position, "") for position in service_indexes] for field_map in field_maps)
-    return zip(("" if digest == _NO_DIGEST else digest for digest in digests), *field_values)
+    digests_note, *field_notes = (notes.get(position, b"")[1:] for position in note_positions)
+    columns = [_field_column(note, service_count) for note in field_notes]
+    return zip(_digest_column(digests_note, service_count), *columns)
+
+
+@lru_cache(maxsize=4)
+def _digest_column(note: bytes, service_count: int) -> tuple[str, ...]:
+    text = note.decode("utf-8", "replace")
+    if len(text) != service_count * FILE_DIGEST_CHARS:
+        return ("",) * service_count
+    digests = (text[start : start + FILE_DIGEST_CHARS] for start in range(0, len(text), FILE_DIGEST_CHARS))
+    return tuple("" if digest == _NO_DIGEST else digest for digest in digests)
+
+
+@lru_cache(maxsize=16)
+def _field_column(note: bytes, service_count: int) -> tuple[str, ...]:
+    values = {}
+    for line in note.decode("utf-8", "replace").split("\n"):
+        position, _, value = line.partition(" ")
+        values[position] = value
+    return tuple(values.get(str(index), "") for index in range(service_count))
 
 
 def entry_fields(note_texts: Sequence[str]) -> Iterator[tuple[str, Any]]:

@@ -26,6 +26,8 @@ THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
 
 def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
     """Yield each obstacle with its remedy; wait up to `wait_s` for a frozen file system."""
+    if not any(held.kind in (HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP) for held in holdings):
+        return
     all_mounts = read_mounts(top / "proc")
     service_mounts = _mounts_of(holdings, all_mounts)
     vg_names = [held.name.replace("-", "--") for held in holdings if held.kind is HoldingKind.VOLUME_GROUP]

@@ -112,6 +112,8 @@ class HandOffScanner:
             yield from self.scan_argv(argv, nesting_depth + 1)
 
     def _expand(self, word: str) -> str:
+        if "$" not in word:
+            return word
         return _SHELL_VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
 
     def _scan_container_cmd(self, argv: Sequence[str]) -> Iterator[HandOff]:
