@@ -22,7 +22,7 @@ from links_builders import KEYRING
 from waiting import LIMIT_S
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, LinkDrained, LinkWorks
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatReceived, LinkDrained, LinkWorks
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
@@ -97,15 +97,13 @@ def test_replies_of_all_links_to_one_receive_queue_check_are_handled_in_one_step
 
 
 @pytest.mark.parametrize("acts_on", [1, 9], ids=["few", "many"])
-def test_start_results_are_stored_in_batches_while_many_services_start(acts_on):
+@pytest.mark.parametrize("verb", [ActionVerb.START, ActionVerb.STOP])
+def test_results_are_stored_in_batches_while_many_actions_run(acts_on, verb):
     """Their states are stored and announced together. Where few start nobody waits for another."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
     state = make_node(config, [make_instance(State.STOPPED)], peer, next_beat_at=ENDS_AT)
-    ends = [
-        ActionFinished("svc1", number, ActionVerb.START, ActionResult.DONE, Avail.UP, 0, "")
-        for number in (1, 2)
-    ]
+    ends = [ActionFinished("svc1", number, verb, ActionResult.DONE, Avail.UP, 0, "") for number in (1, 2)]
     gathered = []
 
     class Gathering(Inbox):
@@ -116,6 +114,7 @@ def test_start_results_are_stored_in_batches_while_many_services_start(acts_on):
             assert 0 < wait_s <= BATCH_WAIT_S
             gathered.extend(end for end in ends[1:] if is_deferrable(end))
             assert not is_deferrable(LinkDrained(config.links_from(peer.node)[0].id, 1))
+            assert is_deferrable(BeatReceived(config.links_from(peer.node)[0].id, None))
             return gathered
 
     class Noting(Hands):
