@@ -267,14 +267,21 @@ class Turn:
         # A node that runs nothing which needs a lease, and hears a peer, sends later and so lets that peer
         # set the pace. An OpenHA peer does not count: it sends no acknowledgements and keeps no lease.
         is_guarded = self.state.inherited or self.summary().guarded
-        hears_peer = any(p.liveness is Liveness.ALIVE and not p.is_openha for p in self.peers.values())
+        hears_peer = any(
+            peer.liveness is Liveness.ALIVE and not peer.is_openha for peer in self.peers.values()
+        )
         return self._beat_interval_s() * (FOLLOWER_FACTOR if hears_peer and not is_guarded else 1.0)
 
     def _beat_interval_s(self) -> float:
         """Return the beat interval, shortened if a peer's timeout requires it."""
         # If a peer still has shorter timeouts than ours, our own interval could make the peer think us dead.
         timeouts = (peer.longest_timeout_s for peer in self.peers.values() if not peer.confirmed_dead)
-        return min([self.config.beat_interval_s, *(beat_interval_for((t,)) for t in timeouts if t > 0)])
+        return min(
+            [
+                self.config.beat_interval_s,
+                *(beat_interval_for((timeout_s,)) for timeout_s in timeouts if timeout_s > 0),
+            ]
+        )
 
     def _send_beat(self) -> fx.SendNow:
         beat_seq = self.next_sequence
@@ -367,7 +374,11 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
         guard_orders.append(state.guard_order)
     if purpose is Purpose.LEASE and state.lease.until is not None:  # may end before the guardian's order
         guard_orders.append(GuardOrder(state.lease.until, guardian_timeout_s(state)))
-    return ActionVerb.VERIFY if any(turn.now >= o.at(ABORT_SHARE) for o in guard_orders) else ActionVerb.STOP
+    return (
+        ActionVerb.VERIFY
+        if any(turn.now >= order.at(ABORT_SHARE) for order in guard_orders)
+        else ActionVerb.STOP
+    )
 
 
 def _is_stop_in_time(turn: Turn, instance: Instance) -> bool:

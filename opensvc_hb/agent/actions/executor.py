@@ -289,7 +289,11 @@ class ActionExecutor:
         return [group for group in sequences.group_order(groups, self._kinds) if group in self._kinds]
 
     def _members_of(self, action: str, verb: str, group_name: str) -> list[ServiceResource]:
-        members = [m for m in self.service.members if _is_in_group(m, group_name) and self.options.selects(m)]
+        members = [
+            member
+            for member in self.service.members
+            if _is_in_group(member, group_name) and self.options.selects(member)
+        ]
         candidates = (
             members if action != "startstandby" else [resource for resource in members if resource.standby]
         )

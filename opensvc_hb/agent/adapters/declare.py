@@ -203,7 +203,11 @@ def _unique_by_name(
         if first_decl is not declaration:
             decl_by_name[declaration.name] = max(
                 sorted((first_decl, declaration), key=lambda decl: decl.svcname),
-                key=lambda d: (_run_rank(runs, d), is_started(loader.root, d.svcname), d.svcname == d.name),
+                key=lambda declared: (
+                    _run_rank(runs, declared),
+                    is_started(loader.root, declared.svcname),
+                    declared.svcname == declared.name,
+                ),
             )
     return tuple(decl_by_name.values())
 

@@ -116,14 +116,17 @@ class EmbeddedAgent:
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
         return self._with_service(
-            svcname, lambda svc: restart_resource(self._loader, svc, rid, attempt, may_begin=may_begin)
+            svcname,
+            lambda service: restart_resource(self._loader, service, rid, attempt, may_begin=may_begin),
         )
 
     def prepare(self, svcname: str) -> int:
         log = self._loader.log(svcname)
         run = self._loader.run
         keyword = "pre_monitor_action"
-        return self._with_service(svcname, lambda svc: pre_monitor(svc.defaults[keyword], log, svcname, run))
+        return self._with_service(
+            svcname, lambda service: pre_monitor(service.defaults[keyword], log, svcname, run)
+        )
 
     def announce(self, svcname: str) -> int:
         def run_action(service: Service) -> int:

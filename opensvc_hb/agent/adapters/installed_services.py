@@ -109,7 +109,9 @@ class InstalledServices:
         tasks = {name: functools.partial(self.look_up, service.svcname) for name, service in by_name.items()}
         for name, external_use in run_limited(tasks, lookup_limit_s).items():
             by_name[name] = replace(by_name[name], holds=external_use.holdings)
-        return Declarations(tuple(sorted(by_name.values(), key=lambda svc: svc.svcname)), tuple(errors))
+        return Declarations(
+            tuple(sorted(by_name.values(), key=lambda service: service.svcname)), tuple(errors)
+        )
 
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""

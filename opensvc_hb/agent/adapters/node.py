@@ -142,14 +142,27 @@ class NodeAdapter:
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
         services = {service.svcname: service for service in declarations.services}
-        owners = {h: svc.svcname for svc in services.values() for h in svc.holds if h.kind in UNIT_KINDS}
-        units = {h.name for h in owners if h.kind is HoldingKind.UNIT}
-        owners = {h: name for h, name in owners.items() if h.kind is HoldingKind.UNIT or h.name not in units}
+        owners = {
+            held: service.svcname
+            for service in services.values()
+            for held in service.holds
+            if held.kind in UNIT_KINDS
+        }
+        units = {held.name for held in owners if held.kind is HoldingKind.UNIT}
+        owners = {
+            held: name
+            for held, name in owners.items()
+            if held.kind is HoldingKind.UNIT or held.name not in units
+        }
 
         def are_units_known(svcname: str) -> bool:
-            svc = services.get(svcname)
+            service = services.get(svcname)
             has_error = any(svcname in error for error in declarations.errors)
-            return not (svc.obstacle or UNKNOWN_HOLDING in svc.holds) if svc is not None else not has_error
+            return (
+                not (service.obstacle or UNKNOWN_HOLDING in service.holds)
+                if service is not None
+                else not has_error
+            )
 
         try:
             DropIns(str(self._root.run), run_tool).sync(owners, are_units_known)

@@ -108,7 +108,7 @@ def _awaits_child(turn: Turn, order: CommandGiven, deferred: list[Order]) -> boo
     if not order.force:
         for _, child, _ in turn.config.relations.named(order.service, RelationKind.CHILD):
             child_verbs = [
-                cmd.verb for cmd in deferred if isinstance(cmd, CommandGiven) and cmd.service == child
+                order.verb for order in deferred if isinstance(order, CommandGiven) and order.service == child
             ]
             waiters = turn.instances[child].pending if child in turn.instances else ()
             if order.verb in child_verbs or any(order.verb is waiter.verb is Verb.OFF for waiter in waiters):

@@ -255,7 +255,7 @@ def _handle_freeze_start(turn: Turn, instance: Instance, event: CommandGiven) ->
 def _openha_warning(turn: Turn, instance: Instance) -> str:
     """Return a warning if an OpenHA peer would take the service over despite the freeze; else ""."""
     peers = [turn.peers[peer.node] for peer in rivals(turn.state, instance)]
-    nodes = [p.node for p in peers if p.is_openha and not never_starts(p, instance.service)]
+    nodes = [peer.node for peer in peers if peer.is_openha and not never_starts(peer, instance.service)]
     if not nodes:
         return ""
     return (

@@ -68,7 +68,10 @@ def process_orders(turn: Turn) -> None:
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
         return  # an unheard peer may know a newer order, or be able to take a service
     waiting = turn.state.standby_commands
-    commands = [c if c.order.number else replace(c, order=_issue_order(turn, c.order)) for c in waiting]
+    commands = [
+        command if command.order.number else replace(command, order=_issue_order(turn, command.order))
+        for command in waiting
+    ]
     order = order_for(turn.state.standby, turn.config.node)
     _await_checks(turn)
     if order.is_entering and turn.state.phase is Phase.RUNNING and not turn.state.standby_awaits_checks:

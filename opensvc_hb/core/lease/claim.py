@@ -282,6 +282,6 @@ def refuse_start_order(turn: Turn, instance: Instance, reason: str) -> Instance:
     for waiter in instance.pending:
         if waiter.verb in START_VERBS:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {reason}")
-    other_waiters = tuple(w for w in instance.pending if w.verb not in START_VERBS)
+    other_waiters = tuple(waiter for waiter in instance.pending if waiter.verb not in START_VERBS)
     instance = pending_stop.freeze_after(next_start.withdraw_order(instance), None)
     return turn.put(replace(instance, pending=other_waiters))

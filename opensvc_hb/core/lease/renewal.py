@@ -213,7 +213,9 @@ def extend_for_restart(turn: Turn) -> None:
     state = turn.state
     final_beat_at = None if state.last_seq is None else sent_at(state, state.last_seq)
     # All peers must acknowledge the restart, even dead ones: a dead peer may come back during the restart.
-    acked = all(state.last_seq is not None and p.ack.sequence >= state.last_seq for p in turn.peers.values())
+    acked = all(
+        state.last_seq is not None and peer.ack.sequence >= state.last_seq for peer in turn.peers.values()
+    )
     lease = state.lease
     if final_beat_at is None or not acked or lease.is_expired:
         return

@@ -148,7 +148,11 @@ def _outage_texts(turn: Turn) -> list[str]:
 
 def _running_texts(turn: Turn) -> list[str]:
     """Return the instances that may still run although the node leaves, each with its state."""
-    return [f"{name} ({inst.state.name})" for name, inst in turn.instances.items() if inst.state in RUNNING]
+    return [
+        f"{name} ({instance.state.name})"
+        for name, instance in turn.instances.items()
+        if instance.state in RUNNING
+    ]
 
 
 def _stop_instances(turn: Turn) -> None:
@@ -156,7 +160,9 @@ def _stop_instances(turn: Turn) -> None:
         _stop_instance(turn, instance)
     phase_until = turn.state.shutdown.phase_until
     is_phase_over = phase_until is not None and turn.now >= phase_until
-    running_names = [i.service for i in turn.instances.values() if i.state in RUNS_OR_CHANGES]
+    running_names = [
+        instance.service for instance in turn.instances.values() if instance.state in RUNS_OR_CHANGES
+    ]
     if running_names and not is_phase_over:
         return
     if running_names:

@@ -92,7 +92,10 @@ def on_start(turn: Turn, event: DaemonStarted) -> None:
     facts = Facts(after=BOOTED if event.booted else RESTARTED, life=state.incarnation)
     turn.journal("", "node", f"daemon started, incarnation {state.incarnation}", reason, facts=facts)
     poison_pill.report_reset(turn, event.stored, event.booted)
-    records = {n: _after_boot(r, turn.now) if event.booted else r for n, r in event.stored.instances.items()}
+    records = {
+        name: _after_boot(record, turn.now) if event.booted else record
+        for name, record in event.stored.instances.items()
+    }
     keep_orphans(turn, records, event.is_complete)
     for name in event.config.services:
         add_service(turn, name, event.stored.instances.get(name), event.booted)
@@ -156,7 +159,9 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
     stored_state = record.state
     # A peer may have announced the service before this node knew it.
     peer_entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
-    highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in peer_entries)])
+    highest_epoch = max(
+        [record.highest_epoch, *(max(entry.epoch, entry.highest_epoch) for entry in peer_entries)]
+    )
     freeze = None
     will_freeze = record.ends_as is State.FROZEN_STOP
     if stored_state in FROZEN or will_freeze:

@@ -120,7 +120,9 @@ def apply_order(memory: GuardianMemory, order: GuardOrder) -> GuardianMemory:
     if memory.order is None or order.until > memory.order.until:
         return GuardianMemory(order)
     names = {name for name, _ in order.services}
-    return replace(memory, order=order, levels={n: level for n, level in memory.levels.items() if n in names})
+    return replace(
+        memory, order=order, levels={name: level for name, level in memory.levels.items() if name in names}
+    )
 
 
 def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observation]) -> frozenset[str]:
@@ -181,7 +183,9 @@ def next_actions(
             actions.append(StopInstance(service, svcname))
     # If the node was suspended past all deadlines, the guardian kills first, and waits one poll interval
     # before it resets the node.
-    alive = tuple(s for s, _ in live_svcs if levels.get(s) is Level.ABORTED and now >= killed_at[s] + poll_s)
+    alive = tuple(
+        name for name, _ in live_svcs if levels.get(name) is Level.ABORTED and now >= killed_at[name] + poll_s
+    )
     if now >= order.at(RESET_SHARE) and alive:
         levels.update(dict.fromkeys(alive, Level.RESET))
         actions.append(ResetNode(alive))

@@ -55,7 +55,8 @@ class MonitoredResources:
     def is_all_up(self) -> bool:
         """Tell whether all monitored resources are up, as far as is known."""
         return all(
-            r.status in (None, ProbeStatus.UP) and r.rule_id in ("", RESOURCE_UP_RULE) for r in self.resources
+            resource.status in (None, ProbeStatus.UP) and resource.rule_id in ("", RESOURCE_UP_RULE)
+            for resource in self.resources
         )
 
     def resource(self, rid: str) -> WatchedResource:
@@ -103,16 +104,27 @@ def within_upgrade_limit(
 
 def forget_restart(monitored: MonitoredResources, at: float) -> MonitoredResources:
     """Remove the restart recorded at `at`, because it never began."""
-    resources = (replace(r, restarts=tuple(t for t in r.restarts if t != at)) for r in monitored.resources)
+    resources = (
+        replace(
+            resource, restarts=tuple(restarted_at for restarted_at in resource.restarts if restarted_at != at)
+        )
+        for resource in monitored.resources
+    )
     return replace(monitored, resources=tuple(resources))
 
 
 def clear_probes(monitored: MonitoredResources) -> MonitoredResources:
     """Clear the probe results of a service that has stopped here; restarts and moves are kept."""
-    has_no_probes = not any(r.status or r.downs_count or r.rule_id for r in monitored.resources)
+    has_no_probes = not any(
+        resource.status or resource.downs_count or resource.rule_id for resource in monitored.resources
+    )
     if has_no_probes and monitored.paused_until is None and not monitored.is_prepared:
         return monitored
-    retained = tuple(WatchedResource(r.rid, restarts=r.restarts) for r in monitored.resources if r.restarts)
+    retained = tuple(
+        WatchedResource(resource.rid, restarts=resource.restarts)
+        for resource in monitored.resources
+        if resource.restarts
+    )
     return replace(monitored, resources=retained, paused_until=None, is_prepared=False)
 
 

@@ -61,8 +61,12 @@ def make_graph(stated: Mapping[str, Sequence[Relation]], hb_names: Mapping[str, 
     """Resolve the names, and leave out a service's own name and all circles; `hb_names` is by svcname."""
     by_name: dict[str, list[Relation]] = {}
     for name in sorted(stated):
-        resolved_relations = (rel._replace(other=hb_names.get(rel.other, rel.other)) for rel in stated[name])
-        by_name[name] = list({rel[:2]: rel for rel in resolved_relations if rel.other != name}.values())
+        resolved_relations = (
+            relation._replace(other=hb_names.get(relation.other, relation.other)) for relation in stated[name]
+        )
+        by_name[name] = list(
+            {relation[:2]: relation for relation in resolved_relations if relation.other != name}.values()
+        )
     cycles: list[list[str]] = []
     _break_cycles(by_name, NEEDS, cycles)
     stop_order = _break_cycles(by_name, (RelationKind.CHILD,), cycles)
@@ -90,10 +94,16 @@ def _break_cycles(
 ) -> list[str]:
     """Move the cycles of these kinds from `by_name` to `cycles`; return the services, named ones first."""
     while True:
-        edges = {name: [rel.other for rel in by_name[name] if rel.kind in kinds] for name in by_name}
+        edges = {
+            name: [relation.other for relation in by_name[name] if relation.kind in kinds] for name in by_name
+        }
         try:
             return list(graphlib.TopologicalSorter(edges).static_order())
         except graphlib.CycleError as error:
             cycles.append(error.args[1][::-1])
         for name, other in zip(cycles[-1], cycles[-1][1:]):
-            by_name[name] = [rel for rel in by_name[name] if rel.other != other or rel.kind not in kinds]
+            by_name[name] = [
+                relation
+                for relation in by_name[name]
+                if relation.other != other or relation.kind not in kinds
+            ]

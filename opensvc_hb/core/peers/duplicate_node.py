@@ -156,7 +156,10 @@ def check_ends_at(state: NodeState) -> float:
     assert check is not None, "there is one"
     timeout_s = state.config.longest_timeout_s
     heard = {peer.node for peer in state.peers.values() if any(link.up for link in peer.links.values())}
-    runs = any(i.verified and i.state in RUNNING and _has_permit(state, i) for i in state.instances.values())
+    runs = any(
+        instance.verified and instance.state in RUNNING and _has_permit(state, instance)
+        for instance in state.instances.values()
+    )
     if check.heard_by & heard and not runs:
         return float("inf")
     if check.evidence_at is not None:
@@ -259,12 +262,15 @@ def _runs_a_service(turn: Turn) -> bool:
     """Tell whether any service may be running here, or has an action in progress."""
     state = turn.current()
     return any(
-        not i.verified
+        not instance.verified
         or (
-            (i.state in RUNNING or (i.action is not None and i.action.purpose not in PROBE_PURPOSES))
-            and _has_permit(state, i)
+            (
+                instance.state in RUNNING
+                or (instance.action is not None and instance.action.purpose not in PROBE_PURPOSES)
+            )
+            and _has_permit(state, instance)
         )
-        for i in turn.instances.values()
+        for instance in turn.instances.values()
     )
 
 

@@ -231,7 +231,7 @@ def _note_table_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: B
 
 def _note_maintenance(turn: Turn, peer: Peer) -> Peer:
     """Store which services are FROZEN_START on the peer, before we acknowledge its table."""
-    frozen = frozenset(n for n, e in peer.table.items() if e.state is State.FROZEN_START)
+    frozen = frozenset(name for name, entry in peer.table.items() if entry.state is State.FROZEN_START)
     # A new daemon's table may still be incomplete: services missing from it stay in maintenance.
     frozen |= peer.maintenance - frozenset(peer.table)
     failed_to_stop = peer.failed_to_stop - frozenset(peer.table)
@@ -243,8 +243,8 @@ def _note_maintenance(turn: Turn, peer: Peer) -> Peer:
 
 def _note_final_beat(turn: Turn, peer: Peer) -> Peer:
     """Record a peer's LEFT, which permits us to start all its services except those still active there."""
-    left_running = frozenset(n for n, e in peer.table.items() if e.state in RUNNING)
-    stop_failed = frozenset(n for n in left_running if peer.table[n].state is not State.FROZEN_START)
+    left_running = frozenset(name for name, entry in peer.table.items() if entry.state in RUNNING)
+    stop_failed = frozenset(name for name in left_running if peer.table[name].state is not State.FROZEN_START)
     if peer.left_until is None:
         names = ", ".join(sorted(left_running))
         text = f"not ended there: {names}" if left_running else "its instances have ended"
@@ -318,7 +318,9 @@ def update_liveness(turn: Turn, node: str) -> None:
     if previous is liveness:
         return
     turn.mark_all_dirty()
-    ages = tuple((f"last beat {i}", age_text(link.heard_at, turn.now)) for i, link in peer.links.items())
+    ages = tuple(
+        (f"last beat {link_id}", age_text(link.heard_at, turn.now)) for link_id, link in peer.links.items()
+    )
     facts = Facts(node, "", previous.value, liveness.value, silence_duration_s(peer, turn.now))
     turn.journal("", "peer", f"{node} is {liveness.value}", f"was {previous.value}", inputs=ages, facts=facts)
     if liveness is Liveness.ALIVE and previous in (Liveness.UNKNOWN, Liveness.ONE_WAY):
@@ -405,8 +407,12 @@ def drain_is_incomplete(state: NodeState, events: Sequence[ev.Event]) -> bool:
     # A partial set of answers decides nothing, so the caller can wait and process all answers in one turn.
     drained_links = {(event.token, event.link_id) for event in events if isinstance(event, ev.LinkDrained)}
     slot_reads = [peer.claim.pending_read for peer in state.peers.values() if peer.claim is not None]
-    drain_requests = [req for req in (*(peer.drain for peer in state.peers.values()), *slot_reads) if req]
-    drains_done = (all((req.token, link) in drained_links for link in req.pending) for req in drain_requests)
+    drain_requests = [
+        request for request in (*(peer.drain for peer in state.peers.values()), *slot_reads) if request
+    ]
+    drains_done = (
+        all((request.token, link) in drained_links for link in request.pending) for request in drain_requests
+    )
     return len(drained_links) == len(events) and not any(drains_done)
 
 
@@ -467,7 +473,11 @@ def confirm_after_stall(turn: Turn) -> None:
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     for peer in state.peers.values():
         drain_time = next_drain_at(state, peer)
-        expiries = (k.heard_at + k.timeout_s for k in peer.links.values() if k.up and k.heard_at is not None)
+        expiries = (
+            link.heard_at + link.timeout_s
+            for link in peer.links.values()
+            if link.up and link.heard_at is not None
+        )
         yield from (drain_time if drain_time - COALESCE_S <= end <= drain_time else end for end in expiries)
         if peer.liveness is not Liveness.UNKNOWN:
             yield from (drain_time, listened_enough_at(peer), unreadable_until(state, peer))

@@ -57,7 +57,11 @@ def health_of(probes: Iterable[ResourceProbe], was_started: Optional[bool] = Non
     all_probes = tuple(probes)
     needed = [probe for probe in all_probes if probe.needed]
     failed_as = {AgentStatus.DOWN: ProbeStatus.DOWN, AgentStatus.UNKNOWN: ProbeStatus.UNKNOWN}
-    bad = tuple(ResourceReport(p.rid, failed_as[p.status], p.detail) for p in needed if p.status in failed_as)
+    bad = tuple(
+        ResourceReport(probe.rid, failed_as[probe.status], probe.detail)
+        for probe in needed
+        if probe.status in failed_as
+    )
     statuses_seen = {probe.status for probe in needed}
     all_up = AgentStatus.UP in statuses_seen and statuses_seen <= {AgentStatus.UP, AgentStatus.WARNS}
     return Health(_avail_of([probe for probe in all_probes if not probe.standby], was_started), bad, all_up)
@@ -141,7 +145,9 @@ def check_result_text(check: ResourceReport) -> str:
 
 
 def still_up(probes: Iterable[ResourceProbe]) -> str:
-    return "still up: " + ", ".join(p.rid for p in probes if p.status is AgentStatus.UP and not p.standby)
+    return "still up: " + ", ".join(
+        probe.rid for probe in probes if probe.status is AgentStatus.UP and not probe.standby
+    )
 
 
 def summary(reports: Iterable[ResourceReport]) -> str:

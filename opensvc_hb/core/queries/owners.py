@@ -34,7 +34,9 @@ def unlisted_owners(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
     """Return the peers that report a service although its file on this node does not list them."""
     listed_nodes = state.config.services[instance.service].nodes
     name = instance.service
-    return tuple([p for p in state.peers.values() if p.node not in listed_nodes and name in p.table])
+    return tuple(
+        [peer for peer in state.peers.values() if peer.node not in listed_nodes and name in peer.table]
+    )
 
 
 def could_run(config: Config, peer: Peer, name: str) -> bool:

@@ -56,10 +56,12 @@ def holds(state: NodeState, relation: Relation, node: str, moving_names: Collect
     if kind in _ANTI_AFFINITIES:
         return other not in moving_names and not is_present(state, other, node)
     if kind is RelationKind.CHILD:
-        return other in moving_names or all(want_node not in ("", n) for n in nodes_in(state, other, ACTIVE))
+        return other in moving_names or all(
+            want_node not in ("", place) for place in nodes_in(state, other, ACTIVE)
+        )
     up_nodes = [node] if other in moving_names else nodes_in(state, other, ACTIVE if kind in SOFT else UP)
     want_node = want_node if kind is RelationKind.PARENT else node
-    return any(want_node in ("", n) for n in up_nodes) or is_unknown(state, other)
+    return any(want_node in ("", place) for place in up_nodes) or is_unknown(state, other)
 
 
 def unmet(state: NodeState, name: str, node: str, moving: Collection[str] = ()) -> Optional[Relation]:

@@ -125,7 +125,10 @@ def _table_and_digest(state: NodeState, summaries: Mapping[str, InstanceSummary]
 
 
 def _group_members(summaries: Mapping[str, InstanceSummary], groups: Iterable[str]) -> dict[str, Any]:
-    return {name: tuple([p.groups[name] for p in summaries.values() if name in p.groups]) for name in groups}
+    return {
+        name: tuple([part.groups[name] for part in summaries.values() if name in part.groups])
+        for name in groups
+    }
 
 
 # States from which a decision may start an instance.
@@ -181,7 +184,7 @@ def _is_target_on(instance: Instance) -> bool:
 def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
     service = node.config.services.get(instance.service)
     state = State.UNKNOWN if instance.health.status_unknown else instance.state
-    req = instance.switchover.request
+    request = instance.switchover.request
     if hides_stopped and state in PERMISSIVE and instance.target is not None and not _is_target_on(instance):
         state = State.FORCE_STOP
     stay_reason = instance.pending_stop.why_stayed and one_line(STAYED + instance.pending_stop.why_stayed)
@@ -203,7 +206,9 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         start_failed=instance.next_start.last_error is not None,
         file_mtime=0 if service is None else service.file_at,
         switchover_to=instance.switchover.to if announces_switchover(service, instance) else "",
-        switch_request=stay_reason if req is None or req.is_accepted else f"{req.epoch} {req.to} {req.who}",
+        switch_request=stay_reason
+        if request is None or request.is_accepted
+        else f"{request.epoch} {request.to} {request.who}",
         unproven_check="" if service is None else check_without_result(service, instance),
         check_request=instance.health.check_round.requested,
         check_answer=instance.health.check_round.answered,

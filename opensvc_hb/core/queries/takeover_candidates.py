@@ -202,8 +202,8 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
         return Candidate(node, TakeoverReadiness.UNABLE, reason, "hbmgr check")
     remedy_command = command_for_peer(peer, service.name)
     if entry.state is State.FROZEN_STOP and entry.problem:
-        cmd = f"svcmgr -s {service.svcname} thaw"
-        return Candidate(node, TakeoverReadiness.FROZEN, f"{node}: {entry.problem}", cmd)
+        command = f"svcmgr -s {service.svcname} thaw"
+        return Candidate(node, TakeoverReadiness.FROZEN, f"{node}: {entry.problem}", command)
     if entry.state in FROZEN:
         return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy_command)
     if entry.state is State.STOPPED and (heeds_relations or state.in_standby(node)):
@@ -213,8 +213,10 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
     if entry.state is State.STOPPED and entry.failed_check:
         return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {entry.failed_check}")
     if _cannot_start(entry) and entry.state not in _OWNING:
-        cmd = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
-        return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {why_unable(entry)}", cmd)
+        command = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
+        return Candidate(
+            node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {why_unable(entry)}", command
+        )
     if entry.state is State.STOPPED:
         doubt = unproven_check(state, service.name, node)
         readiness = TakeoverReadiness.UNFIT if doubt else TakeoverReadiness.READY

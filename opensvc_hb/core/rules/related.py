@@ -57,16 +57,24 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
     if "R4" in timed_out:
         return None
     relations = state.config.relations.named(name, *_ORDERED_KINDS)
-    earlier = (rel for rel in relations if goes_first(state, rel.other, name) and _is_due(state, rel.other))
-    return next((_make_rule(state, "R4", rel) for rel in earlier), None)
+    earlier = (
+        relation
+        for relation in relations
+        if goes_first(state, relation.other, name) and _is_due(state, relation.other)
+    )
+    return next((_make_rule(state, "R4", relation) for relation in earlier), None)
 
 
 def relation_wait_s(config: Config, name: str, rule_id: str) -> float:
     """Return after how long R4 or R15 ends, or one of R1 to R3 is an alarm."""
     if rule_id == "R15":  # longer than the others wait for this node, so that a fit one goes first
         return 2 * (config.longest_timeout_s + config.services[name].check_timeout_s)
-    services = (config.services.get(svc.other, config.services[name]) for svc in config.relations.of[name])
-    return config.longest_timeout_s + (0.0 if rule_id == "R4" else max(svc.start_limit_s for svc in services))
+    services = (
+        config.services.get(relation.other, config.services[name]) for relation in config.relations.of[name]
+    )
+    return config.longest_timeout_s + (
+        0.0 if rule_id == "R4" else max(service.start_limit_s for service in services)
+    )
 
 
 def goes_first(state: NodeState, other: str, name: str) -> bool:

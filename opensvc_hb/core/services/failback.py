@@ -29,7 +29,11 @@ def note_absent_nodes(turn: Turn, name: str) -> None:
     return_to = set()
     if service.failback_s and instance.state in {State.STARTING, *UP}:
         preferred = service.nodes[: service.nodes.index(turn.config.node)]
-        away = (n for n in preferred if n in turn.peers and _is_absent(turn.current(), name, turn.peers[n]))
+        away = (
+            node
+            for node in preferred
+            if node in turn.peers and _is_absent(turn.current(), name, turn.peers[node])
+        )
         return_to = {*instance.monitored.owed_to, *away}
     if return_to != instance.monitored.owed_to:
         turn.put_quiet(replace(instance, monitored=replace(instance.monitored, owed_to=frozenset(return_to))))

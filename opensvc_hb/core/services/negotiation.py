@@ -221,7 +221,8 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
         if prior_peer is not None:
             rule = decide(replace(make_situation(state, instance, prior_peer, now), peer_first=True))
             own_unmet_prefs, peer_unmet = (
-                unmet_preferences(state, instance.service, n) for n in (state.config.node, prior_peer.node)
+                unmet_preferences(state, instance.service, node)
+                for node in (state.config.node, prior_peer.node)
             )
             if rule.when.peer_first and peer_unmet < own_unmet_prefs:
                 rule = replace(rule, id="R5", sentence=RULE_SENTENCES["R5"])

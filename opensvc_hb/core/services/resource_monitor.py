@@ -79,7 +79,7 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         detail = "" if report is None else report.detail
         record, status = within_upgrade_limit(records.resource(monitored.rid), status, turn.now)
         records = records.with_resource(record_probe(record, status, detail, event.restarts_spent))
-    if all(r.status is ProbeStatus.UP for r in records.resources):
+    if all(resource.status is ProbeStatus.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
         turn.put(replace(instance, monitored=records))

@@ -111,7 +111,10 @@ def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     others = [name for name in instance.switchover.group if name != instance.service]
     limit_s = turn.config.services[instance.service].start_limit_s + move_limit_s(turn.config, others)
     dest_note = _wanted_text(instance.switchover.to) if instance.switchover.to else ""
-    waiters = tuple(replace(w, note=dest_note) if w.verb is Verb.SWITCH else w for w in instance.pending)
+    waiters = tuple(
+        replace(waiter, note=dest_note) if waiter.verb is Verb.SWITCH else waiter
+        for waiter in instance.pending
+    )
     to = instance.switchover.to
     if not others:  # a member must not choose another node than its group
         to = _next_node(turn, instance.service, to)
@@ -230,7 +233,7 @@ def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on
             exit_code = ExitCode.FAILED if is_wrong_node else code
             note_suffix = f", but {waiter.note}" if is_wrong_node else ""
             turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{note_suffix}")
-    others = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
+    others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
     failure = "" if code is ExitCode.DONE else text
     group = instance.switchover.group

@@ -174,5 +174,7 @@ def _peer_proof(state: NodeState, peer: Peer, instance: Instance, replica: Repli
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     replicas = (state.instances[name].replica for name in state.config.replicated if name in state.instances)
-    if renewal.uses_lease(state) and any(rep is not None and rep.report.is_cut for rep in replicas):
+    if renewal.uses_lease(state) and any(
+        replica is not None and replica.report.is_cut for replica in replicas
+    ):
         yield state.lease.until

@@ -109,7 +109,9 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
     if not lost_disks(instance):
         return ReservationState.NO
     other_owners = (other_peer for other_peer in rivals(state, instance) if other_peer.node != peer.node)
-    rejoined = [p for p in other_owners if p.liveness is Liveness.ALIVE and p.heard_since > instance.since]
+    rejoined = [
+        peer for peer in other_owners if peer.liveness is Liveness.ALIVE and peer.heard_since > instance.since
+    ]
     other_has_disks = any(other_peer.state_of(instance.service) in HAS_DISKS for other_peer in rejoined)
     are_disks_free = instance.disk_loss.released or holder_died(instance, peer) or other_has_disks
     return ReservationState.RELEASED if are_disks_free else ReservationState.TAKEN

@@ -78,7 +78,7 @@ def combine(
     )
     gone_since = previous_config.gone_since if previous_config is not None else {}
     merged = merge_services({} if is_final else in_force, answer.services, facts, now, gone_since, forget_s)
-    holdings = {name: old_holdings.get(name, ()) for name in (svc.svcname for svc in merged.services)}
+    holdings = {name: old_holdings.get(name, ()) for name in (service.svcname for service in merged.services)}
     # A service whose file is invalid or gone declares no resources, so its last known resources are kept.
     declared_names = {service.svcname for service in answer.services}
     reported = {name for name in declared_names & set(holdings) if name in answer.held or name not in errors}
@@ -124,9 +124,11 @@ def protocol_errors(root: Root, files: ClusterFiles, config: Config) -> tuple[Co
 def compose_config(node: str, files: ClusterFiles, services: tuple[Service, ...]) -> Config:
     """Return the configuration for the core. Services with an unknown node are left out."""
     by_name: dict[str, Service] = {
-        svc.name: svc if svc.file or len(files.nodes) <= 2 else replace(svc, file=_nodes_digest(svc))
-        for svc in services
-        if node in svc.nodes and all(name in files.nodes for name in svc.nodes)
+        service.name: service
+        if service.file or len(files.nodes) <= 2
+        else replace(service, file=_nodes_digest(service))
+        for service in services
+        if node in service.nodes and all(name in files.nodes for name in service.nodes)
     }
     policies = files.settings.policies
     if policies.leave_within_s == Policies.leave_within_s:  # by default, wait as long as the slowest stop

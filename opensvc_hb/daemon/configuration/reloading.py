@@ -191,7 +191,9 @@ class ConfigReloader:
             link_ids = {link.id for link in old.files.links}
             files = old.files
             if not only_services:
-                files = read_cluster_files(self.root, old.config.node, may_be_late=lambda k: k.id in link_ids)
+                files = read_cluster_files(
+                    self.root, old.config.node, may_be_late=lambda link: link.id in link_ids
+                )
             if not is_forced:
                 self._validate_fences(files.settings.fences, old.files.settings.fences)
         except HbError as error:

@@ -252,7 +252,7 @@ class RequestHandler:
         try:
             verb = Verb(str(request.get("verb", "")))
         except ValueError:
-            known_verbs = ", ".join(v.value for v in Verb)
+            known_verbs = ", ".join(verb.value for verb in Verb)
             verb_text = printable(str(request.get("verb")))
             raise _Refused(ExitCode.USAGE, f"unknown verb '{verb_text}' (have {known_verbs})") from None
         raw_names = request.get("services")

@@ -228,13 +228,16 @@ def _sender_pid(state: NodeState, link: Link) -> int:
 def _tx_status(state: NodeState, link: Link, beat_at: Optional[float], now: float) -> _LinkTraffic:
     """Return the status of one of our sending links, and the peers that do not hear it."""
     link_hash = link_tag(link.id)
-    alive_peers = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
+    alive_peers = [
+        peer for peer in state.peers.values() if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
+    ]
     # OpenHA does not report which links it hears.
     deaf_peers = sorted(
-        p.node
-        for p in alive_peers
-        if not p.is_openha
-        and now - max(p.acked_links.get(link_hash, 0.0), p.heard_since, p.silent_from) > link.timeout_s
+        peer.node
+        for peer in alive_peers
+        if not peer.is_openha
+        and now - max(peer.acked_links.get(link_hash, 0.0), peer.heard_since, peer.silent_from)
+        > link.timeout_s
     )
     if state.config.reaches_one_peer(link) and len(deaf_peers) < len(alive_peers):
         deaf_peers = []
@@ -307,11 +310,16 @@ def _placement_status(state: NodeState, instance: Instance, now: float) -> Optio
 
 def _relation_statuses(state: NodeState, name: str) -> Iterator[st.RelationStatus]:
     """Yield a service's relations, and whether each holds where the service runs, or else here."""
-    for rel in state.config.relations.of.get(name, ()):
+    for relation in state.config.relations.of.get(name, ()):
         node = min(relations.nodes_in(state, name, ACTIVE), default=state.config.node)
-        is_met = rel.kind is RelationKind.CHILD or relations.holds(state, rel, node)
-        description = relations.describe(state, rel) + ("" if is_met else f": not met on {node}")
-        yield {"keyword": rel.kind.value, "service": rel.other, "holds": is_met, "text": description}
+        is_met = relation.kind is RelationKind.CHILD or relations.holds(state, relation, node)
+        description = relations.describe(state, relation) + ("" if is_met else f": not met on {node}")
+        yield {
+            "keyword": relation.kind.value,
+            "service": relation.other,
+            "holds": is_met,
+            "text": description,
+        }
 
 
 def target_document(order: Optional[TargetOrder]) -> Optional[st.Order]:

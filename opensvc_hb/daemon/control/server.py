@@ -184,7 +184,9 @@ class ControlServer:
         if len(clients) < self._limits.max_connections:
             return True
         idle = {client: client.idle_since for client in clients if client.idle_since is not None}
-        victims = [client for client in clients if client.is_closed()] or sorted(idle, key=lambda c: idle[c])
+        victims = [client for client in clients if client.is_closed()] or sorted(
+            idle, key=lambda client: idle[client]
+        )
         for client in victims[:1]:
             self._clients.pop(client, None)
             client.shut_down(socket.SHUT_RDWR)

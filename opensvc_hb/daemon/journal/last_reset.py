@@ -38,7 +38,9 @@ def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
     """Return when and why the guardian reset the node, according to its log; None if it did not."""
     lines = [line.decode(errors="replace").rstrip("\n") for line in tail_lines(guardian_log)]
     texts = [line[_TIMESTAMP_LENGTH + 1 :] for line in lines]
-    index = next((i for i in reversed(range(len(texts))) if texts[i].startswith(RESET_WARNING)), None)
+    index = next(
+        (index for index in reversed(range(len(texts))) if texts[index].startswith(RESET_WARNING)), None
+    )
     if index is None or any(RESET_CANCELLED in text or _is_start_line(text) for text in texts[index + 1 :]):
         return None
     return f"{lines[index][:_TIMESTAMP_LENGTH]}: {texts[index].partition(': ')[2]}"

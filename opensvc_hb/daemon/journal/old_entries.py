@@ -62,18 +62,31 @@ def _target_facts(record: JournalRecord, _match: Match[str]) -> Facts:
 
 _Form = tuple[str, Callable[[JournalRecord, Match[str]], Facts]]  # a regular expression and its parser
 _STATE_CHANGE: _Form = (r"([A-Z_]+) -> ([A-Z_]+)", _state_change_facts)
-_RESOURCE: _Form = (r"(?s)(\S+) is (up|down|unknown)(?: .*|:.*)?", lambda _, m: Facts(part=m[1], after=m[2]))
+_RESOURCE: _Form = (
+    r"(?s)(\S+) is (up|down|unknown)(?: .*|:.*)?",
+    lambda _, match: Facts(part=match[1], after=match[2]),
+)
 _PATTERNS_BY_KIND: Mapping[str, list[_Form]] = {
-    "adopt": [_STATE_CHANGE, (r"([A-Z_]+)", lambda _, m: Facts(before=m[1], after=m[1]))],
-    "peer state": [(r"(\S+): ([A-Z_]+) -> ([A-Z_]+)", lambda _, m: Facts(m[1], before=m[2], after=m[3]))],
+    "adopt": [_STATE_CHANGE, (r"([A-Z_]+)", lambda _, match: Facts(before=match[1], after=match[1]))],
+    "peer state": [
+        (r"(\S+): ([A-Z_]+) -> ([A-Z_]+)", lambda _, match: Facts(match[1], before=match[2], after=match[3]))
+    ],
     "node": [(r"daemon started, incarnation (\d+)", _daemon_start_facts)],
     "peer": [(r"(\S+) heard", _peer_heard_facts), (r"(\S+) is (.+)", _liveness_facts)],
     "link": [
         (r"(\S+) from (\S+) is (UP|DOWN)", _link_facts),
-        (r"(\S+) from (\S+) was silent for ([\d.]+) s", lambda _, m: Facts(m[2], m[1], seconds=float(m[3]))),
+        (
+            r"(\S+) from (\S+) was silent for ([\d.]+) s",
+            lambda _, match: Facts(match[2], match[1], seconds=float(match[3])),
+        ),
     ],
-    "action": [(r"(\w+) (.+) in ([\d.]+) s", lambda _, m: Facts(part=m[1], after=m[2], seconds=float(m[3])))],
-    "operator": [_STATE_CHANGE, (r"(\S+) by (.+)", lambda _, m: Facts(part=m[1], who=m[2]))],
+    "action": [
+        (
+            r"(\w+) (.+) in ([\d.]+) s",
+            lambda _, match: Facts(part=match[1], after=match[2], seconds=float(match[3])),
+        )
+    ],
+    "operator": [_STATE_CHANGE, (r"(\S+) by (.+)", lambda _, match: Facts(part=match[1], who=match[2]))],
     "wish": [(r".*", _target_facts)],
     "monitor": [_RESOURCE],
     "alarm": [_STATE_CHANGE, _RESOURCE],

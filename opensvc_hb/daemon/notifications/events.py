@@ -60,7 +60,9 @@ def make_event(
 def summary_of(events: Sequence[Event]) -> Event:
     """Return one event for takeovers and alarms that belong together; its text is a mail's subject."""
     takeovers = [event for event in events if event["event"] == TAKEOVER_EVENT]
-    alarms = sorted((event for event in events if event["event"] == ALARM), key=lambda e: e["severity"])
+    alarms = sorted(
+        (event for event in events if event["event"] == ALARM), key=lambda event: event["severity"]
+    )
     # The subject line names the worst news: services that are down, else errors, else warnings.
     worst_events = [event for event in takeovers if event["to"] != "STARTED"] or takeovers or alarms or events
     lead = worst_events[0]

@@ -105,10 +105,10 @@ def _encode_entries(table: Table, previous: Table, old_encoded: list[bytes]) -> 
     """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
     encoded_entries: list[bytes] = []
     previous_name = ""
-    for i, entry in enumerate(table):
-        is_same_entry = i < len(previous) and previous[i] is entry
-        is_cached = is_same_entry and (not i or previous[i - 1].service == previous_name)
-        encoded_entries.append(old_encoded[i] if is_cached else _encode_entry(previous_name, entry))
+    for index, entry in enumerate(table):
+        is_same_entry = index < len(previous) and previous[index] is entry
+        is_cached = is_same_entry and (not index or previous[index - 1].service == previous_name)
+        encoded_entries.append(old_encoded[index] if is_cached else _encode_entry(previous_name, entry))
         previous_name = entry.service
     return encoded_entries
 

@@ -110,7 +110,9 @@ class Runner:
     def run(self, action: RunAction) -> None:
         """Queue an action; the inbox gets `ActionFinished`, for a start maybe after `StartWaits`."""
         awaits = partial(self._on_start_waiting, action)
-        self._commands.put(Submit(Request(**vars(action)), partial(self._on_done, action), on_pending=awaits))
+        self._commands.put(
+            Submit(Request(**vars(action)), partial(self._on_done, action), on_not_ready_yet=awaits)
+        )
 
     def prefetch(self, svcnames: Sequence[str]) -> None:
         """Deal out services that may start soon to a few workers, which read them and wait for the starts."""

@@ -49,7 +49,7 @@ class Submit:
     request: messages.Request
     on_finished: Callable[[messages.Finished], None]
     on_evaluated: Callable[[messages.Evaluated], None] = lambda _evaluated: None
-    on_pending: Callable[[messages.Awaits], None] = lambda _awaits: None
+    on_not_ready_yet: Callable[[messages.Awaits], None] = lambda _awaits: None
 
 
 @dataclass(frozen=True)
@@ -295,7 +295,7 @@ class Supervisor:
         elif isinstance(message, messages.Evaluated) and message.request_id in self._requests:
             self._requests[message.request_id].command.on_evaluated(message)
         elif isinstance(message, messages.Awaits) and message.request_id in self._requests:
-            self._requests[message.request_id].command.on_pending(message)
+            self._requests[message.request_id].command.on_not_ready_yet(message)
         elif isinstance(message, messages.Ready):
             runner.on_ready()
             self._send_queued_requests()
