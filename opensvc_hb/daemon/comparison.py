@@ -26,6 +26,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 from opensvc_hb.node.comparison_records import (
+    DATA_WARNING,
     CheckFinding,
     Description,
     Differences,
@@ -140,7 +141,20 @@ class NodeComparer:
                 checked.setdefault((node, svcname), []).append(finding)
             for svcname, result in document.all_results().items():
                 compared[node, svcname] = list(_difference_findings(node, result))
+        for svcname, finding in self._data_on_absent_peers(state):
+            checked.setdefault((finding.node, svcname), []).append(finding)
         return Evidence(checked=checked, compared=compared, is_overdue=boottime() > self._due_at + OVERDUE_S)
+
+    def _data_on_absent_peers(self, state: NodeState) -> Iterator[tuple[str, Finding]]:
+        """Yield the last warnings of data on the nodes that do not report, each after its svcname."""
+        documents = self._live_node_documents(state)
+        for node, received in self._peer_documents.items():
+            if node not in state.peers or documents.get(node, _NO_DOCUMENT) is not _NO_DOCUMENT:
+                continue
+            for svcname, text in received.document.observed:
+                if text.startswith(DATA_WARNING):
+                    cause = f"the last report of {node} named {text}"
+                    yield svcname, Finding("undeclared-use", Severity.UNKNOWN, cause, node=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
         """Return the answer to the request `compare`, by the kinds of `Differences`."""

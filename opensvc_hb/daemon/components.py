@@ -260,7 +260,7 @@ class Components:
         self._drop_in_watch.start()
         self._strays.start()
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
-            WriteWatch(str(self._root.run), lambda: self.configuration.loaded.holdings).start()
+            WriteWatch(self._root, lambda: self.configuration.loaded.holdings).start()
         self._comparisons.start()
         self._reports.start()
         self._journal_exchange.start()

@@ -15,6 +15,8 @@ Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
 
+DATA_WARNING = "data that will not move to another node"  # how an observation of such data begins
+
 
 class DescribedFact(NamedTuple):
     """A driver's or a holding's `Fact`, with the value that it has on the running node."""

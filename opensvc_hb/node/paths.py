@@ -76,6 +76,11 @@ class Root:
         return join_cached(self.top, "var/lib", self._name)
 
     @property
+    def local_data(self) -> Path:
+        """The records of the data that services have on this node's own disks."""
+        return self.var / "hb/local-data"
+
+    @property
     def log(self) -> Path:
         """Service logs and the event journal."""
         return join_cached(self.top, "var/log", self._name)

@@ -17,7 +17,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.local_data import local_data_warnings, read_paths
+from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
@@ -54,6 +54,7 @@ def run_comparisons(
     differences = _run_each(this_round.compare, tasks.to_compare)
     checked = _run_each(findings_of, tasks.to_check)
     observed += this_round.local_data
+    observed += this_round.data_left_behind()
     times = os.times()
     cpu_s = times.user + times.system + times.children_user + times.children_system
     return encode_results(RoundResults(descriptions, differences, checked, observed, cpu_s))
@@ -94,11 +95,33 @@ class _Round:
                 return Description(has_file=False)
             comparison = self._comparison(svcname)
             holdings = self._tasks.holdings.get(svcname, ())
-            for text in local_data_warnings(self._root, comparison.config, holdings, comparison.section):
+            config = comparison.config
+            for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
                 self.local_data.append(Observation(svcname, text))
             return comparison.describe()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))
+
+    def data_left_behind(self) -> list[Observation]:
+        """Return the warnings of the services that ran here earlier."""
+        absent = [name for name in self._tasks.to_check if name and name not in self._tasks.to_describe]
+        svcnames = [name for name in absent if has_records(self._root, name)]
+        warnings = _run_each(self._left_by, svcnames)
+        unknown = f"it may have left data on {self._loader.node}: see its file, and {self._root.local_data}"
+        observed = []
+        for svcname in svcnames:
+            observed += [Observation(svcname, text) for text in warnings.get(svcname, [unknown])]
+        return observed
+
+    def _left_by(self, svcname: str) -> list[str]:
+        if find_script_service(self._root, svcname) is not None:
+            return []
+        config = self._loader.read_config(svcname)
+        if len(config.nodes) == 1:
+            return []
+        holdings = self._tasks.holdings.get(svcname, ())
+        section = self._loader.settings_section
+        return local_data_warnings(self._root, config, holdings, section, runs_here=False)
 
     def compare(self, svcname: str) -> Differences:
         peer = self._tasks.to_compare[svcname]

@@ -2,7 +2,8 @@
 
 These are the places where its processes and containers write (`linux/tracking/data_paths`), outside its file
 systems, the directories that it syncs, and the paths in `node_paths`. The answer is the same for every kind
-of application and every agent. It only warns. Runs in: a worker of the daemon's runner; `hbmgr add`.
+of application and every agent. It only warns. The places are recorded, because the data are still here when
+the service has left. Runs in: a worker of the daemon's runner; `hbmgr add`.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import functools
 import glob
 import os
 import shlex
+from pathlib import Path
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.config.keywords import scoped
@@ -23,9 +25,12 @@ from opensvc_hb.linux.kernel_files import all_pids, names_in
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking import recent_writes
-from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below
+from opensvc_hb.linux.tracking import recent_writes, used_places
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below, may_be_data, written_files
 from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.linux.tracking.used_places import UsedPlace
+from opensvc_hb.node.atomic_file import WriteError
+from opensvc_hb.node.comparison_records import DATA_WARNING
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT
@@ -39,6 +44,14 @@ def node_local_data(
 ) -> list[DataPlace]:
     """Return the places with data that will not move, also those of `extra_paths`; raises HbError."""
     covered = covered_paths(root, config, holdings)
+    places = [used.place for used in _places_in_use(root, config, holdings, covered)]
+    places += _written_places(root, config.svcname, covered)
+    return top_paths([place for place in (*places, *extra_paths) if not is_below(place.path, covered)])
+
+
+def _places_in_use(
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], covered: Sequence[str]
+) -> list[UsedPlace]:
     finder = DataFinder(read_mounts(), covered)
     declared = [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
     containers = Containers(declared, run).existing()
@@ -48,15 +61,57 @@ def node_local_data(
     for machine in names_of(holdings, HoldingKind.MACHINE):
         processes += machine_processes(machine)
     places: list[DataPlace] = []
+    open_files: set[str] = set()
     for pid in (*(process.pid for process in processes), *service_pids(root, config.svcname, holdings)):
-        places += finder.of_process(pid)
+        of_process = list(finder.of_process(pid))
+        if of_process:
+            places += of_process
+            open_files.update(path for path, _ in written_files(pid) if not is_below(path, covered))
     for container in containers:
         if not container.is_alive:
             for target, source in container.writable.items():
                 places += finder.of_mount([source], target)
-    for write in recent_writes.read(str(root.run), config.svcname):
-        places += finder.of_file(write.path, f"{write.program} wrote there")
-    return top_paths([place for place in (*places, *extra_paths) if not is_below(place.path, covered)])
+    uncovered = [place for place in places if not is_below(place.path, covered)]
+    return [_with_paths(place, sorted(open_files)) for place in top_paths(uncovered)]
+
+
+def _with_paths(place: DataPlace, open_files: Sequence[str]) -> UsedPlace:
+    paths = [path for path in open_files if is_below(path, [place.path]) and may_be_data(path)]
+    # A directory with an obstacle has the files of others, too, or is a path inside a container.
+    if not paths and (not place.obstacle or Path(place.path).is_file()):
+        paths = [place.path]
+    return UsedPlace(place, tuple(paths[: recent_writes.FILES_OF_A_FOLDER_MAX]))
+
+
+def _written_places(root: Root, svcname: str, covered: Sequence[str]) -> Iterator[DataPlace]:
+    writes = recent_writes.read(root, svcname)
+    if writes:
+        finder = DataFinder(read_mounts(), covered)
+        for write in writes:
+            yield from finder.of_file(write.path, f"{write.program} wrote there")
+
+
+def _update_record(
+    root: Root, svcname: str, in_use: Sequence[UsedPlace], covered: Sequence[str]
+) -> list[DataPlace]:
+    """Return the places in use and the recorded ones that still have data, and record these."""
+    recorded = used_places.read(root, svcname)
+    by_path = {used.place.path: used for used in recorded if used.has_data(covered)}
+    by_path.update({used.place.path: used for used in in_use})
+    current = sorted(by_path.values())
+    if current != recorded:
+        with contextlib.suppress(OSError, WriteError):  # the next round tries again
+            used_places.save(root, svcname, current)
+    return [used.place for used in current]
+
+
+def has_records(root: Root, svcname: str) -> bool:
+    return used_places.path_of(root, svcname).exists() or bool(recent_writes.read(root, svcname))
+
+
+def forget_local_data(root: Root, svcname: str) -> None:
+    recent_writes.forget(root, svcname)
+    used_places.path_of(root, svcname).unlink(missing_ok=True)
 
 
 def covered_paths(root: Root, config: ResolvedConfig, holdings: Sequence[Holding]) -> list[str]:
@@ -84,22 +139,34 @@ def top_paths(data_paths: Sequence[DataPlace]) -> list[DataPlace]:
 
 
 def local_data_warnings(
-    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], section: str
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], section: str, runs_here: bool
 ) -> list[str]:
-    """Return the warning for a service that runs here and may move; `section` takes `node_paths`."""
-    places = node_local_data(root, config, holdings)
+    """Return the warning for a service that may move; `section` takes `node_paths`."""
+    svcname = config.svcname
+    covered = covered_paths(root, config, holdings)
+    in_use = _places_in_use(root, config, holdings, covered) if runs_here else []
+    recorded = _update_record(root, svcname, in_use, covered)
+    places = top_paths([*recorded, *_written_places(root, svcname, covered)])
     if not places:
         return []
+    where = config.node if runs_here else f"{config.node}, where {svcname} does not run now"
     movable = [place.path for place in places if not place.obstacle]
-    how = "docs/applications.md"
+    advice = "Put them on its disk (docs/applications.md)."
     if movable and section == DEFAULT and names_of(holdings, HoldingKind.MOUNT_POINT):
-        how = shlex.join(["hbmgr", "move-data", config.svcname, *movable])
+        command = move_command(svcname, movable, config.node, needs_off=not runs_here)
+        advice = f"To use them in place of the other nodes' files, type  {command}  on {config.node}."
     paths = " ".join((*read_paths(config, section, "node_paths"), *(place.path for place in places)))
     return [
-        f"data that will not move to another node: {', '.join(map(str, places))}. "
-        f"Put them on its disk ({how}); if each node keeps its own, "
-        f"write  node_paths = {paths}  into [{section}]"
+        f"{DATA_WARNING}: {', '.join(map(str, places))}. They are on {where}. {advice} "
+        f"If each node keeps its own, write  node_paths = {paths}  into [{section}]"
     ]
+
+
+def move_command(svcname: str, paths: Sequence[str], node: str, needs_off: bool) -> str:
+    """Return the line that brings a node's directories to the service's disk, if it is typed there."""
+    command = shlex.join(["hbmgr", "move-data", svcname, *paths, "--data-from", node])
+    # The service is to run again even if the move is refused.
+    return f"hbmgr off {svcname} && {command}; hbmgr on {svcname}" if needs_off else command
 
 
 def excluded_paths(config: ResolvedConfig) -> Iterator[str]:

@@ -24,25 +24,30 @@ from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, may_be_
 from opensvc_hb.linux.tracking.process_tags import TagReader
 from opensvc_hb.linux.tracking.recent_writes import Write
 from opensvc_hb.linux.wakeup import poll_one
+from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
+from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
 
 CPU_SHARE = 0.01  # the most of one processor that this thread takes, however much is written
 CPU_BURST_S = 0.02  # processor time that it may take at once, to see writers that end soon
 MOUNTS_INTERVAL_S = 60.0  # a new file system of the node is watched after this time
+SAVE_INTERVAL_S = 5.0  # the records are written through to the disk at most this often
 
 
 class WriteWatch:
     """The thread; `holdings` returns those of each service."""
 
-    def __init__(self, runtime: str, holdings: Callable[[], Mapping[str, Sequence[Holding]]]) -> None:
-        self._runtime = runtime
+    def __init__(self, root: Root, holdings: Callable[[], Mapping[str, Sequence[Holding]]]) -> None:
+        self._root = root
         self._holdings = holdings
         self._watched_holdings: Mapping[str, Sequence[Holding]] = {}
         self._watched_until = 0.0
         self._owner_by_unit: dict[str, str] = {}
-        self._tags = TagReader(runtime)
+        self._tags = TagReader(str(root.run))
+        self._unsaved: set[str] = set()  # the services whose records a power cut would set back
+        self._next_save_at = 0.0
 
     def start(self) -> None:
         threading.Thread(target=self._watch_loop, name="writes", daemon=True).start()
@@ -60,7 +65,8 @@ class WriteWatch:
         paid_at = boottime()  # when the processor time that was used is within the share again
         used_s = time.thread_time()
         while True:
-            self.note_writes(events, MOUNTS_INTERVAL_S)
+            self.note_writes(events, SAVE_INTERVAL_S if self._unsaved else MOUNTS_INTERVAL_S)
+            self._save_records()
             cost_s = time.thread_time() - used_s
             used_s += cost_s
             paid_at = max(paid_at, boottime()) + cost_s / CPU_SHARE
@@ -80,6 +86,15 @@ class WriteWatch:
             svcname = self._service_of(pid)
             if svcname:
                 self._note(svcname, text_of(f"/proc/{pid}/comm"), map(events.path_of, events_of_process))
+
+    def _save_records(self) -> None:
+        if not self._unsaved or boottime() < self._next_save_at:
+            return
+        self._next_save_at = boottime() + SAVE_INTERVAL_S
+        for svcname in sorted(self._unsaved):
+            with contextlib.suppress(OSError, WriteError):  # it is tried again
+                recent_writes.save(self._root, svcname)
+                self._unsaved.remove(svcname)
 
     def _follow_services(self, events: WriteEvents) -> None:
         """Learn the services' units, and watch each file system that is the node's own."""
@@ -115,4 +130,5 @@ class WriteWatch:
         writes = [Write(path, program) for path in paths if path and path.isprintable() and may_be_data(path)]
         if writes:
             with contextlib.suppress(OSError):  # a full /run has its own alarm
-                recent_writes.add(self._runtime, svcname, writes)
+                recent_writes.add(self._root, svcname, writes)
+                self._unsaved.add(svcname)

@@ -1,17 +1,21 @@
-"""Which files on the node's own disks has a service written since the boot?
+"""Which files on the node's own disks has a service written?
 
 The daemon notes them (`daemon/watchers/writes`), and `agent/service/local_data` reads them. The record is a
-sample: the last few files of the last directories.
+sample: the last few files of the last directories. It may change often, so it is in /run; a copy of it
+survives a boot.
 """
 
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import NamedTuple, Sequence
 
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import data_folder
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
 
 FILES_MAX = 200
 FILES_OF_A_FOLDER_MAX = 8
@@ -24,14 +28,15 @@ class Write(NamedTuple):
     program: str
 
 
-def read(runtime: str, svcname: str) -> list[Write]:
+def read(root: Root, svcname: str) -> list[Write]:
     """Return the writes, the oldest first."""
-    return [Write(*line.split("\t")) for line in text_of(_path(runtime, svcname)).splitlines()]
+    text = text_of(_path(root, svcname)) or text_of(_copy_path(root, svcname))
+    return [Write(*line.split("\t")) for line in text.splitlines() if line.count("\t") == 1]
 
 
-def add(runtime: str, svcname: str, writes: Sequence[Write]) -> None:
+def add(root: Root, svcname: str, writes: Sequence[Write]) -> None:
     """Note writes; raises OSError. A busy directory does not displace the others."""
-    known = read(runtime, svcname)
+    known = read(root, svcname)
     if set(writes) <= set(known):
         return
     by_folder: dict[str, list[Write]] = {}
@@ -41,12 +46,25 @@ def add(runtime: str, svcname: str, writes: Sequence[Write]) -> None:
     for folder_writes in by_folder.values():
         kept += folder_writes[-FILES_OF_A_FOLDER_MAX:]
     text = "\n".join("\t".join(write) for write in kept[-FILES_MAX:])
-    run_file.put(_path(runtime, svcname), os.fsencode(text), 0o600)
+    run_file.put(_path(root, svcname), os.fsencode(text), 0o600)
 
 
-def forget(runtime: str, svcname: str) -> None:
-    run_file.remove(_path(runtime, svcname))
+def save(root: Root, svcname: str) -> None:
+    """Bring the copy up to date; raises OSError and WriteError."""
+    text = text_of(_path(root, svcname))
+    if text and text != text_of(_copy_path(root, svcname)):
+        root.local_data.mkdir(parents=True, exist_ok=True)
+        replace_file(_copy_path(root, svcname), os.fsencode(text))
 
 
-def _path(runtime: str, svcname: str) -> str:
-    return f"{runtime}/{svcname}.written"
+def forget(root: Root, svcname: str) -> None:
+    run_file.remove(_path(root, svcname))
+    _copy_path(root, svcname).unlink(missing_ok=True)
+
+
+def _path(root: Root, svcname: str) -> str:
+    return f"{root.run}/{svcname}.written"
+
+
+def _copy_path(root: Root, svcname: str) -> Path:
+    return root.local_data / f"{svcname}.written"

@@ -55,6 +55,8 @@ def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Seque
         for file in map(Path, re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid)))):
             if file.is_file():
                 paths.add(str(file if len(file.parts) < 5 else file.parent))
+            elif file.is_dir() and len(file.parts) > 2:
+                paths.add(str(file))
     names = [package.name for package in servers]
     if servers:
         names += [account.pw_name for account in accounts_of(pids)]

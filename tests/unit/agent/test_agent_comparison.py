@@ -323,3 +323,11 @@ def test_log_directory_of_the_services_user_is_compared_even_if_no_log_is_open(t
     os.chown(tmp_path / "redis", uid, -1)
     assert [fact.name for fact in comparison._log_facts([0, uid], tmp_path)] == [str(tmp_path / "redis")]
     assert list(comparison._log_facts([0, uid + 1], tmp_path)) == []
+
+
+def test_directory_on_a_command_line_is_guessed_as_settings(monkeypatch):
+    """It may be named like neither the unit nor its package."""
+    argv = ["slapd", "-F", "/etc/ldap/slapd.d/", "--top=/etc/.", "/etc/missing"]
+    monkeypatch.setattr(settings, "command_line", lambda _pid: argv)
+    monkeypatch.setattr(Path, "is_dir", lambda path: str(path) in ("/etc", "/etc/ldap/slapd.d"))
+    assert settings.guess_config_paths([], [1], []) == ["/etc/ldap/slapd.d"]

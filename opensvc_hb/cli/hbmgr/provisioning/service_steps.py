@@ -25,6 +25,7 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_unused_name
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import forget_local_data
 from opensvc_hb.agent.service.relations import relation_errors
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory, maintenance
@@ -52,7 +53,7 @@ from opensvc_hb.linux.managers.libvirt_files import disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
-from opensvc_hb.linux.tracking import mount_flag, recent_writes
+from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.belongings import TIE_ADVICE
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.undeclared_work import UNDECLARED
@@ -355,7 +356,7 @@ def _remove_service(root: Root, node: str, request: Request) -> Done:
             link.unlink()
     with contextlib.suppress(DaemonDown):
         query_daemon(root, {"request": "reload", "removed": [name]}, COMMAND_LIMIT_S)
-    recent_writes.forget(str(root.run), name)
+    forget_local_data(root, name)
     return Done(removed=tuple(removed_paths))
 
 

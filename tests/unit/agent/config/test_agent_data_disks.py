@@ -61,5 +61,5 @@ def test_busy_directory_does_not_displace_a_rare_write(tmp_path):
     """The record is small."""
     rare = recent_writes.Write("/srv/rare/a", "db")
     busy = [recent_writes.Write(f"/srv/busy/{number}/a", "db") for number in range(300)]
-    recent_writes.add(str(tmp_path), "db", [rare, *busy])
-    assert recent_writes.read(str(tmp_path), "db") == [rare, *busy[-recent_writes.FILES_OF_A_FOLDER_MAX :]]
+    recent_writes.add(Root(tmp_path), "db", [rare, *busy])
+    assert recent_writes.read(Root(tmp_path), "db") == [rare, *busy[-recent_writes.FILES_OF_A_FOLDER_MAX :]]

@@ -1,18 +1,23 @@
 """Data that will not move are found in the same way for each kind of application, and only warn."""
 
+import json
 import os
 import re
+import shutil
 
 import pytest
 from driver_loader import checked
 
+from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service import local_data
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.daemon.watchers import writes
 from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.linux.storage.mounts import parse_mountinfo, read_mounts
 from opensvc_hb.linux.tracking import data_paths, recent_writes
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, data_folder
+from opensvc_hb.node.comparison_records import RoundTasks, decode_results, encode_tasks
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
@@ -81,7 +86,9 @@ def warnings(tmp_path, monkeypatch):
 
     def look(lines="nodes = n1 n2", holdings=()):
         (root.etc / "db.env").write_text(f"[DEFAULT]\n{lines}\n")
-        return local_data.local_data_warnings(root, Loader(root, "n1").read_config("db"), holdings, "DEFAULT")
+        return local_data.local_data_warnings(
+            root, Loader(root, "n1").read_config("db"), holdings, "DEFAULT", runs_here=True
+        )
 
     with paths[0].open("r+"), paths[1].open("a"), paths[2].open():
         yield look
@@ -125,7 +132,74 @@ def test_bookkeeping_of_the_node_is_no_data_of_the_unit_that_writes_it(path):
 def test_short_write_is_reported_while_its_file_exists(warnings, tmp_path):
     """A temporary file is no data."""
     file = tmp_path / "settings/state"
-    recent_writes.add(str(Root(tmp_path / "node").run), "db", [recent_writes.Write(str(file), "db")])
+    recent_writes.add(Root(tmp_path / "node"), "db", [recent_writes.Write(str(file), "db")])
     assert "db wrote there" not in warnings()[0]
     file.touch()
     assert f"{tmp_path}/settings (db wrote there)" in warnings()[0]
+
+
+DISK = Holding(HoldingKind.MOUNT_POINT, "/srv/db")
+
+
+def after_boot(root, holdings=(DISK,)):
+    """Return the warnings of a round on n1 with an empty /run, while the service runs elsewhere."""
+    shutil.rmtree(root.run)
+    root.run.mkdir()
+    tasks = RoundTasks([], {}, ["", "db"], {"db": holdings}, b"key")
+    (root.run / "hb.comparison").write_text(json.dumps(encode_tasks(tasks)))
+    results = run_comparisons(Loader(root, "n1"), lambda _name: {}, lambda _name: [])
+    return [observation.text for observation in decode_results(results).observed]
+
+
+@pytest.fixture(params=["open file", "short write", "volume"])
+def left(request, warnings, tmp_path, monkeypatch):
+    """Return the root of a node on which the service has used the directory `data`."""
+    root = Root(tmp_path / "node")
+    if request.param == "short write":  # the power fails before any round
+        (root.etc / "db.env").write_text("[DEFAULT]\nnodes = n1 n2\n")
+        watch = writes.WriteWatch(root, dict)
+        watch._note("db", "db", [f"{tmp_path}/data/base/1"])
+        watch._save_records()
+        return root
+    if request.param == "volume":
+        monkeypatch.setattr(local_data, "written_files", lambda _pid: [])
+    assert f"type  hbmgr move-data db {tmp_path}/data --data-from n1  on n1" in warnings(holdings=[DISK])[0]
+    return root
+
+
+def test_warning_outlasts_a_move_and_a_boot(left, tmp_path):
+    """It names the node, and the commands for a service that runs elsewhere."""
+    (warning,) = after_boot(left)
+    assert "They are on n1, where db does not run now" in warning
+    assert f"hbmgr off db && hbmgr move-data db {tmp_path}/data --data-from n1; hbmgr on db  on n1" in warning
+    assert after_boot(left) == [warning]
+
+
+def test_warning_ends_when_the_data_are_moved(left, tmp_path):
+    """The directory is then a file system of the service."""
+    assert not after_boot(left, [DISK, Holding(HoldingKind.MOUNT_POINT, f"{tmp_path}/data")])
+
+
+@pytest.mark.parametrize("lines", ["nodes = n1 n2\nnode_paths = {}/data/base", "nodes = n1"])
+def test_warning_ends_when_the_data_are_meant_to_stay(left, tmp_path, lines):
+    """A service of one node never moves."""
+    (left.etc / "db.env").write_text(f"[DEFAULT]\n{lines.format(tmp_path)}\n")
+    assert not after_boot(left)
+
+
+def test_warning_ends_when_the_files_are_gone(left, tmp_path):
+    """Empty directories are no data."""
+    (tmp_path / "data/base/1").unlink()
+    assert not after_boot(left)
+
+
+def test_removed_service_leaves_no_record(left):
+    """A later service may have the same name."""
+    local_data.forget_local_data(left, "db")
+    assert not local_data.has_records(left, "db")
+
+
+def test_damaged_record_is_reported(left):
+    """Unknown is not the same as no data."""
+    (left.local_data / "db.places").write_text("[")
+    assert "it may have left data on n1" in after_boot(left)[0]
