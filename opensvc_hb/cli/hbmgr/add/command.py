@@ -175,6 +175,11 @@ class AddCommand:
             self._run.report(f"Only these directories move with {name}: {' '.join(self._plan.directories)}")
             if not self._request.own_facts.dialect:
                 self._run.report(f"If it has data elsewhere: hbmgr move-data {name} DIRECTORY")
+            if "\nmnt_opt" not in self._plan.text:
+                self._run.report(
+                    "A power cut loses what the application has not written through, such as a new upload; "
+                    "see mnt_opt = sync in docs/applications.md"
+                )
         if not has_started:
             self._run.report(f"written; the service starts with: hbmgr on {name}")
         elif len(self._clients) > 1:

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Mapping, Sequence
 
+from opensvc_hb.agent.service.local_data import move_command
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
@@ -107,6 +108,7 @@ class MoveData:
         if not write_steps and not was_interrupted and not (maintenance.holder and self._directories):
             self._procedure.report(f"these data are on the disk of {self._name}: nothing to do")
             return ExitCode.DONE
+        self._require_source_here(runs_on(status))
         is_running = self._require_here_or_off(runs_on(status))
         steps = self._steps(texts[self._node], write_steps, is_running)
         if is_running or was_interrupted:
@@ -119,6 +121,18 @@ class MoveData:
         self._procedure.run_steps(steps)
         self._transfer.report_old_files(self._disk.suffix)
         return ExitCode.DONE
+
+    def _require_source_here(self, running_nodes: Sequence[str]) -> None:
+        """Refuse with the whole command line if the data that count cannot be copied here and now."""
+        source = self._source
+        if source in ("", DISK) or not self._uncopied:
+            return
+        needs_off = bool(running_nodes) and source not in running_nodes
+        command = move_command(self._name, self._directories, source, needs_off)
+        if source != self._node:
+            raise SetupRefused(f"the data of {source} can only be copied there. Type on {source}: {command}")
+        if needs_off:
+            raise SetupRefused(f"{self._name} runs on {running_nodes[0]}. Type here: {command}")
 
     def _require_here_or_off(self, running_nodes: Sequence[str]) -> bool:
         """Tell whether the service runs on this node."""

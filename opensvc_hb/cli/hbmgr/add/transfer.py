@@ -7,7 +7,7 @@ from functools import partial
 from typing import Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.data import Holders, content_text, total_content
+from opensvc_hb.cli.hbmgr.add.data import DISK, Holders, content_text, total_content
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
@@ -49,8 +49,13 @@ class Transfer:
         """Return whose data count; ask if that matters, and `source` does not say it."""
         if source or not data.is_source_ambiguous:
             return source
-        heading = "The service can have the data of one place only:"
-        self._procedure.report("\n".join([heading, *data.summary(time.time())]))
+        lines = ["The service can have the data of one place only:", *data.summary(time.time())]
+        if not data.default_source and DISK not in data.holders():
+            lines.append(
+                f"Choose the node on which the application was used; if on none, choose {self._node}."
+            )
+            lines.append("The files of the other nodes are renamed, not deleted.")
+        self._procedure.report("\n".join(lines))
         holders = list(dict.fromkeys((self._node, *data.holders())))
         if not self._procedure.is_interactive:
             options = " or ".join(f"--data-from {holder}" for holder in holders)

@@ -33,6 +33,11 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_node_folder, volume_of
 from opensvc_hb.parsing.ini import parse
 
+_NO_PLACES = (
+    "No directory with its data was found. If it will store any, such as uploads in the users' homes,\n"
+    "name each directory with --mount: only those move."
+)
+
 
 class AddRequest:
     """The operator's request, and what the nodes see; `clients` has this node first."""
@@ -124,6 +129,7 @@ class AddRequest:
             self._choose(*dialogue.choose_programs(options.service, self.own_facts.programs))
             self.discover()
         if is_interactive and self.kind == "unit":
+            self._require_units()
             self._ask_for_companions()
         if asks_all:
             self._ask_for_disk(facts_with_disks)
@@ -132,10 +138,12 @@ class AddRequest:
         if self.disk and not self.mount and is_interactive:
             self.mount = dialogue.choose_mount(self._proposed_mount())
         elif self.disk and not self.mount and options.move_data:
+            self._show_places(likely_places(self._data_report()))
             self.mount = self._proposed_mount()
         if asks_all and not self.addresses:
             self.addresses = dialogue.choose_address(self.node_facts)
         self._require_complete()
+        self._require_units()
         self.check_disk(options.mkfs)
 
     def _require_complete(self) -> None:
@@ -148,6 +156,12 @@ class AddRequest:
             raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
         if self.extra_dirs and self.own_facts.dialect:
             raise SetupRefused("add: beside an installed agent a disk takes one directory: give one --mount")
+
+    def _require_units(self) -> None:
+        for unit in self.own_facts.missing_units:
+            raise SetupRefused(
+                f"{self._own_node} has no unit {unit}: correct the name, or install its package"
+            )
 
     def _ask_for_companions(self) -> None:
         companions = self._data_report().companions
@@ -162,6 +176,8 @@ class AddRequest:
             self._procedure.report(
                 places_text("\nThese places were found for its data; there may be more:", places)
             )
+        else:
+            self._procedure.report(f"\n{_NO_PLACES}")
 
     def _ask_for_disk(self, node_facts: Mapping[str, NodeFacts]) -> None:
         report = self._data_report()
@@ -191,7 +207,8 @@ class AddRequest:
         disks = {node: facts.disk for node, facts in self.node_facts.items() if self.disk}
         errors = [f"{node}: {self.disk} {disk.problem}" for node, disk in disks.items() if disk.problem]
         if errors:
-            raise SetupRefused("\n".join(errors))
+            remedy = f"on a terminal, hbmgr add {self._options.service} --dry-run lists the free shared disks"
+            raise SetupRefused("\n".join([*errors, remedy]))
         differing_nodes = [node for node, disk in disks.items() if disk != disks[self._own_node]]
         if differing_nodes:
             raise SetupRefused(

@@ -99,6 +99,11 @@ def stop_limit_s(unit: str) -> float:
     return timespan_s(unit_properties("TimeoutStopUSec", unit).strip())
 
 
+def is_unit_missing(unit: str) -> bool:
+    """Tell whether systemd says that it has no such unit."""
+    return unit_properties("LoadState", unit).strip() == "not-found"
+
+
 def unit_properties(names: str, *units: str) -> str:
     return stdout_of("systemctl", "show", "--value", f"--property={names}", "--", *units) if units else ""
 

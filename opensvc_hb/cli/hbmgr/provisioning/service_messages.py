@@ -82,6 +82,7 @@ class NodeFacts:
     # `hbmgr add` of release 0.2.0 reads these two in place of `disk`.
     disk_problem: str = ""
     file_system: tuple[Optional[str], Optional[str]] = (None, None)
+    missing_units: tuple[str, ...] = ()  # the requested units that systemd does not know
 
 
 @dataclass(frozen=True)

@@ -143,6 +143,7 @@ def _discover_node(root: Root, node: str, request: Request) -> NodeFacts:
         disk=disk,
         disk_problem=disk.problem,
         file_system=(disk.uuid, disk.type),
+        missing_units=() if agent_choice.active else tuple(filter(inventory.is_unit_missing, units)),
     )
 
 
@@ -162,8 +163,16 @@ def _validate_service(root: Root, node: str, request: Request) -> Judgement:
             return Judgement(tuple(map(str, refusal.errors)))
         errors, warnings = _driver_findings(service, request)
         errors += _further_errors(service, request)
+    warnings += _disk_name_warnings(request.disk)
     runs = not (service.agent and errors) and service.is_running()
     return Judgement(tuple(errors), tuple(warnings), runs, service.restarts() if runs else ())
+
+
+def _disk_name_warnings(disk: str) -> list[str]:
+    facts = device_facts(disk)
+    if isinstance(facts, str) or not facts.stable_name:
+        return []
+    return [f"{disk} may be another disk after a boot: use --disk {facts.stable_name}"]
 
 
 def _driver_findings(service: NewService, request: Request) -> tuple[list[str], list[str]]:

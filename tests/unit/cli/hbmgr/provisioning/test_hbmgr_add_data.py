@@ -14,6 +14,7 @@ from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_st
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.links.host_check import DeviceFacts
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.tracking.data_paths import DataPlace
@@ -463,3 +464,38 @@ def test_unit_of_removed_service_cannot_start_without_its_mount(tmp_path):
     assert "\nConditionPathIsMountPoint=/srv/db\n" in drop_ins.mounts_path("db.service").read_text()
     drop_ins.sync({Holding(HoldingKind.UNIT, "db.service"): "db"}, lambda _svcname: True)
     assert not drop_ins.mounts_path("db.service").exists()
+
+
+def test_add_tells_of_writes_that_a_power_cut_loses(cluster):
+    """An operator without a recipe learns of the mount option."""
+    assert "mnt_opt = sync" in cluster.add_all()[1]
+
+
+def test_add_says_that_it_has_found_no_data(cluster):
+    """The proposed mount point must not look like a directory that was found."""
+    cluster.seen["n1"]["service places"] = {"places": [], "homes": [], "needs_bytes": 0}
+    _, said = cluster.add("--script", cluster.script, "--disk", "/d", "--move-data", "--dry-run")
+    assert "No directory with its data was found" in said
+
+
+def test_add_says_how_to_choose_between_data_of_equal_size(cluster):
+    """Each fresh installation has its own files."""
+    cluster.on_n2 = directories.measure(str(cluster.data))._replace(digest="other")
+    with pytest.raises(SetupRefused, match="say whose data"):
+        cluster.add_all()
+    assert "if on none, choose n1" in cluster.run.output[-1]
+
+
+def test_unknown_unit_is_refused_before_any_question(cluster, monkeypatch):
+    """The message names no file, because none was written."""
+    monkeypatch.setattr(inventory, "unit_properties", lambda names, *_: "not-found" * (names == "LoadState"))
+    monkeypatch.setattr("sys.stdin", Terminal(""))
+    with pytest.raises(SetupRefused, match=r"^n1 has no unit sldap"):
+        cluster.add("--unit", "sldap", "--disk", "/d", form="text")
+
+
+def test_add_names_the_lasting_name_of_a_disk(cluster, monkeypatch):
+    """The kernel's names follow the order in which disks appear."""
+    facts = DeviceFacts("block 8:64", False, 1 << 30, 512, stable_name="/dev/disk/by-id/wwn-1")
+    monkeypatch.setattr(service_steps, "device_facts", lambda _path: facts)
+    assert "use --disk /dev/disk/by-id/wwn-1" in cluster.add_all("--dry-run")[1]

@@ -145,3 +145,13 @@ def test_refused_mount_keeps_the_freeze_of_an_operator(running):
     with pytest.raises(StepsFailed, match="somebody has frozen web"):
         running.type("mount")
     assert running.frozen_nodes() == ["n2"]
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_refusal_names_all_commands_for_data_on_the_spare_node(running, node):
+    """Neither node only points at the other."""
+    command = f"hbmgr off web && hbmgr move-data web {running.more} --data-from n2; hbmgr on web"
+    with pytest.raises(HbError) as refusal:
+        running.type("move-data", running.more, "--data-from", "n2", node=node)
+    assert str(refusal.value).endswith(command)
+    running.expect(is_moved=False)
