@@ -23,6 +23,7 @@ NAMES = {"SVC": "web", "NEW": "web", "db": "web", "registry": "web", "NODE": "n2
 """What the documents call a service and a node."""
 NEEDS_MORE = {
     r"hbmgr (setup|add|drill|remove)\b|.*fs#1\.dev": "a new cluster: test_two_nodes_steps.py",
+    r"hbmgr (move-data|mount|unmount|off redis)\b": "a data disk: test_stock_applications.py",
     r"hbmgr (un)?install$": "an installation with pip: test_pip_upgrade_under_systemd.py",
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
     r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
@@ -42,7 +43,7 @@ NAMED_ONLY = re.compile(
 REFUSED = {
     r"hbmgr force-stop SVC$": "what is up is not declared STOPPED",
     r"hbmgr keygen$": "the cluster has its key",
-    r"svcmgr .*start --force$": "the heartbeat drives this service",
+    r"svcmgr .*start --force$|svcmgr -s SVC stop$": "the heartbeat drives this service",
 }
 """What a page names for another case: it ends otherwise than by 0 while the service is well."""
 DISABLES = "disable --rid hb#0"
