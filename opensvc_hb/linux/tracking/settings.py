@@ -64,7 +64,18 @@ def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Seque
     for path in settings_named_like(names):
         if not (is_instance and contains(path, paths)):  # the rest of that directory is for other instances
             paths.add(path)
+    if not paths:
+        paths.update(nested_settings([*names, *(unit.rpartition(".")[0] for unit in units)]))
     return sorted(path for path in paths if not is_below(path, paths - {path}))
+
+
+def nested_settings(names: Sequence[str]) -> Iterator[str]:
+    """Yield NAME.d and NAME.conf in a directory of /etc with another name, such as /etc/ldap/slapd.d."""
+    wanted = {f"{name}.d" for name in names} | {f"{name}.conf" for name in names}
+    for folder in names_in("/etc") if wanted else ():
+        if "." not in folder:  # tmpfiles.d and its like hold the settings of other programs
+            for entry in wanted.intersection(names_in(f"/etc/{folder}")):
+                yield f"/etc/{folder}/{entry}"
 
 
 def settings_texts(paths: Iterable[str]) -> Iterator[tuple[str, str]]:

@@ -331,3 +331,14 @@ def test_directory_on_a_command_line_is_guessed_as_settings(monkeypatch):
     monkeypatch.setattr(settings, "command_line", lambda _pid: argv)
     monkeypatch.setattr(Path, "is_dir", lambda path: str(path) in ("/etc", "/etc/ldap/slapd.d"))
     assert settings.guess_config_paths([], [1], []) == ["/etc/ldap/slapd.d"]
+
+
+def test_settings_are_found_in_a_directory_with_another_name(monkeypatch):
+    """Debian's slapd has no path on its command line."""
+    entries = {
+        "/etc": ["ldap", "tmpfiles.d"],
+        "/etc/ldap": ["ldap.conf", "schema", "slapd.d"],
+        "/etc/tmpfiles.d": ["slapd.conf"],
+    }
+    monkeypatch.setattr(settings, "names_in", entries.get)
+    assert settings.guess_config_paths(["slapd.service"], [], []) == ["/etc/ldap/slapd.d"]
