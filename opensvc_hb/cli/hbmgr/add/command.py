@@ -69,7 +69,9 @@ def add(options: argparse.Namespace, root: Root) -> ExitCode:
         clients = node_clients(root)
         kw_nodes = [kw.partition("=")[2].split() for kw in options.kw if kw.startswith("DEFAULT.nodes=")]
         if kw_nodes and next(iter(clients)) in kw_nodes[-1] and clients.keys() >= set(kw_nodes[-1]):
-            clients = {node: c for node, c in clients.items() if node in kw_nodes[-1]}  # the service's nodes
+            clients = {
+                node: client for node, client in clients.items() if node in kw_nodes[-1]
+            }  # the service's nodes
         with service_lock(root, data_disk.DATA_LOCK, 0.0):
             return AddCommand(options, root, procedure, clients).execute()
 
@@ -232,7 +234,9 @@ class AddCommand:
             if node != self._node or needs_stop:
                 plan.restarts.setdefault(node, commands)
         mkfs_step = Step(f"make an ext4 on {plan.device}", self._format_disk, self._undo_format)
-        rm_steps = [Step(f"take the file back on {n}", partial(self._call, n, "remove")) for n in file_nodes]
+        rm_steps = [
+            Step(f"take the file back on {node}", partial(self._call, node, "remove")) for node in file_nodes
+        ]
         return [
             *([mkfs_step] if request.is_disk_blank else []),
             *map(self._stop_step, reversed([node for node in self._clients if node in plan.restarts])),
@@ -377,8 +381,10 @@ def _sync_to_peers(service: str) -> None:
     """Run `syncnodes` for the service now, without waiting for the timer."""
     argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
     if Program(argv, truncates_output=True).run(NO_TIME_LIMIT).status:
-        cmd = f"svcmgr -s {service} syncnodes --force"
-        print_text(f"{service}: its files were not copied to the other nodes; to see why: {cmd}", sys.stderr)
+        command = f"svcmgr -s {service} syncnodes --force"
+        print_text(
+            f"{service}: its files were not copied to the other nodes; to see why: {command}", sys.stderr
+        )
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:

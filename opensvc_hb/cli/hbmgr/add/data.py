@@ -82,7 +82,9 @@ class Holders(NamedTuple):
 
 
 def total_content(dir_stats: Collection[DirStats]) -> DirStats:
-    n_files, size_bytes, needs = (sum(getattr(c, name) for c in dir_stats) for name in DirStats._fields[:3])
+    n_files, size_bytes, needs = (
+        sum(getattr(stats, name) for stats in dir_stats) for name in DirStats._fields[:3]
+    )
     return DirStats(n_files, size_bytes, needs)
 
 

@@ -80,10 +80,15 @@ class DataDisk:
             if self.mount in extra_dirs:
                 problem = f"{self.device} has {self.mount} as a further directory, and other data at its top"
                 raise StepFailed(f"{problem}: name the disk's former mount point with the first --mount")
-            dir_summaries = {d: measure(self._target(disk_root, d)) for d in (*directories, *extra_dirs)}
+            dir_summaries = {
+                directory: measure(self._target(disk_root, directory))
+                for directory in (*directories, *extra_dirs)
+            }
             unused_dirs = self._unused_copies(disk_root, dir_summaries)
             fs_stat = os.statvfs(disk_root)
-        freed_bytes = sum(dir_summaries[d].needs_bytes for d in unused_dirs if d in dir_summaries)
+        freed_bytes = sum(
+            dir_summaries[directory].needs_bytes for directory in unused_dirs if directory in dir_summaries
+        )
         free_bytes = fs_stat.f_bavail * fs_stat.f_frsize + freed_bytes
         return DiskSurvey({**dir_summaries, **dict.fromkeys(unused_dirs, DirStats())}, free_bytes)
 
@@ -98,10 +103,16 @@ class DataDisk:
                 f"{problem}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self.device}"
             )
         done_copies = json.loads(text_of(self._finished_copies_file) or "{}")
-        unchanged = [d for d in done_copies if d in dir_stats and DirStats(*done_copies[d]) == dir_stats[d]]
-        for d in copy_note.get("directories", ()):
-            if dir_stats.get(d, DirStats()).files and not self._is_unmoved(d):
-                raise StepFailed(f"{self.device} has only a part of the files of {d}: put those back first")
+        unchanged = [
+            directory
+            for directory in done_copies
+            if directory in dir_stats and DirStats(*done_copies[directory]) == dir_stats[directory]
+        ]
+        for directory in copy_note.get("directories", ()):
+            if dir_stats.get(directory, DirStats()).files and not self._is_unmoved(directory):
+                raise StepFailed(
+                    f"{self.device} has only a part of the files of {directory}: put those back first"
+                )
         return list(dict.fromkeys((*copy_note.get("directories", ()), *filter(self._is_unmoved, unchanged))))
 
     def _is_unmoved(self, directory: str) -> bool:
@@ -138,10 +149,12 @@ class DataDisk:
     def discard(self, directories: Sequence[str]) -> None:
         """Undo `copy`."""
         with self._mounted() as mnt:
-            unused_copies = self._unused_copies(mnt, {d: measure(self._target(mnt, d)) for d in directories})
+            unused_copies = self._unused_copies(
+                mnt, {directory: measure(self._target(mnt, directory)) for directory in directories}
+            )
             self._mark_unfinished(mnt, unused_copies)
-            for d in unused_copies:
-                self._delete_copy(mnt, d)
+            for directory in unused_copies:
+                self._delete_copy(mnt, directory)
             self._write_extra_dirs(mnt, set(text_of(mnt / _EXTRAS_FILE).splitlines()) - set(unused_copies))
             self._mark_finished(mnt)
 

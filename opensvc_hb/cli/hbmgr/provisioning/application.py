@@ -120,7 +120,9 @@ class NewService:
         return is_up or bool(self._live_containers())
 
     def _live_containers(self) -> list[Container]:
-        containers = Containers([h for h in self._holdings() if h.kind in CONTAINER_KINDS], run).existing()
+        containers = Containers(
+            [held for held in self._holdings() if held.kind in CONTAINER_KINDS], run
+        ).existing()
         return sorted(
             (container for container in containers if container.is_alive),
             key=lambda container: container.started_at,

@@ -91,7 +91,10 @@ def shared_nets(local_addresses: Sequence[Address], peer_addresses: Sequence[Add
     networks: list[SharedNet] = []
     for local in sorted(local_addresses, key=lambda local: ipaddress.ip_address(local.address).version):
         for peer in peer_addresses:
-            taken = any(local.interface == a.interface or peer.interface == b.interface for a, b in networks)
+            taken = any(
+                local.interface == ours.interface or peer.interface == theirs.interface
+                for ours, theirs in networks
+            )
             if not taken and local.address != peer.address and _subnet_of(local) == _subnet_of(peer):
                 networks.append(SharedNet(local, peer))
     nic_order = list(dict.fromkeys(local.interface for local in local_addresses))
@@ -107,7 +110,10 @@ def shared_disks(local_disks: Sequence[DiskInfo], peer_disks: Sequence[DiskInfo]
     others = {name: disk for disk in peer_disks if not disk.content for name in disk.names}
     disks = []
     for disk in local_disks:
-        name = next((n for n in disk.names if n in others and others[n].size_bytes == disk.size_bytes), None)
+        name = next(
+            (name for name in disk.names if name in others and others[name].size_bytes == disk.size_bytes),
+            None,
+        )
         if name is not None and not disk.content:
             disks.append((name, disk.size_bytes))
     return sorted(disks, key=lambda name_and_size: name_and_size[1])
@@ -145,13 +151,20 @@ def _monitor_text(cluster: WantedCluster) -> str:
         nic_names = " and ".join(dict.fromkeys(address_by_node[node].interface for node in _nodes(cluster)))
         lines += ["", f"# Network {number + 1}, {nic_names}: where the other one listens, and its address."]
         routes = zip(_nodes(cluster), (address_by_node[peer] for peer in reversed(_nodes(cluster))))
-        lines += align([(n, "unicast", dst.interface, dst.address, str(PORT), timeout) for n, dst in routes])
+        lines += align(
+            [(name, "unicast", dst.interface, dst.address, str(PORT), timeout) for name, dst in routes]
+        )
     if cluster.disk:
         lines += [
             "",
             "# The disk that both see. Who reaches neither it nor the other node stops its",
             "# services before the other starts them. Behind the name: a place, in blocks.",
-            *align([(n, "dio", cluster.disk, str(lba), timeout) for n, lba in zip(_nodes(cluster), OFFSETS)]),
+            *align(
+                [
+                    (name, "dio", cluster.disk, str(lba), timeout)
+                    for name, lba in zip(_nodes(cluster), OFFSETS)
+                ]
+            ),
         ]
     if cluster.etcd is not None:
         key_prefix = cluster.etcd.prefix.rstrip("/")

@@ -159,14 +159,16 @@ def compose_differences(section: Mapping[str, str]) -> list[str]:
             lines.append(
                 f"{container.name} runs, and would not be started: stop it, or name its profile or file"
             )
-    for svc, service_spec in cfg["services"].items():
+    for service, service_spec in cfg["services"].items():
         replicas = service_spec.get("scale", (service_spec.get("deploy") or {}).get("replicas", 1))
         alive_count = sum(
-            service_of(container) == svc and not container.has_failed for container in containers
+            service_of(container) == service and not container.has_failed for container in containers
         )
         if alive_count != replicas:
             remedy = f"run as many, or write scale: {alive_count} into the compose file"
-            lines.append(f"{svc} has {alive_count} running containers, and would have {replicas}: {remedy}")
+            lines.append(
+                f"{service} has {alive_count} running containers, and would have {replicas}: {remedy}"
+            )
     remedy = f"write your shell's variables into {compose.folder}/.env, or apply the change first"
     outdated = _names_to_recreate(
         compose, [container for container in live_containers if service_of(container) in cfg["services"]]
@@ -218,10 +220,12 @@ def _names_to_recreate(compose: Compose, live_containers: Sequence[Container]) -
     if not compose.is_v1 and "--dry-run" in compose.query("up", "--help").stdout:
         dry_run = compose.query("--dry-run", "up", "--no-start", "--pull=never", "--no-build")
         recreated_names = re.findall(r"Container (\S+) +Recreate", dry_run.stderr + dry_run.stdout)
-        return [c.name for c in live_containers if c.name in recreated_names]
+        return [container.name for container in live_containers if container.name in recreated_names]
     config_hashes = compose.query("config", "--hash=*").stdout.split()
     return [
-        c.name for c in live_containers if c.labels.get("com.docker.compose.config-hash") not in config_hashes
+        container.name
+        for container in live_containers
+        if container.labels.get("com.docker.compose.config-hash") not in config_hashes
     ]
 
 

@@ -88,7 +88,9 @@ def _shared_with_others(root: Root, config: ResolvedConfig) -> Iterator[str]:
 def start_scripts(config: ResolvedConfig) -> list[tuple[str, bool]]:
     """Return the start scripts' paths with False, and the units' names with True."""
     scripts_dir = Path(config.file.path).with_suffix(".d")
-    scripts = [value_of(config, s, "script") for s in config.file.sections if s.startswith("app#")]
+    scripts = [
+        value_of(config, section, "script") for section in config.file.sections if section.startswith("app#")
+    ]
     return [
         (name, True) if "/" not in name and name.endswith(UNIT_SUFFIXES) else (str(scripts_dir / name), False)
         for name in scripts

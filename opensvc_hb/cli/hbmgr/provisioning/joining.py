@@ -77,7 +77,9 @@ def _unicast_rows(
 ) -> Iterator[MonitorRow]:
     """Yield a line in each direction for each network of the new node in which a node listens."""
     row_by_address = {row[3]: row for row in reversed(old_rows) if row[1] == "unicast"}
-    for net in shared_nets([a for a in addresses[node] if a.address in row_by_address], addresses[new_node]):
+    for net in shared_nets(
+        [entry for entry in addresses[node] if entry.address in row_by_address], addresses[new_node]
+    ):
         for sender_node, dst in ((new_node, net.here), (node, net.there)):
             yield (sender_node, "unicast", dst.interface, dst.address, *row_by_address[net.here.address][4:])
 

@@ -129,12 +129,12 @@ def local_client(root: Root, node: str) -> Client:
 
 
 def ssh_client(host: str) -> Client:
-    def send_request(req: Mapping[str, Any]) -> dict[str, Any]:
+    def send_request(request: Mapping[str, Any]) -> dict[str, Any]:
         argv = remote.ssh_argv(host, ("hbmgr", "setup", "--told"))
-        limit_s = float(req.get("limit_s", REPLY_TIMEOUT_S))
+        limit_s = float(request.get("limit_s", REPLY_TIMEOUT_S))
         # ssh gets its own session, so that a second Ctrl-C cannot kill a rollback.
         ssh = Program(
-            argv, has_own_session=True, input_text=json.dumps(req), output_bytes_max=ANSWER_BYTES_MAX
+            argv, has_own_session=True, input_text=json.dumps(request), output_bytes_max=ANSWER_BYTES_MAX
         )
         try:
             ssh_result = ssh.run(limit_s)
@@ -146,10 +146,10 @@ def ssh_client(host: str) -> Client:
         json_lines = [line for line in ssh_result.stdout.splitlines() if line.startswith("{")]
         if ssh_result.status == 0 and json_lines:
             # The steps about services change with each release, and an older one would skip parts of them.
-            if req["do"].startswith("service ") and f'"version": "{__version__}"' not in json_lines[-1]:
+            if request["do"].startswith("service ") and f'"version": "{__version__}"' not in json_lines[-1]:
                 _require_same_version(host)
                 raise SetupRefused(f"{host} has an older release of opensvc-hb: upgrade it first")
-            return parse_reply(host, str(req["do"]), json_lines[-1])
+            return parse_reply(host, str(request["do"]), json_lines[-1])
         reason = remote.reason_of(ssh_result.stderr, ssh_result.stdout, ssh_result.status)
         if ssh_result.status != remote.SSH_FAILED:
             _require_same_version(host)
@@ -299,8 +299,10 @@ def _disk_content(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[s
     return {"holds": discovery.disk_content(request["disk"]), "is_unused": is_unused}
 
 
-def _probe_disk(_root: Root, _node: str, req: Mapping[str, Any]) -> dict[str, Any]:
-    has_marker = discovery.probe_disk(req["disk"], req["word"], req["writes"], req.get("at", 0))
+def _probe_disk(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    has_marker = discovery.probe_disk(
+        request["disk"], request["word"], request["writes"], request.get("at", 0)
+    )
     return {"is_there": has_marker}
 
 

@@ -146,11 +146,13 @@ def podman_keywords(container: Mapping[str, Any]) -> dict[str, str]:
     image = container["ImageName"]
     args = list(container["Config"].get("CreateCommand") or ())
     sources = {mount["Destination"].rstrip("/"): mount["Source"] for mount in container.get("Mounts") or ()}
-    for i, arg in enumerate(args):
+    for index, arg in enumerate(args):
         src_match = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", arg)
         dst_match = re.search(r"(?::|\b(?:target|dst|destination)=)(/[^:,]*)", arg)
         if src_match and dst_match and dst_match[1].rstrip("/") in sources:
-            args[i] = arg[: src_match.start(1)] + sources[dst_match[1].rstrip("/")] + arg[src_match.end(1) :]
+            args[index] = (
+                arg[: src_match.start(1)] + sources[dst_match[1].rstrip("/")] + arg[src_match.end(1) :]
+            )
     keywords = parse_create_command(args, image)
     if re.search(r"--(env|label)-file[= ]'?[^/']", keywords.get("run_args", "")):
         raise UnknownRunOptions("its options name a file by a relative path", image)
@@ -164,8 +166,10 @@ def parse_create_command(command: Sequence[str], image: str) -> dict[str, str]:
         if option in args:
             del args[args.index(option) : args.index(option) + 2]
     args = [arg for arg in args if not arg.startswith(("--name=", "--restart=", "--replace"))]
-    image_indexes = [i for i, arg in enumerate(args) if f"/{_with_tag(image)}".endswith(f"/{_with_tag(arg)}")]
-    options_start = next((i for i, arg in enumerate(args) if arg in ("run", "create")), len(args)) + 1
+    image_indexes = [
+        index for index, arg in enumerate(args) if f"/{_with_tag(image)}".endswith(f"/{_with_tag(arg)}")
+    ]
+    options_start = next((index for index, arg in enumerate(args) if arg in ("run", "create")), len(args)) + 1
     if len(image_indexes) != 1 or image_indexes[0] < options_start:
         raise UnknownRunOptions("podman does not tell the container's options", image)
     keywords = {"run_args": args[options_start : image_indexes[0]], "command": args[image_indexes[0] + 1 :]}

@@ -290,7 +290,9 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
     """Return whether this node has a service, the units that it guards, and how its data are mounted."""
     name = request.service
     drop_ins = DropIns(str(root.run), run)
-    units = sorted(u for u, owner in drop_ins.installed().items() if owner == name and root.top == Path("/"))
+    units = sorted(
+        unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
+    )
     services = query(root, {"request": "status"})["status"]["services"]
     hb_names = {key for key, info in services.items() if name in (key, info["service"])}
     named_by = []
