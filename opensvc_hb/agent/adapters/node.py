@@ -142,12 +142,11 @@ class NodeAdapter:
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
         services = {service.svcname: service for service in declarations.services}
-        owners = {
-            held: service.svcname
-            for service in services.values()
-            for held in service.holds
-            if held.kind in UNIT_KINDS
-        }
+        owners = {}
+        for service in services.values():
+            for held in service.holds:
+                if held.kind in UNIT_KINDS:
+                    owners[held] = service.svcname
         units = {held.name for held in owners if held.kind is HoldingKind.UNIT}
         owners = {
             held: name
@@ -157,12 +156,9 @@ class NodeAdapter:
 
         def are_units_known(svcname: str) -> bool:
             service = services.get(svcname)
-            has_error = any(svcname in error for error in declarations.errors)
-            return (
-                not (service.obstacle or UNKNOWN_HOLDING in service.holds)
-                if service is not None
-                else not has_error
-            )
+            if service is None:
+                return not any(svcname in error for error in declarations.errors)
+            return not service.obstacle and UNKNOWN_HOLDING not in service.holds
 
         try:
             DropIns(str(self._root.run), run_tool).sync(owners, are_units_known)

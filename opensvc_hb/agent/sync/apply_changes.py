@@ -58,8 +58,10 @@ def apply_changes(
     stop_rids = (*(rid for rid in before if rid not in after), *redo_rids)
     start_rids = (*(rid for rid in after if rid not in before), *redo_rids)
     refusal = hidden_files_error(tuple(after.values()), started_service)
-    if not refusal and any(after[rid].group in DATA_GROUPS for rid in start_rids):
-        refusal = _replacement_error([before[rid] for rid in stop_rids], started_service)
+    if not refusal:
+        stopped = [before[rid] for rid in stop_rids]
+        started = [after[rid] for rid in start_rids]
+        refusal = _replacement_error(stopped, started, started_service)
     if refusal:
         log.error(refusal)
         return 1
@@ -84,13 +86,17 @@ def apply_changes(
     return None
 
 
-def _replacement_error(stopped: Sequence[ServiceResource], service: Service) -> str:
-    """Return why this storage cannot be replaced by another while the service runs; "" if it can."""
-    if not partial_stop_error(stopped, service):
+def _replacement_error(
+    stopped: Sequence[ServiceResource], started: Sequence[ServiceResource], service: Service
+) -> str:
+    """Return why storage cannot be replaced by other storage while the service runs; "" if it can."""
+    starts_storage = any(member.group in DATA_GROUPS for member in started)
+    if not starts_storage or not partial_stop_error(stopped, service):
         return ""
+    rids = ", ".join(member.rid for member in stopped if member.group in DATA_GROUPS)
     return (
-        "storage cannot be replaced under a running application: nothing was done; "
-        f"type svcmgr -s {service.name} restart, and then this command again"
+        f"{rids}: storage cannot be replaced under a running application: nothing was done; "
+        f"type hbmgr off {service.name}, and move it to the other disk (docs/change-service.md)"
     )
 
 

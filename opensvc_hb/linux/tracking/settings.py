@@ -52,11 +52,7 @@ def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Seque
     paths = {f"/etc/{unit.rpartition('.')[0]}" for unit in units}
     paths = set(filter(os.path.isdir, paths))
     for pid in pids:
-        for file in map(Path, re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid)))):
-            if file.is_file():
-                paths.add(str(file if len(file.parts) < 5 else file.parent))
-            elif file.is_dir() and len(file.parts) > 2:
-                paths.add(str(file))
+        paths.update(_settings_on_command_line(pid))
     names = [package.name for package in servers]
     if servers:
         names += [account.pw_name for account in accounts_of(pids)]
@@ -67,6 +63,14 @@ def guess_config_paths(units: Sequence[str], pids: Sequence[int], servers: Seque
     if not paths:
         paths.update(nested_settings([*names, *(unit.rpartition(".")[0] for unit in units)]))
     return sorted(path for path in paths if not is_below(path, paths - {path}))
+
+
+def _settings_on_command_line(pid: int) -> Iterator[str]:
+    for file in map(Path, re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid)))):
+        if file.is_file():
+            yield str(file if len(file.parts) < 5 else file.parent)
+        elif file.is_dir() and len(file.parts) > 2:
+            yield str(file)
 
 
 def nested_settings(names: Sequence[str]) -> Iterator[str]:

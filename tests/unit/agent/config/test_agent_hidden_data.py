@@ -127,4 +127,4 @@ def test_changed_file_does_not_replace_storage_under_running_application(tmp_pat
     service = site.loader.service("svc")
     assert run_action(site.loader, service, "start", Options(rids=("container#1",))) == 0
     assert apply_changes(site.loader, service, Options(), lambda _what: True) == 1
-    assert "storage cannot be replaced under a running application" in site.log[-1]
+    assert "fs#1: storage cannot be replaced under a running application" in site.log[-1]
