@@ -73,7 +73,7 @@ nav:
       - fencing-turns.md
       - safety.md
       - verdict.md
-  - Reference:
+  - "Reference: commands":
       - hbmgr.1.md
       - svcmgr.1.md
       - svcmon.1.md
@@ -81,10 +81,12 @@ nav:
       - stop-commands.md
       - planned-moves.md
       - exit-codes.md
+  - "Reference: files":
       - service-file.md
       - svc.env.5.md
       - cluster-files.md
       - hb.conf.5.md
+  - "Reference: services":
       - application-types.md
       - containers.md
       - storage.md
@@ -93,20 +95,24 @@ nav:
       - resource-monitor.md
       - placement-rules.md
       - relations.md
+  - "Reference: status":
       - states.md
       - alarms.md
       - findings.md
       - node-checks.md
       - outputs.md
+  - "Reference: takeovers":
       - rules.md
       - lease-cases.md
       - fence-devices.md
       - release-proof.md
+  - "Reference: other programs":
       - agent-commands.md
       - openha.md
       - openha.1.md
       - openha-import.md
       - differences.md
+  - "Reference: the product":
       - limits.md
       - systems.md
       - security.md
@@ -114,6 +120,7 @@ nav:
       - compatibility.md
       - glossary.md
       - CHANGELOG.md
+  - "Reference: development":
       - ARCHITECTURE.md
       - CONTRIBUTING.md
       - drivers.md
