@@ -60,6 +60,8 @@ PLANNED_STOPS = frozenset({Purpose.OPERATOR, Purpose.SWITCHOVER, Purpose.TARGET,
 
 # Phases in which the daemon makes no decisions, except to stop services that must not run.
 UNDECIDED_PHASES = (Phase.NEW, Phase.VERIFYING, Phase.EXITED)
+# A node that leaves gives notice only if it has this much time for each service: the stops may be serial.
+NOTICE_NEEDS_S = 10.0
 
 
 class Turn:
@@ -194,8 +196,7 @@ class Turn:
         action_id = self.new_id()
         svcname = self.config.services[name].svcname
         action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
-        # Notify the next owner only if the service is healthy: otherwise the notice just delays the move.
-        action_fields["gives_notice"] = purpose is Purpose.SWITCHOVER and not instance.health.failed_resources
+        action_fields["gives_notice"] = _gives_notice(self, instance, purpose)
         action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
         self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields))
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, ok_state, self.now)))
@@ -379,6 +380,16 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
         if any(turn.now >= order.at(ABORT_SHARE) for order in guard_orders)
         else ActionVerb.STOP
     )
+
+
+def _gives_notice(turn: Turn, instance: Instance, purpose: Purpose) -> bool:
+    """Tell whether a stop first waits a moment, so that the next node prepares while the service runs."""
+    if instance.health.failed_resources:  # the wait would only lengthen the outage
+        return False
+    if purpose is not Purpose.LEAVE:
+        return purpose is Purpose.SWITCHOVER
+    has_time = turn.config.policies.leave_within_s >= NOTICE_NEEDS_S * len(turn.instances)
+    return has_time and any(peer.liveness is Liveness.ALIVE for peer in turn.peers.values())
 
 
 def _is_stop_in_time(turn: Turn, instance: Instance) -> bool:

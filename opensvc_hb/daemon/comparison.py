@@ -184,6 +184,7 @@ class NodeComparer:
 
     def _compare_loop(self) -> None:
         while True:
+            self._published.yield_to_actions()
             state = self._published.state
             wakes_at = min(self._settled_at, self._due_at)
             if state and (self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at):

@@ -270,6 +270,8 @@ class Components:
         """Publish the event loop's new state to all its readers. Never waits."""
         is_first_state = self.board.state is None
         self.board.state = state
+        if self.executor.has_many_actions:
+            self.board.note_many_actions()
         if is_first_state:
             self._control_server.open()  # clients that waited in the socket's backlog are answered now
         self._state_files.offer(state)

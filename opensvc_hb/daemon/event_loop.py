@@ -22,9 +22,8 @@ from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox, Item, JournalFlushDue, OperatorRequest, Reconfigured, StoreDue
 from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 
-# While more than this many actions run, results and heartbeats wait this long to be handled together.
+# While many actions run, results and heartbeats wait this long to be handled together.
 # Storing, announcing and acknowledging each result separately would take more CPU time than the actions do.
-BUSY_ACTIONS = 4
 BATCH_WAIT_S = 0.025
 _ROUTINE_EVENTS = (ev.ActionFinished, ev.StartWaits, ev.ResourcesReported, ev.BeatReceived, ev.SlotWritten)
 
@@ -65,7 +64,7 @@ class EventLoop:
 
     def _batch_routine_events(self, batch: list[Item]) -> list[Item]:
         """While many actions run, wait briefly for more routine events, but never beyond a timer."""
-        if not batch or self.executor.action_count <= BUSY_ACTIONS or not all(map(_is_routine, batch)):
+        if not batch or not self.executor.has_many_actions or not all(map(_is_routine, batch)):
             return batch
         wait_s = min(BATCH_WAIT_S, self.executor.timer_at - self.clock())
         return [*batch, *self.inbox.gather(wait_s, _is_routine)]

@@ -36,6 +36,7 @@ from opensvc_hb.runner.client.api import Runner
 
 log = logging.getLogger("monitor")
 
+FEW_ACTIONS = 4  # with more starts and stops at once, they compete for the processors
 SLICE = 50  # how many deferred effects run in a row; they take a few milliseconds
 # Logging is delayed this long after a query to the link listeners or after a service's start, so that it does
 # not compete with them for the interpreter and the CPUs.
@@ -97,9 +98,8 @@ class EffectExecutor:
         return self._log_delay_until - self.clock()
 
     @property
-    def action_count(self) -> int:
-        """Return the number of running actions that change a service's resources."""
-        return len(self._running_actions)
+    def has_many_actions(self) -> bool:
+        return len(self._running_actions) > FEW_ACTIONS
 
     def expect_reply(self, command_id: int, reply: Callable[[fx.Reply], None]) -> None:
         self._reply_callbacks[command_id] = reply

@@ -33,7 +33,7 @@ log = logging.getLogger("daemon")
 BATCH_BYTES = 96 << 10  # the most journal bytes in one message, shared among all peers
 LINE_BYTES_MAX = 16 << 10  # a longer journal entry is not sent to the peers
 EXCHANGE_PAUSE_S = 0.1  # this pause batches bursts of entries, and lets the event loop publish first
-# The thread then pauses for ten times its processor time, so that it leaves the processors to mass starts.
+# The thread then pauses for ten times its processor time, so that a long catch-up costs little.
 PAUSE_PER_CPU_S = 10
 PAUSE_MAX_S = 1.0
 _TIMESTAMP_MAX_S = 1e10  # larger timestamps are invalid, and could not be printed as dates
@@ -56,6 +56,7 @@ class JournalExchange:
     def _exchange_loop(self) -> None:
         while True:
             self._wakeup.wait(None if self._published_state.state else EXCHANGE_PAUSE_S)
+            self._published_state.yield_to_actions()
             start_cpu_s = time.thread_time()
             try:
                 self.origins.update()

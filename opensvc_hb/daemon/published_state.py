@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+import time
 from dataclasses import replace
 from typing import Mapping, Optional, Union
 
@@ -21,8 +22,12 @@ from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.retained_services import FORGET_S
 from opensvc_hb.links.wire.keyring import accepted_key_ids
+from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("daemon")
+
+BUSY_FOR_S = 0.5  # a node counts as busy for this long after a turn in which many actions ran
+YIELD_MAX_S = 5.0
 
 
 def has_run(instance: Union[Instance, StoredInstance, None]) -> bool:
@@ -40,6 +45,7 @@ class PublishedState:
         self.loaded = replace(loaded, problems=())  # the configuration in force
         self.realtime = ""  # which real-time privileges the system granted, as one line
         self._incarnations = incarnations
+        self._busy_until = 0.0
         self.set_configuration(loaded)
 
     def set_configuration(self, loaded: Loaded) -> None:
@@ -48,6 +54,23 @@ class PublishedState:
             if line not in self.loaded.problems:
                 log.error("%s", line)
         self.loaded = loaded
+
+    def note_many_actions(self) -> None:
+        """Runs in: the event loop."""
+        self._busy_until = boottime() + BUSY_FOR_S
+
+    def yield_to_actions(self) -> None:
+        """While many services start or stop, wait, but at most `YIELD_MAX_S`.
+
+        A thread that only reports calls this. It shares the interpreter with the event loop, so its work
+        would lengthen the outage of each service.
+        """
+        give_up_at = boottime() + YIELD_MAX_S
+        while True:
+            wait_s = min(self._busy_until, give_up_at) - boottime()
+            if wait_s <= 0:
+                return
+            time.sleep(wait_s)
 
     def incarnations(self) -> Mapping[str, int]:
         state = self.state

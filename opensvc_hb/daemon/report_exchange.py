@@ -20,9 +20,10 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import Wakeup
 
 POLL_S = 5.0  # many alarms begin or end by time alone, so no event announces them
+POLL_PER_SERVICE_S = 0.15  # each service makes a round dearer, so a large cluster polls less often
 RENEWAL_S = 15.0  # an unchanged report is sent again after this time, which proves that it is current
 AGE_MAX_S = 60.0
-# After each round the thread pauses, so that it leaves the processor to the starts of a takeover.
+# After each round the thread pauses, so that a stream of changes costs little.
 PAUSE_MIN_S = 0.1
 PAUSE_PER_CPU_S = 20
 
@@ -106,8 +107,9 @@ class ReportExchange:
 
     def _exchange_loop(self) -> None:
         while True:
-            self._wakeup.wait(POLL_S)
+            self._wakeup.wait(poll_interval_s(len(self._published.loaded.config.services)))
             time.sleep(PAUSE_MIN_S)
+            self._published.yield_to_actions()
             began_cpu_s = time.thread_time()
             try:
                 if self._published.state is not None:
@@ -116,4 +118,10 @@ class ReportExchange:
                 self.verdict = None
                 self.documents.publish({})
                 logging.getLogger("daemon").exception("this node's findings were not sent")
-            time.sleep(min(RENEWAL_S, PAUSE_PER_CPU_S * (time.thread_time() - began_cpu_s)))
+            cpu_s = time.thread_time() - began_cpu_s
+            time.sleep(min(RENEWAL_S, PAUSE_PER_CPU_S * cpu_s))
+
+
+def poll_interval_s(service_count: int) -> float:
+    """Return the time between two reports while nothing happens."""
+    return min(max(POLL_S, service_count * POLL_PER_SERVICE_S), RENEWAL_S)

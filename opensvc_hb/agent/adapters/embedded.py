@@ -43,6 +43,8 @@ VERIFY_PROBE_LIMIT_S = 18.0
 
 # The wait before a stop, in which the next node gets a heartbeat, forks, and probes the addresses (0.6 s).
 ADDRESS_PROBE_WAIT_S = 0.8
+# Without addresses the next node only forks, and reads the files. Only a worker's first stop waits for that.
+PREFETCH_WAIT_S = 0.04
 
 _CLUSTER_OPTIONS = Options(cluster=True)
 
@@ -57,6 +59,7 @@ class EmbeddedAgent:
         # systemd's dependencies as the last stop has read them; the probe after that stop uses them again
         self._graphs_of_stop: dict[tuple[str, str], UnitGraph] = {}
         self._prefetched = PrefetchCache()
+        self._has_given_notice = False
         self.is_kept = False  # True if the last start left this worker process reusable
 
     def declare(self, lookup_limit_s: float = LOOKUP_LIMIT_S) -> Declarations:
@@ -110,6 +113,9 @@ class EmbeddedAgent:
             return 1
         if gives_notice and service.of_group("ip"):
             time.sleep(ADDRESS_PROBE_WAIT_S)
+        elif gives_notice and not self._has_given_notice:
+            time.sleep(PREFETCH_WAIT_S)
+            self._has_given_notice = True
         return run_action(self._loader, service, "stop", options, may_begin=lambda: True)
 
     def restart(

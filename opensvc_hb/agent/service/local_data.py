@@ -106,7 +106,10 @@ def _update_record(
 
 
 def has_records(root: Root, svcname: str) -> bool:
-    return used_places.path_of(root, svcname).exists() or bool(recent_writes.read(root, svcname))
+    try:
+        return used_places.path_of(root, svcname).exists() or bool(recent_writes.read(root, svcname))
+    except OSError:  # whoever reads the records reports the error
+        return True
 
 
 def forget_local_data(root: Root, svcname: str) -> None:

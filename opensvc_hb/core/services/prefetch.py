@@ -35,7 +35,7 @@ _START_VERDICTS = frozenset({Verdict.OFFER, Verdict.WAIT, Verdict.START})
 
 def prefetch_likely_starts(turn: Turn) -> None:
     """Ask in advance for the services that may start here soon."""
-    prefetch_times = {name: at for name, at in turn.state.prefetched.items() if turn.now < at + PROBE_VALID_S}
+    prefetch_times = _unused_prefetches(turn)
     services = turn.config.services
     late_peers = {peer.node for peer in turn.peers.values() if _is_nearly_silent(turn, peer)}
     new_names = [name for name in _likely_takeovers(turn, late_peers) if name not in prefetch_times]
@@ -56,6 +56,16 @@ def prefetch_likely_starts(turn: Turn) -> None:
         turn.effects.append(fx.PrefetchServices((services[name].svcname,)))
     if unprobed_names:
         turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in unprobed_names)))
+
+
+def _unused_prefetches(turn: Turn) -> dict[str, float]:
+    """Return the times of the prefetches that are still valid; a start uses its own up."""
+    times = {}
+    for name, at in turn.state.prefetched.items():
+        instance = turn.instances.get(name)
+        if turn.now < at + PROBE_VALID_S and instance is not None and instance.state is not State.STARTED:
+            times[name] = at
+    return times
 
 
 def changes_at(state: NodeState) -> Iterator[float]:

@@ -47,6 +47,9 @@ _KEYWORD_OR_ASSIGNMENT = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=
 _SHELL_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
 # A here-document that is only printed or ignored, such as a message. Group 1 is the line of its command.
 _PRINTED_TEXT = re.compile(r"""(?m)((?:\bcat|:)[^\n|;]*<<-? *['"\\]?(\w+)[^\n|]*\n)(?:.*\n)*?\t*\2$""")
+_CONTINUATION_OR_DUPLICATION = re.compile(r"\\\r?\n|\d?>&[\d-]")
+_REDIRECTION = re.compile(r"\d?[<>]+")
+_SHELL_SHEBANG = re.compile(rf".*\b{_SH_NAME}\b")
 _QUOTED_TEXT = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _RUN_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _SHELL_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
@@ -168,15 +171,15 @@ def _split_commands(script: str) -> tuple[tuple[str, ...], ...]:
     argv_list: list[list[str]] = [[]]
     nested_commands: list[tuple[str, ...]] = []
     is_redirect_op = False
-    for token in _SHELL_TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", script)):
+    for token in _SHELL_TOKEN.findall(_CONTINUATION_OR_DUPLICATION.sub(" ", script)):
         if token[0] in "#;&|()`\n":
             argv_list.append([])
             continue
         word = _QUOTED_TEXT.sub(lambda match: match[1] or match[2] or "", token)
         nested_commands += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
         is_redirect_target = is_redirect_op
-        is_redirect_op = re.fullmatch(r"\d?[<>]+", token) is not None
-        is_argument = not is_redirect_target and not re.match(r"\d?[<>]", token)
+        is_redirect_op = _REDIRECTION.fullmatch(token) is not None
+        is_argument = not is_redirect_target and not _REDIRECTION.match(token)
         if is_argument and (argv_list[-1] or not _KEYWORD_OR_ASSIGNMENT.fullmatch(word)):
             argv_list[-1].append(word)
     return (*(tuple(argv) for argv in argv_list if argv), *nested_commands)
@@ -193,6 +196,6 @@ def script_text(path: str) -> str:
 
 def _as_shell_text(script: str) -> str:
     """Return a shell script as it is; of another language, return the literal commands that it runs."""
-    if re.match(rf".*\b{_SH_NAME}\b", script):
+    if _SHELL_SHEBANG.match(script):
         return script
     return "\n".join(call_args.replace(",", " ") for call_args in _RUN_CALL.findall(script))

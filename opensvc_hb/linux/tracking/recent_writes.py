@@ -29,8 +29,11 @@ class Write(NamedTuple):
 
 
 def read(root: Root, svcname: str) -> list[Write]:
-    """Return the writes, the oldest first."""
-    text = text_of(_path(root, svcname)) or text_of(_copy_path(root, svcname))
+    """Return the writes, the oldest first; raises OSError if the copy on the disk is unreadable."""
+    try:
+        text = text_of(_path(root, svcname)) or os.fsdecode(_copy_path(root, svcname).read_bytes())
+    except FileNotFoundError:
+        return []
     return [Write(*line.split("\t")) for line in text.splitlines() if line.count("\t") == 1]
 
 

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import NamedTuple, Sequence
 
 from opensvc_hb.linux.json_records import read_record
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
@@ -40,8 +39,12 @@ def _has_file(path: str, covered: Sequence[str]) -> bool:
 
 
 def read(root: Root, svcname: str) -> list[UsedPlace]:
-    """Return the places; raises ValueError for a damaged record."""
-    return [read_record(UsedPlace, json.loads(line)) for line in text_of(path_of(root, svcname)).splitlines()]
+    """Return the places; raises ValueError for a damaged record, and OSError for an unreadable one."""
+    try:
+        lines = path_of(root, svcname).read_bytes().splitlines()
+    except FileNotFoundError:
+        return []
+    return [read_record(UsedPlace, json.loads(line)) for line in lines]
 
 
 def save(root: Root, svcname: str, places: Sequence[UsedPlace]) -> None:

@@ -35,6 +35,7 @@ class Node:
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
         board = Record(
             state=self.state,
+            yield_to_actions=lambda: None,
             loaded=Record(
                 files=Record(keyring=KEYRING, settings=Record(status_interval_s=55.0)), holdings={}
             ),

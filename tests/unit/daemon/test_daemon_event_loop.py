@@ -26,7 +26,8 @@ from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRecei
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
-from opensvc_hb.daemon.event_loop import BATCH_WAIT_S, BUSY_ACTIONS, EventLoop
+from opensvc_hb.daemon.event_loop import BATCH_WAIT_S, EventLoop
+from opensvc_hb.daemon.executor import FEW_ACTIONS
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import Links
@@ -43,7 +44,7 @@ class Hands:
     is_busy = False
     exit_reason = None
     rests_s = 0.0
-    action_count = 0
+    has_many_actions = False
     timer_at = ENDS_AT
 
     def __init__(self):
@@ -128,10 +129,10 @@ def test_results_are_stored_in_batches_while_many_actions_run(acts_on, verb):
             self.exit_reason = "it is over"
 
     inbox, hands = Gathering(), Noting()
-    hands.action_count = acts_on
+    hands.has_many_actions = acts_on > FEW_ACTIONS
     inbox.put(ends[0])
     EventLoop(state, inbox, hands, lambda: NOW, lambda _state: None, lambda: None).run()
-    assert len(gathered) == (acts_on > BUSY_ACTIONS)
+    assert len(gathered) == (acts_on > FEW_ACTIONS)
 
 
 @pytest.mark.parametrize("processors", [1, 2])

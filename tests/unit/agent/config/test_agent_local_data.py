@@ -203,3 +203,11 @@ def test_damaged_record_is_reported(left):
     """Unknown is not the same as no data."""
     (left.local_data / "db.places").write_text("[")
     assert "it may have left data on n1" in after_boot(left)[0]
+
+
+@pytest.mark.parametrize("name", ["db.places", "db.written"])
+def test_unreadable_record_is_reported(left, name):
+    """An error of the disk does not make a record empty."""
+    local_data.forget_local_data(left, "db")
+    (left.local_data / name).mkdir()
+    assert "it may have left data on n1" in after_boot(left)[0]

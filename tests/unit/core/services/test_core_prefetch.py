@@ -18,7 +18,7 @@ from core_builders import (
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies
-from opensvc_hb.core.model.events import Ticked
+from opensvc_hb.core.model.events import DaemonStopping, StopKind, Ticked
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.services.prefetch import LEAD_MAX_S, LEAD_TIMEOUT_SHARE, PROBE_VALID_S, PROBES_MAX
 from opensvc_hb.core.step import step
@@ -73,3 +73,22 @@ def test_address_conflict_is_probed_while_live_peer_stops_service():
     state, effects = receive(state, beat, NOW + 0.1)
     assert len(only(effects, fx.PrefetchServices)) == 1
     assert PROBE_VALID_S > 5
+
+
+def running_node(leave_within_s=600.0):
+    config = make_config("deb1", policies=Policies(leave_within_s=leave_within_s))
+    peer = make_peer(config, [make_entry(State.STOPPED, 0, "svc1")])
+    return make_node(config, [make_instance(State.STARTED, "svc1")], peer)
+
+
+def test_start_uses_its_prefetch_up():
+    """A service that soon comes back is read in advance again."""
+    state, _ = step(replace(running_node(), prefetched={"svc1": NOW}), Ticked(), NOW + 0.1)
+    assert state.prefetched == {}
+
+
+@pytest.mark.parametrize(("leave_within_s", "gives_notice"), [(600.0, True), (5.0, False)])
+def test_node_that_leaves_lets_the_next_one_prepare_if_it_has_time(leave_within_s, gives_notice):
+    """Without the notice, the probe of the addresses would be a part of the outage."""
+    _, effects = step(running_node(leave_within_s), DaemonStopping(StopKind.LEAVE, None), NOW)
+    assert [action.gives_notice for action in only(effects, fx.RunAction)] == [gives_notice]
