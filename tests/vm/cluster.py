@@ -91,7 +91,8 @@ class Cluster:
 
     def hand_over(self, svcname: str) -> None:
         """Unfreeze a new service on deb1, which starts it, then on deb2."""
-        self.wait_state(self.deb2, svcname, "FROZEN_STOP")
+        for node in self.bed.nodes:
+            self.wait_state(node, svcname, "FROZEN_STOP")
         self.deb1.run(f"hbmgr unfreeze {svcname}").check()
         self.wait_state(self.deb1, svcname, "STARTED")
         self.deb2.run(f"hbmgr unfreeze {svcname}").check()

@@ -34,6 +34,7 @@ GREETING = b'{"execute": "qmp_capabilities"}\n'
 """qemu tells nothing before it."""
 WAS_RESET = b'"reason": "guest-reset"'
 BOOT_LIMIT_S = 300.0
+RUN_LIMIT_S = 240.0  # on a busy host, a command of ours can take more than a minute right after a boot
 POLL_S = 0.1
 PAUSE_MIN_S, PAUSE_MAX_S = 0.5, 2.0
 CONTROL_SOCKET = "/run/opensvc/hb.sock"
@@ -285,7 +286,9 @@ class Vm:
 
     # -- what runs on it --------------------------------------------------------------------------
 
-    def run(self, command: Union[str, Sequence[str]], timeout_s: float = 60.0, data: bytes = b"") -> Result:
+    def run(
+        self, command: Union[str, Sequence[str]], timeout_s: float = RUN_LIMIT_S, data: bytes = b""
+    ) -> Result:
         """Run a line of shell, or a program with its arguments, as root; `data` is its standard input."""
         line = command if isinstance(command, str) else shlex.join(command)
         argv = [*self.network, "ssh", *self._ssh_options(), "-T", self._login(), line]
