@@ -139,7 +139,18 @@ class _Takeover:
                     answer = self._answers[follower]
                     cause = f"its follower {follower} would not start: {answer.cause}"
                     self._answers[relation.other] = replace(answer, cause=cause)
+        for name in self._started_here:
+            self._doubt_if_leader_leaves(name)
         return self._answers
+
+    def _doubt_if_leader_leaves(self, name: str) -> None:
+        """A follower is not ready here if the takeover drives away a service that it follows."""
+        relations = self._state.config.relations
+        for leader in relations.named(name, RelationKind.WITH):
+            for avoided in relations.named(leader.other, RelationKind.APART):
+                if avoided.other in self._started_here and self._answers[name].readiness is Readiness.READY:
+                    cause = f"it follows {leader.other}, which must leave when {avoided.other} starts there"
+                    self._answers[name] = unknown(cause)
 
     def _place(self, name: str) -> bool:
         """Record this node's answer; tell whether the service starts here or on another peer."""

@@ -276,7 +276,8 @@ class Components:
             self._control_server.open()  # clients that waited in the socket's backlog are answered now
         self._state_files.offer(state)
         # Once a heartbeat was sent, record this boot, so that a restarted daemon need not listen first.
-        if self._new_boot_id and state.sequence > 0:
+        # The store must be written first. Until then it has what the boot has voided, such as `confirm-dead`.
+        if self._new_boot_id and state.sequence > 0 and self.executor.has_stored:
             boot_args = (self._root, self._new_boot_id)
             self._new_boot_id = ""
             threading.Thread(target=save_boot_id, args=boot_args, name="boot", daemon=True).start()

@@ -98,6 +98,10 @@ class EffectExecutor:
         return self._log_delay_until - self.clock()
 
     @property
+    def has_stored(self) -> bool:
+        return self._write_barrier.has_stored
+
+    @property
     def has_many_actions(self) -> bool:
         return len(self._running_actions) > FEW_ACTIONS
 

@@ -442,6 +442,91 @@ KEPT = {
            1.4176  try-leave deb1
            1.9838  cut net deb1<>deb2
         """,
+    "a daemon dies after a boot, before the store has lost an old confirm-dead": """
+        scene seed=3936268870 links=dio:1.0 services=svc1@deb2+deb1 rates=0.9926,0.991 start_s=0.6 \
+            limit_s=10.0 restart_within_s=4.0 leave_within_s=8.0 evaluate_every_s=1.0 reboot_s=2.876 \
+            kill_s=0.0201 holds_more=True
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           0.5     unfreeze svc1 on deb1
+           2.5733  kill deb2
+           4.3109  kill deb2
+           4.3300  action svc1 verify on deb1 takes 0.016s
+           4.3488  kill deb2
+           4.3687  boot deb2
+           8.6803  switch svc1 on deb1
+           8.6803  stop svc1 on deb1
+           8.6803  store deb2 takes 1.351
+           9.8419  confirm-dead deb1 on deb2
+          10.4769  kill deb2
+          10.4779  action svc1 verify on deb2 takes 1.373s
+          10.7435  disk deb2 readonly
+          11.2262  boot deb1
+          11.5196  store deb2 works
+          18.7938  kill deb2
+          18.8032  boot deb2
+          20.9657  action svc1 verify on deb2 takes 0.089s
+          21.8657  boot deb2
+          22.6576  kill deb2
+          22.9622  agent svc1 on deb2 sees
+          36.8448  daemon-pause deb2
+          36.8628  kill deb1
+          36.9300  boot deb2
+          37.1633  confirm-dead deb1 on deb2
+          38.0240  kill deb2
+          38.5466  store deb2 takes 1.803
+          39.9257  boot deb1
+          40.3028  disk deb2 fails
+          41.8149  boot deb2
+          41.8639  store deb2 works
+          42.2513  daemon-kill deb2
+          42.2927  daemon-start deb2
+          42.4518  boot deb2
+        """,
+    "a clone agrees to a start while its original is cut off": """
+        scene links=dio:4.0 services=svc1@deb2+deb1 start_s=0.08 limit_s=12.0 takeover=ask \
+            restart_within_s=32.0 leave_within_s=32.0 evaluate_every_s=4.0 reboot_s=12.7 has_twins=True
+           0.0     boot deb2
+           8.8136  boot deb1
+          10.8136  unfreeze svc1 on deb2
+          40.1110  daemon-kill deb1
+          40.5781  copy-on deb1
+          42.7745  disk deb2 hangs
+          42.7745  disk deb1 fails
+          43.1608  daemon-start deb1
+          48.1815  disk deb2 works
+        """,
+    "a service that made room waits for its parent": """
+        scene links=dio:0.5 services=svc1@deb1+deb2,svc2@deb2+deb1,svc3@deb2+deb1,svc4@deb2+deb1 \
+            start_s=0.3 limit_s=1.5 restart_within_s=2.0 leave_within_s=4.0 evaluate_every_s=0.5 \
+            reboot_s=0.298 holds_more=True max_moves=5 move_window_s=2.5 failback_s=0.25 \
+            relations=svc2/hard_affinity/svc3,svc1/hard_affinity/svc2,svc1/parents/svc2,\
+svc4/parents/svc3,svc4/soft_affinity/svc3
+           0.0     boot deb1
+           0.0     boot deb2
+           0.55    unfreeze svc3 on deb2
+           0.7000  unfreeze svc3 on deb1
+           0.7000  unfreeze svc4 on deb1
+           0.8500  unfreeze svc4 on deb2
+           1.3777  daemon-pause deb2
+           3.2229  action svc4 start on deb2 fails
+           3.2229  standby deb1 on deb1 entering
+           5.5504  try-leave deb2
+           5.7550  daemon-pause deb1
+           6.1054  action svc4 start on deb2 works
+        """,
+    "a node whose services were never heard is silent, and is on": """
+        scene seed=1 nodes=3 links=net:1.0 services=svc1@deb3+deb2 start_s=0.3 limit_s=3.0 lease=no \
+            fence_s=0.1
+           0.0     boot deb1
+           0.5     daemon-kill deb1
+           1.0     boot deb2
+           1.0     boot deb3
+           2.0     unfreeze svc1 on deb3
+           3.0     kill deb2
+           9.0     boot deb2
+        """,
 }
 
 

@@ -36,6 +36,11 @@ class WriteBarrier:
         return self._stored_write_seq == self._requested_write_seq
 
     @property
+    def has_stored(self) -> bool:
+        """Tell whether any record of this daemon has reached the store."""
+        return self._stored_write_seq > 0
+
+    @property
     def has_write_failed(self) -> bool:
         """Tell whether the write of the newest record has failed and must be retried."""
         return not self.is_open and self._failed_write_seq == self._requested_write_seq

@@ -38,6 +38,15 @@ def is_undetectable_clone(sim_state: SimState, service: str) -> bool:
     return False
 
 
+def has_clone_heard(sim_state: SimState, original: str, sender: str, beat_id: tuple[int, int]) -> bool:
+    """Tell whether a sending clone has heard the sender's beat with this incarnation and sequence."""
+    clone = sim_state.hosts.get(original + CLONE_SUFFIX)
+    if clone is None or clone.core is None or not clone.has_sent_beat or sender not in clone.core.peers:
+        return False
+    view = clone.core.peers[sender]
+    return (view.incarnation, view.sequence) >= beat_id
+
+
 def poll_slot(link: Link, disk: Disk, disk_io: DaemonPort, is_sending: Callable[[], bool]) -> Iterator[Wait]:
     """Read the node's own slot now, and then periodically, until its daemon begins to write there."""
     # `is_sending` tells whether this daemon has begun to send heartbeats.

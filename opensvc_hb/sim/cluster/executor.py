@@ -168,6 +168,7 @@ class SimExecutor:
             host.stored_and_failed_seq = (host.stored_and_failed_seq[0], write_number)
         else:
             host.stored = stored_state
+            host.has_stored = True
             host.stored_and_failed_seq = (write_number, 0)
         when_running(host, lambda: self._begin_next_write(node, daemon_run_id, is_late))
 

@@ -130,6 +130,7 @@ class Host:
     frozen: frozenset[str] = frozenset()  # the services that an operator froze in the OpenSVC agent
     pending_relinks: int = 0  # reloads that are closing and opening the links; no beat is sent meanwhile
     links_opened: int = 0  # counts how often the links were opened, by reloads and daemon starts
+    has_stored: bool = True  # False from a boot until the store is written
     has_sent_beat: bool = False  # a beat was sent since the machine was powered on
     listens_to_self: bool = False  # the daemon listens on its own links (duplicate name check)
 

@@ -65,6 +65,7 @@ class World(SimState):
             host.clock = new_clock(self, node)
             host.is_on = True
             host.asleep = False
+            host.has_stored = False
             host.has_sent_beat = not self.settings.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
@@ -77,7 +78,7 @@ class World(SimState):
         self.log_line(node, "boots" if booted else "daemon starts")
         is_first_run = not host.has_sent_beat
         old_lease = host.guardian.lease()
-        is_boot = booted or is_first_run
+        is_boot = is_first_run or not host.has_stored
         started = ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run)
         self.inboxes.give(node, started, *host.guardian.take_unsent_reports())
         if host.is_deaf:
@@ -145,6 +146,7 @@ class World(SimState):
         self.kill(node)
         host.guardian = new_guardian(self, node, host.runner)
         host.is_on = host.paused = host.asleep = host.has_sent_beat = True
+        host.has_stored = True
         host.forget_daemon()
         restore_snapshot(host, snapshot)
         host.runner.sleep()

@@ -23,7 +23,7 @@ from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVer
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
-from opensvc_hb.sim.cluster.clones import is_undetectable_clone
+from opensvc_hb.sim.cluster.clones import has_clone_heard, is_undetectable_clone
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
@@ -397,10 +397,11 @@ class Checker:
         peer_core = self.world.hosts[peer.node].core
         if peer_core is None or node not in peer_core.peers or peer.incarnation != peer_core.incarnation:
             return  # the daemon that acknowledged the offer is dead
-        if peer_core.dup_check is not None:
+        offered_at = (intent.incarnation, intent.sequence)
+        if peer_core.dup_check is not None or has_clone_heard(self.world, peer.node, node, offered_at):
             return  # a clone of the peer gave the acknowledgement
         peer_view = peer_core.peers[node]
-        peer_saw_intent = (peer_view.incarnation, peer_view.sequence) >= (intent.incarnation, intent.sequence)
+        peer_saw_intent = (peer_view.incarnation, peer_view.sequence) >= offered_at
         self.must(peer_saw_intent, f"{error_prefix}: {peer.node} has not seen its offer", "offer")
         is_timed_out = peer_view.liveness in OVERDUE and not self._suspend_checker.has_just_resumed(node)
         self.must(not is_timed_out, f"{error_prefix}: {peer.node} takes it for dead", "offer")

@@ -12,6 +12,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.targets import known_target
 
@@ -59,6 +60,7 @@ class FailbackChecker:
                 and not core_state.lease.is_expired
                 and core_state.dup_check is None
                 and not core_state.in_standby()
+                and unmet(core_state, service, node) is None
                 and not obstacle(core_state.config.services[service], instance)
                 and (target_order is None or target_order.state is TargetState.ON)
             )

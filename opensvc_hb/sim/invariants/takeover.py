@@ -98,8 +98,9 @@ class TakeoverChecker:
 
 
 def _may_run_anything(peer: Peer) -> bool:
-    """Tell whether a peer is alive and has been unreadable all along, so that its services are unknown."""
-    return peer.liveness is Liveness.NOT_UNDERSTOOD and peer.services is None
+    """Tell whether a peer's services are unknown, and it is unreadable or not known to be off."""
+    is_unfenced = peer.fence is not None and peer.fence.refusals > 0 and not peer.confirmed_dead
+    return peer.services is None and (peer.liveness is Liveness.NOT_UNDERSTOOD or is_unfenced)
 
 
 def _may_be_sending(peer: Peer, now: float, timeout_s: float) -> bool:

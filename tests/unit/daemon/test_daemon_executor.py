@@ -293,3 +293,14 @@ def test_journal_request_is_answered_after_pending_entries_are_written():
         performer.run_deferred()
     assert [call[0] for call in rest.calls if call[0] != "stamp"] == ["put", "when_written"]
     assert rest.calls[-1] == ("when_written", "answer")
+
+
+def test_state_of_the_former_boot_is_in_the_store_until_a_write_ends():
+    """The daemon records its boot only after that."""
+    store, _, performer = make()
+    store.late = True
+    performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(BEAT, with_table=False)])
+    assert not performer.has_stored
+    store.end()
+    performer.perform([])
+    assert performer.has_stored
