@@ -1,5 +1,6 @@
 """On simulated clusters, the verdict says what a power cut then shows, on each node and in each output."""
 
+from argparse import Namespace
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -8,6 +9,7 @@ from links_builders import make_beat
 from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.check.command import fails_check
+from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.monitoring import _health_of
 from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
@@ -19,6 +21,7 @@ from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Finding, decode_report
+from opensvc_hb.node.paths import Root
 from opensvc_hb.sim.invariants import verdict as invariant
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
@@ -28,8 +31,8 @@ from opensvc_hb.sim.trial import Trial
 class Cluster:
     """The services app and db run on deb1."""
 
-    def __init__(self, nodes=2, parent_on="", **settings):
-        spec = Spec(1, nodes, "net:2,dio:2", services="app,db", rates=",".join(["1.0"] * nodes), **settings)
+    def __init__(self, nodes=2, parent_on="", services="app,db", **settings):
+        spec = Spec(1, nodes, "net:2,dio:2", services=services, rates=",".join(["1.0"] * nodes), **settings)
         self.nodes = spec.node_names
         self.world, network = spec.world()
         self.trial = Trial(spec, self.world, network, Checker(self.world, forbid_double_run=True))
@@ -262,3 +265,33 @@ def test_freeze_by_an_installed_agent_names_its_thaw():
     cluster.world.freeze_in_agent("deb2", "app", is_frozen=True)
     cluster.do()
     assert [finding["command"] for finding in cluster.status()["findings"]] == ["svcmgr -s app thaw"]
+
+
+def test_follower_of_two_services_that_avoid_each_other_is_not_protected():
+    """The takeover of db drives cache away, so app finds no node that has both."""
+    relations = "cache/hard_anti_affinity/db,app/hard_affinity/cache,app/hard_affinity/db"
+    cluster = Cluster(3, services="app,db,cache", relations=relations)
+    cluster.do("on cache on deb2")
+    cluster.do("start app on deb1 force")
+    assert [cluster.world.nodes_running(name) for name in ("app", "db", "cache")] == [
+        ["deb1"],
+        ["deb1"],
+        ["deb2"],
+    ]
+    answer = forecast_takeovers(cluster.world.hosts["deb2"].core, cluster.world.local_time("deb2"), {})["app"]
+    assert answer.cause == "it follows cache, which must leave when db starts there"
+
+
+@pytest.mark.parametrize(("name", "warns"), [("app", True), ("db", False)])
+def test_switch_warns_of_a_known_difference_of_its_service(monkeypatch, capsys, tmp_path, name, warns):
+    """The service would silently run with other settings."""
+    cluster = Cluster()
+    evidence = evidence_of(cluster.world, "deb1")
+    svcname = cluster.inputs("deb1").state.config.services["app"].svcname
+    difference = Finding("node-unlike", Severity.UNKNOWN, "app.conf differs", subject="deb2", node="deb2")
+    evidence = replace(evidence, compared={**evidence.compared, ("deb2", svcname): [difference]})
+    answer = {"status": cluster.status("deb1", evidence), "instances": {name: {"state": "STOPPED"}}}
+    monkeypatch.setattr(orders, "query_daemon", lambda _root, _request: answer)
+    monkeypatch.chdir(tmp_path)
+    orders.require_safe_stop(Namespace(command="switch", force=False), Root(tmp_path), [name])
+    assert ("app.conf differs" in capsys.readouterr().err) is warns

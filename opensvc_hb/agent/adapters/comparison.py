@@ -291,6 +291,8 @@ def _difference_text(theirs: DescribedFact, own_value: str, owner: str) -> str:
         fix = KINDS[theirs.kind].fix.format(name=theirs.name, value=theirs.value, owner=owner)
     here = _shown(own_value)
     there = _shown(theirs.value)
+    if theirs.kind == "file" and own_value and theirs.value:  # the running node's copy may be the wrong one
+        fix = "compare both copies, and put the right one on both nodes"
     difference = "differs" if here == there else f"is {here} ({owner}: {there})"
     return f"{theirs.kind} {theirs.name} {difference}: {theirs.fix or fix}"
 

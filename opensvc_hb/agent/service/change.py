@@ -39,7 +39,7 @@ class RefusedTextError(HbError):
 
     def __init__(self, path: Path, errors: Sequence[ConfigurationError]) -> None:
         self.errors = tuple(errors)
-        outcome_text = "left as it is: the lines above are of what it would say"
+        outcome_text = "left as it is: the change would cause the errors above"
         super().__init__(f"{ConfigurationErrors(errors)}\n{path}: {outcome_text}")
 
 

@@ -101,7 +101,8 @@ def test_config_files_differing_between_nodes_give_warning_with_config_hint(node
     further = nodes.write("conf/c.conf")
     ((kind, text),) = nodes.compare().items()
     assert kind == "warnings"
-    assert f"file {changed} differs: copy it from n1; file {gone} is missing (n1: present)" in text
+    assert f"file {changed} differs: compare both copies" in text
+    assert f"file {gone} is missing (n1: present): copy it from n1" in text
     assert f"file {further} is present (n1: missing): remove it" in text
     line = f"accept_differences = {changed} {gone} {further}"
     assert text.endswith(f"write  {line}  into [DEFAULT]")

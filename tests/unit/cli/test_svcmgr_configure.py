@@ -75,7 +75,7 @@ def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
     assert (code, said) == (
         1,
         "svc.env:7: fs#1.optional: 'perhaps' is not a boolean (1 yes true on, 0 no false off)\n"
-        "svc.env: left as it is: the lines above are of what it would say\n",
+        "svc.env: left as it is: the change would cause the errors above\n",
     )
     assert svcmgr("unset", "--param", "fs#1.file")[0] == 1
     assert svcmgr("set", "--param", "DEFAULT.autostart_node", "--value", "n1")[0] == 0

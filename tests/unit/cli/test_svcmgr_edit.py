@@ -94,7 +94,7 @@ def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site
     assert (code, said) == (
         1,
         "svc.env:4: DEFAULT.foo: unknown keyword\n"
-        "svc.env: left as it is: the lines above are of what it would say\n"
+        "svc.env: left as it is: the change would cause the errors above\n"
         f"your text is kept in {copy}\n",
     )
     assert copy.read_text() == f"{BASE}foo = bar\n"

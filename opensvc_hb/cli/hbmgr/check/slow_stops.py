@@ -11,7 +11,7 @@ import math
 from typing import Mapping, Sequence
 
 from opensvc_hb.core.model.config import Config
-from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, STOP_SHARE
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import HbError
@@ -20,7 +20,7 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
-_TIME_SHARE = ABORT_SHARE - STOP_SHARE  # the fraction of the timeout left for a stop after the lease expires
+_TIME_SHARE = KILL_SHARE - END_SHARE  # the fraction of the timeout left for a stop after the lease expires
 
 
 def slow_stops(root: Root, config: Config, holdings: Mapping[str, Sequence[Holding]]) -> list[str]:

@@ -6,7 +6,7 @@ import argparse
 import contextlib
 import os
 import sys
-from typing import ContextManager, Optional
+from typing import Container, ContextManager, Optional
 
 from opensvc_hb.cli.hbmgr.asking import (
     DaemonRefused,
@@ -16,7 +16,9 @@ from opensvc_hb.cli.hbmgr.asking import (
     require_current_daemon,
 )
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 
 def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
@@ -26,18 +28,26 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
     if options.force:
         return []
     is_planned_move = options.command in ("switch", "giveback", "standby")
-    if is_planned_move:
-        status = query_daemon(node_root, {"request": "status"}).get("status")
-        if status:
-            require_current_daemon(node_root, status)
+    status = query_daemon(node_root, {"request": "status"}).get("status") if is_planned_move else None
+    if status:
+        require_current_daemon(node_root, status)
     answer = query_daemon(node_root, {"request": "instances", "services": names})
     if answer.get("code") == ExitCode.TIMED_OUT:  # the daemon is starting, and would queue an unchecked order
         raise DaemonRefused({**answer, "error": f"nothing was stopped: {answer['error']}; try again"})
+    if status:
+        _warn_of_differences(status, answer.get("instances", {}))
     svcnames = []
     for instance in answer.get("instances", {}).values():
         if instance["state"] in ("STARTED", "FROZEN_START"):
             svcnames.append(instance["service"])
     return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
+
+
+def _warn_of_differences(status: NodeStatus, names: Container[str]) -> None:
+    """Print the known differences between the nodes: after a move, a service runs with the other settings."""
+    findings = [finding for finding in findings_of(status) if finding["service"] in names]
+    for line in finding_lines(status, [finding for finding in findings if finding["id"] == "node-unlike"]):
+        print(f"warning: {line}", file=sys.stderr)
 
 
 def order_progress(

@@ -19,10 +19,10 @@ MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
 @pytest.mark.parametrize(
     ("held", "took_s", "timeout_s"),
     [
-        pytest.param((LAUNCHER,), (8.1, 2.0), 37, id="slow, and nobody sees what runs"),
-        pytest.param((LAUNCHER,), (2.1,), None, id="quick enough for a timeout of 10 s"),
+        pytest.param((LAUNCHER,), (8.1, 2.0), 54, id="slow, and nobody sees what runs"),
+        pytest.param((LAUNCHER,), (1.4,), None, id="quick enough for a timeout of 10 s"),
         pytest.param((LAUNCHER,), (), None, id="never stopped here"),
-        pytest.param((MOUNT, Holding(HoldingKind.UNSEEN, "su")), (8.1,), 37, id="untracked work"),
+        pytest.param((MOUNT, Holding(HoldingKind.UNSEEN, "su")), (8.1,), 54, id="untracked work"),
         pytest.param((MOUNT,), (8.1,), None, id="all that it holds is seen"),
     ],
 )
@@ -40,5 +40,5 @@ def test_check_warns_if_service_stop_takes_too_long_for_heartbeat_timeout(tmp_pa
     assert len(notes) == (timeout_s is not None)
     for note in notes:
         assert "its longest stop took 8.1 s" in note
-        assert "a stop must succeed within 2.2 s" in note
+        assert "a stop must succeed within 1.5 s" in note
         assert f"A timeout of {timeout_s} s would be enough" in note
