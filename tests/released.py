@@ -58,10 +58,12 @@ def install(source: Path, target: Path) -> Path:
         `target`, which belongs into PYTHONPATH.
     """
     coming, going = target.with_suffix(".coming"), target.with_suffix(".going")
-    shutil.copytree(source / "opensvc_hb", coming / "opensvc_hb")
+    # Other tests may import from the source meanwhile. Python writes NAME.pyc.NUMBER first, and renames it.
+    unfinished = shutil.ignore_patterns("*.pyc.*")
+    shutil.copytree(source / "opensvc_hb", coming / "opensvc_hb", ignore=unfinished)
     for name, inside in INSIDE_THE_PACKAGE.items():
         if not (coming / "opensvc_hb" / inside).exists():
-            shutil.copytree(source / name, coming / "opensvc_hb" / inside)
+            shutil.copytree(source / name, coming / "opensvc_hb" / inside, ignore=unfinished)
     if target.exists():
         target.rename(going)
     coming.rename(target)
