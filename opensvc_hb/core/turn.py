@@ -150,8 +150,10 @@ class Turn:
 
     def update(self, **changes: object) -> None:
         """Change fields of the node's state; the state is copied only if a value differs."""
-        if any(getattr(self.state, name) is not value for name, value in changes.items()):
-            self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # names are checked there
+        for name, value in changes.items():
+            if getattr(self.state, name) is not value:
+                self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # it checks the names
+                return
 
     def mark_all_dirty(self) -> None:
         """Re-evaluate every instance before the turn ends."""

@@ -64,6 +64,8 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
 
 def process_orders(turn: Turn) -> None:
     """Give the operators' orders, advance this node's own standby, and answer the operators."""
+    if not turn.state.standby and not turn.state.standby_commands:
+        return
     _await_checks(turn)
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
         return  # an unheard peer may know a newer order, or be able to take a service

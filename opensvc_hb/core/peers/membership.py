@@ -313,7 +313,8 @@ def update_liveness(turn: Turn, node: str) -> None:
     peer = openha_peer.fall_back_to_openha(turn, _expire_links(turn, turn.peers[node]))
     peer, liveness = _judge_liveness(turn, peer)
     previous = peer.liveness
-    peer = replace(peer, liveness=liveness)
+    if previous is not liveness:
+        peer = replace(peer, liveness=liveness)
     turn.put_peer(poison_pill.on_peer_timeout(turn, peer) if liveness in OVERDUE else peer)
     if previous is liveness:
         return
@@ -330,16 +331,15 @@ def update_liveness(turn: Turn, node: str) -> None:
 
 
 def _expire_links(turn: Turn, peer: Peer) -> Peer:
-    links = dict(peer.links)
     for link_id, link in peer.links.items():
         is_timed_out = link.heard_at is None or turn.now >= link.heard_at + link.timeout_s
         if link.up and is_timed_out:
-            links[link_id] = replace(link, up=False)
+            peer = replace(peer, links={**peer.links, link_id: replace(link, up=False)})
             silent_s = None if link.heard_at is None else round(turn.now - link.heard_at, 3)
             journal_facts = Facts(peer.node, link_id, after="DOWN", seconds=silent_s)
             reason = f"last beat {age_text(link.heard_at, turn.now)} ago"
             turn.journal("", "link", f"{link_id} from {peer.node} is DOWN", reason, facts=journal_facts)
-    return replace(peer, links=links)
+    return peer
 
 
 def _judge_liveness(turn: Turn, peer: Peer) -> tuple[Peer, Liveness]:

@@ -135,11 +135,9 @@ def record_sent(sent_beats: tuple[Sent, ...], beat_seq: int, at: float, longest_
 def sent_at(state: NodeState, sequence: int) -> Optional[float]:
     """Return when our beat of this sequence was made, or a little earlier; None if forgotten."""
     # A peer may acknowledge a heartbeat of our previous daemon; the result is then None too.
-    at = None
     if sequence > state.sequence:
         return None
-    for sent in state.sent_beats:
-        if sent.sequence > sequence:
-            break
-        at = sent.at
-    return at
+    for sent in reversed(state.sent_beats):
+        if sent.sequence <= sequence:
+            return sent.at
+    return None

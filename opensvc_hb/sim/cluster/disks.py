@@ -15,13 +15,14 @@ threads see that as a failure, and open the new disk.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Callable, Generator, Iterator, Optional
 
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.sim.cluster.seeded_random import SeededRandom
 from opensvc_hb.sim.cluster.timeline import Timeline
 

@@ -8,9 +8,9 @@ Every turn gets the time of its node's own clock.
 from __future__ import annotations
 
 import struct
-from dataclasses import replace
 
 from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.peers.start_permit import renew_permit
 from opensvc_hb.core.step import steps
 from opensvc_hb.sim.cluster.executor import SimExecutor

@@ -5,12 +5,11 @@ Losses and delays on the way are simulated by `network`.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from opensvc_hb.core.model.config import Link, LinkType
 from opensvc_hb.core.model.events import BeatReceived, BeatRefused, DuplicateNodeDetected, OwnLinkListening
 from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
 from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.sim.cluster.disk_threads import watch_own_slot
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState

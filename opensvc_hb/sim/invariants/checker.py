@@ -270,7 +270,8 @@ class Checker:
         """Check that a node keeps its standby order, and that its services leave."""
         order = order_for(core_state.standby, node)
         stored_order = order_for(self.world.hosts[node].stored.standby, node)
-        self.must(order >= stored_order, f"{node} has lost {stored_order}", "standby forgotten")
+        if order < stored_order:
+            self.must(False, f"{node} has lost {stored_order}", "standby forgotten")
         peers_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core_state.peers.values())
         if order.is_entering and peers_known:
             for name, instance in core_state.instances.items():

@@ -5,11 +5,11 @@ Called by `checker`.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Callable
 
 from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
 from opensvc_hb.core.model.messages import Beat, Entry
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, State
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.turn import FOLLOWER_FACTOR
@@ -69,10 +69,11 @@ class BeatChecker:
                 and stored_instance is not None
                 and stored_instance.state_sequence >= entry.state_sequence
             )
-            error_text = f"{node} announces {sent_state} and has stored {stored_instance}"
-            self._require(is_state_stored or was_announced_before, error_text, "stored is not announced")
             if is_state_stored:
                 self._last_announced[node, entry.service] = sent_state
+            else:
+                error_text = f"{node} announces {sent_state} and has stored {stored_instance}"
+                self._require(was_announced_before, error_text, "stored is not announced")
             self._check_target(node, entry)
             if entry.state in PERMISSIVE and self._forbid_double_run:
                 error_text = f"{node} announces {entry.service} {entry.state.name} while it is up there"

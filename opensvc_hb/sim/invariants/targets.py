@@ -26,8 +26,8 @@ def check_targets(node: str, core_state: NodeState, require: Callable[[bool, str
         if target is None or instance.target is None:
             require(target is None, f"{node} has not taken in: {name} {target}", "wish not known")
             continue
-        is_same_target = target.sort_key == instance.target.sort_key
-        require(is_same_target, f"{node} has {instance.target} for {name}, not {target}", "wish not known")
+        if target.sort_key != instance.target.sort_key:
+            require(False, f"{node} has {instance.target} for {name}, not {target}", "wish not known")
         if core_state.phase is Phase.RUNNING and instance.verified and instance.action is None:
             error_text = f"{name} is to be {target.text}, and is {instance.state.name} on {node}"
             require(not _disobeys_target(core_state, instance, target.state), error_text, "wish not obeyed")
