@@ -3,18 +3,20 @@
     python tell_promises.py TREE        with the tree's package in PYTHONPATH
 
 For the release's tree that is `promises.txt`; of today's, a line that is gone is a broken promise. So it goes
-through the doors that users have, the console scripts and two modules, and knows no other name of ours.
+through the doors that users have, the console scripts and two modules, and calls nothing else of ours.
 """
 
 from __future__ import annotations
 
 import configparser
+import contextlib
 import enum
 import functools
 import importlib
 import inspect
 import json
 import os
+import pkgutil
 import re
 import sys
 import tempfile
@@ -40,6 +42,7 @@ def main() -> None:
     """Print every promise once, sorted."""
     tree = Path(sys.argv[1])
     scripts = console_scripts(tree / "setup.cfg")
+    import_commands()
     found = [*commands(scripts), *exit_codes()]
     found += [*keywords(scripts["svcmgr"]), *policies(tree / "conf.d/hb.conf"), *values(scripts["hbmgr"])]
     found += members(CLIENT, public_names(importlib.import_module(CLIENT)))
@@ -63,6 +66,14 @@ def console_scripts(setup: Path) -> dict[str, Callable[[], object]]:
     return scripts
 
 
+def import_commands() -> None:
+    """Import the modules of the commands once; otherwise the process of each help text would."""
+    package = importlib.import_module("opensvc_hb.cli")
+    for module in pkgutil.walk_packages(package.__path__, "opensvc_hb.cli."):
+        if not module.name.endswith("__main__"):
+            importlib.import_module(module.name)
+
+
 def output_of(command: Callable[[], object], name: str, *words: str) -> str:
     """Return what a command prints. It may end its process in any way, so it has one of its own."""
     heard, told = os.pipe()
@@ -73,7 +84,9 @@ def output_of(command: Callable[[], object], name: str, *words: str) -> str:
         os.dup2(told, 2)
         os.close(heard)
         sys.argv = [name, *words]
-        command()
+        with contextlib.suppress(SystemExit):  # Python's orderly exit would take longer than the command
+            command()
+        sys.stdout.flush()
         os._exit(0)
     os.close(told)
     with open(heard, encoding="utf-8") as output:
