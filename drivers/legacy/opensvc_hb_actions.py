@@ -46,6 +46,8 @@ def meaning_of(action, options):
     # With --dry-run the agents skip only the actions on resources: they still delete a file or kill a group.
     if options.get("dry_run") and (meaning == ORDER or action in GROUP_ACTIONS.split() + ["provision"]):
         return AGENT, ""
+    if options.get("dry_run") and meaning == WHEN_OFF:
+        return REFUSED, "the agent may act in spite of --dry-run: to go on, type the command without it"
     if meaning == ORDER and options.get("disable_rollback"):
         return REFUSED, "to keep a failed start as it is, type hbmgr hold {0}, and use --rid"
     advice = _find(INSTEAD, action)

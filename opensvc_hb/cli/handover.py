@@ -18,7 +18,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support import daemon_link, frozen, remote
 from opensvc_hb.agent.support.progress import Progress
-from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.before_stop import StopRefused, check_stop
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking.started_flag import is_started
 
@@ -91,6 +91,8 @@ class Handover:
         if self.options.dry_run:
             log.info(f"ask the heartbeat: hbmgr {verb} {svcname}")
             return int(ExitCode.DONE)
+        if verb in ("switch", "giveback") and not self.options.force:
+            self._require_current_daemon()
         order = {"request": "command", "verb": verb, "services": [svcname], "force": self.options.force}
         from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
@@ -102,6 +104,14 @@ class Handover:
             return int(ExitCode.FAILED)
         log.info(reply_text)
         return int(ExitCode.DONE)
+
+    def _require_current_daemon(self) -> None:
+        from opensvc_hb.cli.hbmgr.asking import stale_daemon_text
+
+        status = self._request({"request": "status"}).get("status")
+        stale_text = stale_daemon_text(self.loader.root, status) if status else ""
+        if stale_text:
+            raise StopRefused(f"nothing was stopped: {stale_text}")
 
     def _request(self, message: Mapping[str, Any]) -> Mapping[str, Any]:
         if self.loader.send is not None:

@@ -94,18 +94,19 @@ class InternalSync(RsyncCopy):
         return "" if "none" in self._file_states().values() else super().held_back()
 
     def _file_states(self) -> Mapping[str, object]:
-        """Return the state of the service's file on each node, as the daemon knows it."""
+        """Return the state of the service's file on each node; {} if that is not all that this copy sends."""
+        prefix = f"{self.context.etc}/{self.context.svcname}"
+        if any(os.path.lexists(f"{prefix}{suffix}") for suffix in DIR_EXTS) or self._driver_files():
+            return {}
         file_states = self._daemon_instance().get("copies")
         return file_states if isinstance(file_states, dict) else {}
 
     def _daemon_instance(self) -> Mapping[str, object]:
-        """Return the daemon's record of the service; {} if its file is not all that this copy sends."""
-        name = self.context.svcname
-        is_single_file = not any(os.path.lexists(f"{self.context.etc}/{name}{suffix}") for suffix in DIR_EXTS)
+        """Return the daemon's record of the service; {} if the daemon compares no file of this copy."""
         has_heartbeat = any(resource.group == "hb" for resource in self.context.service_resources())
-        if self.rid != "sync#i0" or not has_heartbeat or not is_single_file or self._driver_files():
+        if self.rid != "sync#i0" or not has_heartbeat:
             return {}
-        return self.context.ask_daemon({"request": "instance", "service": name})
+        return self.context.ask_daemon({"request": "instance", "service": self.context.svcname})
 
     def send(self, peer: Peer) -> str:
         """Copy the files to a peer; return a message on those that were replaced there."""

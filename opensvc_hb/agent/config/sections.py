@@ -199,7 +199,8 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     _seconds_keyword("start_timeout", "Seconds after which a start is killed."),
     _seconds_keyword(
         "stop_timeout",
-        "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end.",
+        "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end. "
+        "A container of the type docker has 10 s, or the --stop-timeout of its run_args.",
     ),
     scoped(
         "monitor_action",
@@ -283,7 +284,7 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
         "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/restarts.md."
     ),
     _nodes_key("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
-    scoped("restart", "Restarts before the monitor action.", integer, default=0),
+    scoped("restart", "Restarts of a monitored resource before the monitor action.", integer, default=0),
     scoped(
         "ready_timeout",
         "Seconds after the end of a start in which the resource must be up; otherwise the start has failed.",
@@ -294,7 +295,14 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     _nodes_key(
         "always_on", "Nodes, `nodes` or `drpnodes` where it stays up without the service (standby resource)."
     ),
-    scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS, names=Names.NOTHING),
+    scoped(
+        "tags",
+        "Words for the option --tags. With the word noaction, no action starts or stops the resource.",
+        words,
+        default=(),
+        kind=Kind.WORDS,
+        names=Names.NOTHING,
+    ),
     scoped(
         "subset", "Name of its subset within the family.", default="", kind=Kind.WORD, names=Names.NOTHING
     ),
@@ -348,7 +356,8 @@ CHECK_KEYWORDS: tuple[Keyword, ...] = (
     ),
     _seconds_keyword("timeout", "Seconds for one call, at most 20; a slower call has failed.", default=3.0),
     _bool_keyword("optional", "A failure is only an alarm."),
-    *(keyword for keyword in RESOURCE_KEYWORDS if keyword.name in ("disable", "disable_on", "comment")),
+    *(keyword for keyword in RESOURCE_KEYWORDS if keyword.name in ("disable", "disable_on")),
+    *(keyword for keyword in DEFAULT_KEYWORDS if keyword.name == "comment"),
 )
 
 # The sections that may hold options for the sync resources that every service has implicitly.

@@ -131,6 +131,7 @@ class _SyncRun:
     progress: Progress
     failed: bool = False
     _was_refused: bool = False
+    _is_down: bool = False  # the service is not up on this node, not even in part
 
     def run(self, action: str) -> int:
         target_kinds = TARGETS_OF_ACTION[action]
@@ -147,6 +148,8 @@ class _SyncRun:
             if has_targets and self._may_send(member):
                 due.append(member)
         if self._was_refused and not due and not self.quiet:
+            if self._is_down:
+                self.log.info("nothing was sent: type this command on the node that runs the service")
             return 1
         for target_kind in target_kinds:
             self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])
@@ -155,6 +158,7 @@ class _SyncRun:
     def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
         resource = _as_sync(member)
+        self._is_down = resource.rest not in (Status.UP, Status.WARN)
         skip_reasons: list[str] = []
         if not self.options.force:
             not_due_text = resource.held_back()

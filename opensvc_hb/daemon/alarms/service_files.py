@@ -171,7 +171,8 @@ def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file
     if prefers_ours:
         condition = "if the one here is right:"
         send = _copy_command(instance, service, node, file)
-        command = f"{send} && ssh {node} {sync}" if runs_on_peer else send
+        # With a terminal, the sync can ask before it restarts a changed resource; without one, it refuses.
+        command = f"{send} && ssh -t {node} {sync}" if runs_on_peer else send
     elif runs_on_peer:
         condition = "if that is right, there:"
         command = sync

@@ -141,6 +141,9 @@ class Observer:
         if not any(map(is_alarm, findings_of(status))):
             alarms += [finding for finding in findings_of(status) if finding["id"] == "not-protected"]
         for event in self._alarm_changes.update(alarms, boottime(), format_wall_time()):
+            service = status["services"].get(event["service"])
+            if service is not None:  # an alarm has only the service's name in the heartbeat
+                event["svcname"] = service["service"]
             self.gather(event)
             self.notifications.put(event)
         try:

@@ -37,6 +37,12 @@ SETTLE_S = 0.1
 _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
 QUERIES_S = 15.0  # enough time for four state queries and the pauses between them
 
+# The results of a failed unit whose names do not explain them.
+_MEANING_OF_RESULT = {
+    "protocol": "its program wrote no PID file, or ended before it was ready",
+    "resources": "systemd could not prepare its program",
+}
+
 _UNSUPPORTED_SUFFIXES = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
 # When a start was last tried, and when one last began.
 _START_TIMESTAMPS = ("ConditionTimestampMonotonic", "InactiveExitTimestampMonotonic")
@@ -221,12 +227,18 @@ class Unit(external_manager.ExternallyManaged):
         except HbError:
             return _output(start_result)
         unit_result = properties.get("Result", "")
-        exit_status = properties.get("ExecMainStatus", "0")
-        reason = f"{unit_result}, exit status {exit_status}" if unit_result == "exit-code" else unit_result
-        log_tail = " ".join(journal_result.stdout.split())[:160]
         if unit_result in ("", "success"):
             return _output(start_result)
-        return f"{reason}{f', and said last: {log_tail}' if log_tail else ''}; see: journalctl -u {self.name}"
+        reason = f"it failed with the result '{unit_result}'"
+        if unit_result in _MEANING_OF_RESULT:
+            reason += f" ({_MEANING_OF_RESULT[unit_result]})"
+        exit_status = properties.get("ExecMainStatus", "0")
+        if unit_result == "exit-code" and exit_status != "0":  # 0: not the main program, but another failed
+            reason += f" (exit status {exit_status})"
+        log_tail = " ".join(journal_result.stdout.split())[:160]
+        if log_tail:
+            reason += f"; its last log line: {log_tail}"
+        return f"{reason}; see: journalctl -u {self.name}"
 
 
 def show_argv(name: str) -> Sequence[str]:

@@ -56,7 +56,9 @@ def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     refused = n1.svcmgr("-s", "web", "syncnodes", "--force")
     assert refused.status == 1
     assert said(refused) == [
-        f"INFO WEB.SYNC#{number} won't sync this resource for a service not up" for number in ("1", "I0")
+        "INFO WEB.SYNC#1 won't sync this resource for a service not up",
+        "INFO WEB.SYNC#I0 won't sync this resource for a service not up",
+        "INFO WEB nothing was sent: type this command on the node that runs the service",
     ]
     n1.svcmgr("-s", "web", "start").check()
     n1.run(["mkdir", "/srv/web/data"]).check()

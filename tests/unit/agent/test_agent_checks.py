@@ -99,6 +99,7 @@ def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
         ("[check#a]\ncheck = a\ntimeout = 21\n", "at most 20"),
         ("failback = yes\n", "hb#0.failback"),
         ("failback = no\n", ""),
+        ("[check#a]\ncheck = a\ncomment = the gateway\n", ""),
     ],
 )
 def test_each_invalid_health_check_setting_gives_one_error(site, text, error):

@@ -250,9 +250,12 @@ def test_sync_status_is_up_when_peer_has_identical_service_file(site, word, more
     assert sync(site)[0] == expected
 
 
-def test_scheduled_sync_does_not_overwrite_newer_file(site):
+@pytest.mark.parametrize("has_launchers", [False, True])
+def test_scheduled_sync_does_not_overwrite_newer_file(site, has_launchers):
     """The service has moved to the node with the older one, and comes back to what was changed."""
     site.service("svc", BASE + FS + HEARTBEAT)
+    if has_launchers:
+        (site.root.etc / "svc.d").mkdir()
     site.ask = lambda _request: {"ok": True, "copies": {"n2": "other"}, "newer_copies": ["n2"]}
     copy = site.loader.service("svc").of_group("sync")[0].resource
     assert copy.held_back() == "skip sync: n2 has a newer file of this service (see hbmgr status)"

@@ -28,6 +28,10 @@ FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 NEW = "[fs#4]\ntype = fake\nfile = FILE:d\n"
 KEPT = "var/lib/opensvc/replaced/svc.sync.1"
 POSTSYNC = "INFO SVC exec 'svcmgr -s svc --waitlock 3600 postsync' on node n2"
+NOT_UP = [
+    "INFO SVC.SYNC#I0 won't sync this resource for a service not up",
+    "INFO SVC nothing was sent: type this command on the node that runs the service",
+]
 
 SSH = """#!/bin/sh
 # ssh [-o OPTION]... [--] NODE COMMAND...: runs it here, as that node; a node without a root is away
@@ -148,7 +152,7 @@ def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair
 def test_sync_copies_files_only_from_node_that_runs_the_service(pair):
     """Not from the passive side, nor in warn; nothing is asked of the other node, --force or not."""
     (pair.n1.top / "up").unlink()
-    assert pair.sync() == (1, ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"])
+    assert pair.sync() == (1, NOT_UP)
     pair.n1.service("svc", BASE + FS + "[fs#2]\ntype = fake\nfile = FILE:a\n")
     (pair.n1.top / "up").touch()
     assert pair.sync() == (
@@ -212,7 +216,7 @@ def test_changed_file_is_not_synced_if_its_new_resource_fails_to_start(pair):
     assert lines[-1] == "ERROR SVC 'start' of fs#4 failed: the file is not sent before that is fixed"
     assert pair.call("-s", "svc", "stop").returncode == 0
     pair.n1.service("svc", BASE + FS + NEW)
-    assert pair.sync() == (1, ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"])
+    assert pair.sync() == (1, NOT_UP)
     assert not (pair.n1.top / "d").exists()
 
 
@@ -498,11 +502,11 @@ def test_stale_pid_in_sync_lock_file_does_not_get_unrelated_process_killed(pair)
 def test_app_only_service_is_synced_only_from_node_where_it_was_started(pair):
     """Nothing but its launchers, which tell nothing: what its last start made of it counts."""
     pair.n1.service("svc", BASE + "[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\n")
-    assert pair.sync()[1] == ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"]
+    assert pair.sync()[1] == NOT_UP
     assert pair.call("-s", "svc", "start").returncode == 0
     assert pair.sync() == (0, [POSTSYNC])
     assert pair.call("-s", "svc", "stop").returncode == 0
-    assert pair.sync()[1] == ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"]
+    assert pair.sync()[1] == NOT_UP
 
 
 # -- mass commands ------------------------------------------------------------------------

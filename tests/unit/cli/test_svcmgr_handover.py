@@ -105,7 +105,8 @@ def test_switch_of_cluster_managed_service_goes_through_daemon(site, cluster):
     asked = []
 
     def ask(request):
-        asked.append(request)
+        if request["request"] != "status":
+            asked.append(request)
         return {"ok": True, "text": "svc: switched"}
 
     site.service("svc", BASE + FS + HEARTBEAT)
@@ -167,3 +168,14 @@ def test_dry_run_prints_plan_of_switch(site):
     assert command(site, dry_run=True).switch("ha") == 0
     assert site.log == ["INFO HA ask the heartbeat: hbmgr switch ha"]
     assert (site.journal, site.commands) == ([], [])
+
+
+def test_planned_move_is_refused_while_the_daemon_is_older_than_the_installed_program(site):
+    """The stops of that daemon may fail, because its files were replaced."""
+    site.service("svc", BASE + FS + HEARTBEAT)
+    site.ask = lambda _request: {"ok": True, "text": "svc: switched", "status": {"version": "0.3.0"}}
+    with pytest.raises(HbError, match=r"nothing was stopped: .* the daemon runs 0\.3\.0"):
+        command(site).switch("svc")
+    with pytest.raises(HbError, match="nothing was stopped"):
+        command(site).order("svc", "giveback")
+    assert command(site, force=True).switch("svc") == 0

@@ -573,3 +573,27 @@ def test_symlink_named_after_unit_acts_as_its_start_script(tmp_path):
     assert note.read_text() == "web\n"
     assert [call(verb) for verb in ("stop", "status", "dance")] == [0, 1, 2]
     assert not note.exists()
+
+
+@pytest.mark.parametrize(
+    ("result", "exit_status", "explanation"),
+    [
+        ("protocol", 0, " (its program wrote no PID file, or ended before it was ready)"),
+        ("exit-code", 3, " (exit status 3)"),
+        ("exit-code", 0, ""),
+    ],
+)
+def test_failed_start_explains_the_result_of_systemd(result, exit_status, explanation):
+    """If ExecStartPre= fails, the main program's exit status is 0 and says nothing."""
+
+    def run(argv, _limit_s):
+        properties = f"LoadState=loaded\nActiveState=failed\nResult={result}\nExecMainStatus={exit_status}\n"
+        output = "no such port\n" if argv[0] == "journalctl" else properties
+        return SimpleNamespace(status=1 if "start" in argv else 0, stdout=output, stderr="")
+
+    with pytest.raises(ManagerError) as failure:
+        Unit("db.service", run).order_start(LIMIT_S)
+    assert str(failure.value) == (
+        f"systemctl start db.service: it failed with the result '{result}'{explanation}; "
+        "its last log line: no such port; see: journalctl -u db.service"
+    )

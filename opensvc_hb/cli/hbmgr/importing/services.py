@@ -143,7 +143,8 @@ def _own_state(import_draft: ImportDraft, line: ServiceLine) -> Optional[State]:
     elif state in (State.START_FAILED, State.STOP_FAILED):
         message = (
             f"{line.name} is {state.name}: something of it may run, so it is counted as running and nobody "
-            f"takes it over; once you have looked: hbmgr freeze-stop {line.name}"
+            f"takes it over; once you have looked: hbmgr unfreeze {line.name}; "
+            f"to stop it, then: hbmgr freeze-stop {line.name}"
         )
         import_draft.note(path, 0, message)
     return state

@@ -70,7 +70,7 @@ def _read_links(root: Root) -> tuple[Link, ...]:
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "--since", "WHEN", "from then on: 12h, 2026-06-01 (30d)", default="30d")
-    add_file(parser, "--journal", "another node's journal, if ssh gets none", action="append")
+    add_file(parser, "--journal", "another node's journal, if this node has no copy", action="append")
 
 
 COMMANDS = {"report": Command(show_report, _add_options)}

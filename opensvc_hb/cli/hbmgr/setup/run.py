@@ -342,7 +342,8 @@ class Setup:
         for node in nodes:
             reply = self._request(node, "check")()
             self._checks_passed = self._checks_passed and reply["is_right"]
-            self._report(f"{node}# hbmgr check\n{reply['text']}")
+            remark = "" if self._facts[node]["runs"] else "    # its daemon is started only after this check"
+            self._report(f"{node}# hbmgr check{remark}\n{reply['text']}")
 
     def _await_links(self, own_node: str, peer: str) -> bool:
         """Wait until the links of two nodes are up; report those that are not."""

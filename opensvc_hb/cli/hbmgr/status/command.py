@@ -17,8 +17,9 @@ from opensvc_hb.cli.hbmgr.asking import (
     service_names,
     stale_daemon_text,
 )
-from opensvc_hb.cli.hbmgr.text import use_colours
+from opensvc_hb.cli.hbmgr.text import use_colours, wrap_lines
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.findings import FAULTS, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
@@ -47,8 +48,20 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
         print(status_text(status, use_colours(), shows_all=options.all, upgrade_note=upgrade_note), end="")
     else:
         print(_service_page(status, root), end="")
+    if options.format != "json":
+        print(mount_notes(root, status), end="")
     has_fault = any(finding["severity"] in FAULTS for finding in findings_of(status))
     return ExitCode.FAILED if options.exit_code and has_fault else ExitCode.DONE
+
+
+def mount_notes(root: Root, status: NodeStatus) -> str:
+    """Return a note for each service whose disks `hbmgr mount` has given to a node."""
+    lines = []
+    for service in status["services"].values():
+        node = mount_flag.mounting_node(root, service["service"])
+        if node:
+            lines += ["", *wrap_lines("note  ", 6, mount_flag.mounted_text(service["service"], node))]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _query_status(root: Root, requested_names: Optional[Sequence[str]]) -> NodeStatus:

@@ -28,6 +28,7 @@ from opensvc_hb.errors import HbError
 CONTENT_POLICY = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'"
 CONNECTIONS_MAX = 32
 CONNECTION_S = 15.0
+ERROR_CACHE_S = 1.0  # after a repair the page must soon be back
 WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
 
 
@@ -118,11 +119,13 @@ class _CachedPage:
     def answer(self) -> Answer:
         with self._lock:
             if time.monotonic() >= self._expires_at:
+                cache_s = self._page.cache_s
                 try:
                     self._answer = Answer(HTTPStatus.OK, self._page.make(), self._page.media_type)
                 except (HbError, OSError) as error:
                     self._answer = Answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
-                self._expires_at = time.monotonic() + self._page.cache_s
+                    cache_s = min(cache_s, ERROR_CACHE_S)
+                self._expires_at = time.monotonic() + cache_s
             return self._answer
 
 

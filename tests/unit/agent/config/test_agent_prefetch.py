@@ -1,10 +1,12 @@
 """A start uses the service that was built in advance, unless anything that it was built from has changed."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 from agent_site import BASE, Site
 
+from opensvc_hb.agent.adapters import embedded
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.service import prefetch
 from opensvc_hb.agent.service.loader import Loader
@@ -86,3 +88,15 @@ def test_freezing_service_after_it_was_preloaded_still_blocks_start(site):
     (site.root.var / "FROZEN.svc").touch()
     assert agent.start("svc") == 1
     assert not (site.top / "first").exists()
+
+
+def test_only_first_planned_stop_of_a_worker_waits_for_the_next_node(site, monkeypatch):
+    """The next node reads all services at once, so a hundred moves need not wait a hundred times."""
+    waits_s = []
+    monkeypatch.setattr(embedded, "time", SimpleNamespace(sleep=waits_s.append))
+    agent = EmbeddedAgent(site.root, site.node, site.loader)
+    assert agent.stop("svc") == 0
+    assert waits_s == []
+    assert agent.stop("svc", gives_notice=True) == 0
+    assert agent.stop("svc", gives_notice=True) == 0
+    assert waits_s == [embedded.PREFETCH_WAIT_S]

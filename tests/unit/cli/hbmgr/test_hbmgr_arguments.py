@@ -12,10 +12,12 @@ from queue import SimpleQueue
 
 import pytest
 
+from opensvc_hb.cli.hbmgr.status.command import mount_notes
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount
 from opensvc_hb.node.paths import Root
 
 REPOSITORY = Path(__file__).resolve().parents[4]
@@ -228,3 +230,12 @@ def test_option_with_two_different_values_is_refused_in_one_line(root):
     result = hbmgr(root, "add", "files", "--disk", "/a", "--disk", "/b")
     assert result.returncode == 2
     assert result.stderr == "hbmgr add: --disk is given twice, as '/a' and as '/b': give one of them\n"
+
+
+def test_status_names_the_node_that_has_disks_for_maintenance(root):
+    """The daemon only knows that the service is off, and `hbmgr on` would be refused."""
+    status = {"services": {"www": {"service": "web"}, "db": {"service": "db"}}}
+    assert mount_notes(root, status) == ""
+    freeze_for_mount(root, "web", "n2")
+    note = "note n2 has the disks of web for maintenance: first type hbmgr unmount web"
+    assert mount_notes(root, status).split() == note.split()

@@ -9,6 +9,7 @@ import threading
 
 import pytest
 from certificates import Authority
+from waiting import wait_for
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
@@ -194,3 +195,12 @@ def test_password_file_with_byte_order_mark_is_read_or_refused_with_remedy(tmp_p
         path.write_bytes(data)
         with pytest.raises(ConfigurationError, match=why):
             _read_password(path)
+
+
+def test_error_is_not_kept_as_long_as_a_page(serve, tmp_path):
+    """The report is back soon after the daemon."""
+    report = tmp_path / "report"
+    ask = serve(report=report.read_text)
+    assert ask("/report")[0] == 503
+    report.write_text("a month")
+    wait_for(lambda: ask("/report")[0] == 200, "the report is back")

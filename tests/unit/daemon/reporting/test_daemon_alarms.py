@@ -134,7 +134,7 @@ def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_n
         (State.STOPPED, State.STARTED, False, "where it runs, has a newer", "right, there: SYNC"),
         (
             *(State.STOPPED, State.STARTED, True, "where it runs, has an older"),
-            "right: scp -p FILE THERE:/etc/opensvc/ && ssh THERE SYNC",
+            "right: scp -p FILE THERE:/etc/opensvc/ && ssh -t THERE SYNC",
         ),
         (State.STOPPED, State.STOPPED, False, "has a newer", "right: scp -p THERE:FILE /etc/opensvc/"),
     ],

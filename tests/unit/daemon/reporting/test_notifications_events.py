@@ -368,3 +368,17 @@ def test_summary_notification_has_id_of_most_severe_alarm_in_its_subject():
     changes.update(alarms, 1.0, "")
     assert summary_of(changes.update(alarms, 2.0, ""))["text"] == "error: peer-silent n1 (+1)"
     assert summary_of(changes.update(alarms[:1], 3.0, ""))["text"] == "over: peer-silent n1"
+
+
+def test_notification_of_an_alarm_has_the_agents_name_of_the_service():
+    """`name` in [hb#0] may differ from it, and a notify command passes `svcname` to svcmgr."""
+    document = {**status(alarm("failed", "www")), "services": {"www": {"service": "web"}}}
+    events = []
+    ear = Ear()
+    ear.put = events.append
+    observer = Observer("n2", lambda: document, ear, None, settle_s=0.01)
+    observer.start()
+    observer.wake()
+    wait_for(lambda: events, "the alarm is sent")
+    observer.close()
+    assert (events[0]["service"], events[0]["svcname"]) == ("www", "web")
