@@ -2,8 +2,8 @@
 
 The same clusters as in `clusters` and `pacemaker`, with a device that switches nodes off: the lab's power
 strip, by the same agent for all. It cuts the power at once, so what is measured is the software, and what it
-takes to run an agent. Where both nodes could switch each other off, the one that ran more has the same lead
-with all software.
+takes to run an agent. Where both nodes could switch each other off, one of them waits. That wait is
+configured, so it is left out for all software.
 """
 
 from __future__ import annotations
@@ -14,8 +14,11 @@ from clusters import BenchLab, Opensvc, OpensvcWithDisk
 from lab import Node
 from machine import LabError
 from pacemaker import Pacemaker
-from power_strip import PowerStrip
+from power_strip import WITHIN_S, PowerStrip
 from vote_lab import VoteLab
+from wire import Wire
+
+from opensvc_hb.core.queries.fence_turns import MARGIN_S
 
 LEAD_S = 1.0
 
@@ -78,6 +81,11 @@ class OpensvcWithDevice(WithStrip, Opensvc):
 
     def _settings(self) -> str:
         return self._strip.sections()
+
+    def timeout_ended_at(self, wire: Wire, dead: Node) -> float:
+        """The strip still reports a killed node as on, so the second node waits for the first one's turn."""
+        turn_s = WITHIN_S + MARGIN_S if dead.name == "n1" else 0.0
+        return super().timeout_ended_at(wire, dead) + turn_s
 
 
 class OpensvcWithBoth(WithStrip, OpensvcWithDisk):

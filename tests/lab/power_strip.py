@@ -10,6 +10,7 @@ import os
 import threading
 from pathlib import Path
 
+WITHIN_S = 10  # the limit of the strip in hb.conf
 AGENT = """\
 #!/bin/sh
 # options on standard input, as every fence agent takes them
@@ -103,7 +104,7 @@ class PowerStrip:
         """Return the sections of hb.conf for all nodes."""
         return "".join(
             f"\n[fence#{node.name}]\nnode = {node.name}\nagent = fence_strip\n"
-            f"plug = {node.name}\nwithin = 10\n"
+            f"plug = {node.name}\nwithin = {WITHIN_S}\n"
             for node in self._lab.nodes
         )
 
