@@ -37,7 +37,7 @@ COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
 SAMPLES = 5
 OUTAGE_TIMEOUT_S = 3.0
 PACEMAKER_SERVICES_MAX = 100
-"""With more resources Pacemaker takes many minutes, so it then runs only if `--services` asks for them."""
+"""With more resources one sample of Pacemaker takes minutes, so a run takes only one."""
 CUT = "power cut, after the timeout"
 MOVED = "moved"
 GUARDS = (
@@ -133,21 +133,18 @@ def _power_cuts(plan: Plan, kind: type[Cluster], count: int, timeout_s: float, t
     return cuts
 
 
-def _kinds_for(plan: Plan, count: int) -> list[type[Cluster]]:
-    """Return the clusters that are compared with so many services."""
-    if count <= PACEMAKER_SERVICES_MAX:
-        return plan.among(*COMPARED, PlainScripts)
-    on_request = (Pacemaker,) if plan.services else ()
-    return plan.among(OpensvcWithDisk, Keepalived, PlainScripts, *on_request)
+def _sample_count(kind: type[Cluster], count: int, usual: int) -> int:
+    """Return the number of samples for a cluster with `count` services."""
+    return 1 if kind is Pacemaker and count > PACEMAKER_SERVICES_MAX else usual
 
 
 def bench_takeover(plan: Plan) -> None:
     """A node with one service, or with many, loses its power."""
     for count in plan.counts(1, 100, 1000):
         releases = plan.among(EarlierRelease) if count > 100 else []
-        for kind in (*releases, *_kinds_for(plan, count)):
+        for kind in (*releases, *plan.among(*COMPARED, PlainScripts)):
             timeout_s = plan.timeout(1.0 if count <= 100 else 2.0)
-            cuts = _power_cuts(plan, kind, count, timeout_s, SAMPLES)
+            cuts = _power_cuts(plan, kind, count, timeout_s, _sample_count(kind, count, SAMPLES))
             what = "power cut, from the timeout to the start" if count == 1 else goals.CUT_OF_MANY
             samples = [cut.from_beat_s + cut.spread_s for cut in cuts]
             target = {1: Target(20.0), 100: Target(350.0)}.get(count)
@@ -159,10 +156,10 @@ def bench_cold(plan: Plan) -> None:
     what = "cold start, from the daemons' start to the last start"
     for count in plan.counts(1000):
         case = services_text(count)
-        for kind in _kinds_for(plan, count):
+        for kind in plan.among(*COMPARED, PlainScripts):
             samples = []
             with plan.attempt(f"cold start, {case}, {kind.name}"):
-                for _ in range(plan.times(2)):
+                for _ in range(plan.times(_sample_count(kind, count, 2))):
                     with kind(count, plan.timeout(2.0)) as cluster:
                         samples.append(cold_start(cluster))
             plan.add("cold", case, what, column_of(kind), samples, unit="s")
@@ -170,7 +167,7 @@ def bench_cold(plan: Plan) -> None:
 
 def bench_halt(plan: Plan) -> None:
     """A node shuts down cleanly."""
-    for kind in _kinds_for(plan, 1):
+    for kind in plan.among(*COMPARED, PlainScripts):
         samples = []
         with plan.attempt(f"halt, {kind.name}"), kind(1, plan.timeout(1.0)) as cluster:
             cluster.begin()
@@ -183,7 +180,7 @@ def bench_switch(plan: Plan) -> None:
     """An operator moves one service, or a hundred."""
     for count in plan.counts(1, 100):
         case = services_text(count)
-        for kind in _kinds_for(plan, count):
+        for kind in plan.among(*COMPARED, PlainScripts):
             moves = []
             with plan.attempt(f"switch, {case}, {kind.name}"), kind(count, plan.timeout(1.0)) as cluster:
                 cluster.begin()
