@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.core.model.states import UP
+from opensvc_hb.core.model.states import TRANSITIONAL, UP
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, Severity
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.records import Evidence, Finding, finding_of
@@ -133,7 +133,8 @@ class NodeComparer:
         """Return what the checks and the comparisons of the live nodes have found. Runs in: any thread."""
         checked: dict[tuple[str, str], list[Finding]] = {}
         compared: dict[tuple[str, str], list[Finding]] = {}
-        for node, document in self._live_node_documents(state).items():
+        documents = self._live_node_documents(state)
+        for node, document in documents.items():
             for svcname, findings in document.checked.items():
                 checked[node, svcname] = [_check_finding(node, finding) for finding in findings]
             for svcname, text in document.observed:
@@ -141,6 +142,8 @@ class NodeComparer:
                 checked.setdefault((node, svcname), []).append(finding)
             for svcname, result in document.all_results().items():
                 compared[node, svcname] = list(_difference_findings(node, result))
+        for node, svcname, warnings in _warnings_after_moves(state, documents):
+            compared[node, svcname] = list(_difference_findings(node, Differences(warnings=warnings)))
         for svcname, finding in self._data_on_absent_peers(state):
             checked.setdefault((finding.node, svcname), []).append(finding)
         return Evidence(checked=checked, compared=compared, is_overdue=boottime() > self._due_at + OVERDUE_S)
@@ -248,20 +251,23 @@ class NodeComparer:
         tasks = self._tasks(state, to_compare, is_full_round)
         results = self._run_worker(tasks)
         self._last_inputs = inputs
-        self._last_compared = to_compare
+        # A result does not count if its service has come to this node during the round.
+        still_stopped = self._peer_descriptions(self._published.state or state, key_id)
+        self._last_compared = {name: peer for name, peer in to_compare.items() if name in still_stopped}
+        differences = {name: result for name, result in results.differences.items() if name in still_stopped}
         if is_full_round:
             self._due_at = boottime() + self._interval_s(results.cpu_s)
             self._note_start_errors(results)
         if self.start_errors or not results.answers_all(tasks):
             self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
 
-        kept = self._kept_results(former, {*to_compare, *inputs.running})
+        kept = self._kept_results(former, inputs.running)
         document = replace(
             former,
             request=inputs.request,
             served=peer_requests,
             key=key_id,
-            results=results.differences,
+            results=differences,
             kept=kept,
         )
         if is_full_round:
@@ -295,7 +301,8 @@ class NodeComparer:
                 continue
             for svcname, description in document.descriptions.items():
                 instance = instances.get(svcname)
-                if instance is None:
+                # A description outlasts a move. The service itself would then seem to be in its own way here.
+                if instance is None or instance.state in UP or instance.state in TRANSITIONAL:
                     continue
                 has_alarm = bool(instance.health.missing_prerequisite)  # a difference would repeat that alarm
                 descriptions[svcname] = PeerDescription(owner, Description() if has_alarm else description)
@@ -318,10 +325,14 @@ class NodeComparer:
         shortest_s = self._published.loaded.files.settings.status_interval_s
         return min(max(shortest_s, cpu_s / CPU_SHARE), STATUS_INTERVALS_MAX * shortest_s)
 
-    def _kept_results(self, former: NodeDocument, described: set[str]) -> dict[str, Differences]:
-        """Return the former results of the services that no node describes, unless they are too old."""
+    def _kept_results(self, former: NodeDocument, running: Sequence[str]) -> dict[str, Differences]:
+        """Return the former results of the services that were not compared again, unless they are too old."""
         now = boottime()
-        results = {name: result for name, result in former.all_results().items() if name not in described}
+        results = {}
+        for name, result in former.all_results().items():
+            # If the service has come to this node, only a warning still matters: see `_warnings_after_moves`.
+            if name not in self._last_compared and (name not in running or result.warnings):
+                results[name] = result
         ends = {name: self._kept_until.get(name, now + RESULT_KEPT_S) for name in results}
         self._kept_until = {name: end for name, end in ends.items() if now < end}
         return {name: results[name] for name in self._kept_until}
@@ -362,6 +373,25 @@ def _spare_nodes(state: NodeState, name: str) -> list[str]:
     if UP.isdisjoint(states.values()):
         return []
     return [node for node in state.config.services[name].nodes if states.get(node) not in (None, *UP)]
+
+
+def _warnings_after_moves(
+    state: NodeState, documents: Mapping[str, NodeDocument]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield node, svcname and warnings for each node that has handed a service to a node which differed.
+
+    Until its next comparison, the former node would otherwise count as equal.
+    """
+    names = {service.svcname: name for name, service in state.config.services.items()}
+    for new_node, document in documents.items():
+        for svcname, result in {**document.kept, **document.results}.items():
+            spare_nodes = _spare_nodes(state, names.get(svcname, "")) if result.warnings else []
+            if new_node in spare_nodes:
+                continue
+            for node in spare_nodes:
+                is_compared = svcname in documents[node].results
+                if not is_compared and documents[node].all_results().get(svcname) == Differences():
+                    yield node, svcname, result.warnings
 
 
 def _spare_node_texts(

@@ -157,11 +157,14 @@ class InternalSync(RsyncCopy):
 
 
 _REPLACED_FILE = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # rsync's line for a file with changed content
+_REMOVED_FILE = re.compile(r"^\*deleting +(.*[^/\n])$", re.MULTILINE)
 
 
 def _backup_note(node: str, destination: str, suffix: str, result: CommandResult) -> str:
-    """Return a message on the files that a transfer has replaced, and their backup; "" for none."""
-    names = _REPLACED_FILE.findall(result.stdout)
-    if not names:
-        return ""
-    return f"{node} had another {', '.join(names)}: kept there as {destination}/{names[0]}{suffix}"
+    """Return a message on the files that a transfer has replaced or removed; "" for none."""
+    notes = []
+    for words, pattern in (("had another", _REPLACED_FILE), ("alone had", _REMOVED_FILE)):
+        names = pattern.findall(result.stdout)
+        if names:
+            notes.append(f"{node} {words} {', '.join(names)}: kept there as {destination}/{names[0]}{suffix}")
+    return "; ".join(notes)

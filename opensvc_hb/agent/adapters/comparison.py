@@ -402,6 +402,13 @@ class NodeComparison:
                     strictest[fact.kind, fact.name] = (origin, fact)
         return [self._described(origin, fact) for origin, fact in strictest.values()]
 
+    def _synced_script_facts(self) -> Iterator[DescribedFact]:
+        """Yield the scripts beside the service's file, as in SVC.d. Their next sync may be a day away."""
+        etc = os.path.realpath(self._loader.root.etc)
+        for script in dict.fromkeys(self._scripts):
+            if not self._is_compared(script) and is_below(os.path.realpath(script), [etc]):
+                yield self._described(script, Fact("file", script))
+
     def _described(self, origin: str, fact: Fact) -> DescribedFact:
         value = self._fact_value(fact)
         return DescribedFact(origin, fact.kind, fact.name, value, fact.fix, fact.must_exist, fact.must_match)
@@ -416,6 +423,7 @@ class NodeComparison:
 
     def describe(self) -> Description:
         facts = self._holding_facts()
+        facts += self._synced_script_facts()
         for (origin, _, _), fact in self._driver_facts.items():
             facts.append(self._described(origin, fact))
         return Description(sorted(facts), self._endpoints())

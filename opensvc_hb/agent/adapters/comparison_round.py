@@ -14,11 +14,11 @@ from opensvc_hb.agent.adapters.comparison import NodeComparison
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
-from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
 from opensvc_hb.agent.service.observation import Declared, Observer
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
     CheckFinding,
@@ -137,5 +137,5 @@ class _Round:
         return NodeComparison(self._loader, svcname, holdings, self._tasks.digest_key)
 
     def _failure_text(self, error: BaseException) -> str:
-        cause = str(error) if isinstance(error, ActionError) else format_fault(error)
+        cause = str(error).partition("\n")[0] if isinstance(error, HbError) else format_fault(error)
         return f"the nodes were not compared: {self._loader.node}: {cause}"

@@ -164,7 +164,9 @@ def track_switchover(turn: Turn, name: str) -> None:
         if all(nodes_in(turn.current(), member.service) for member in members):
             _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
     elif target_peer is None:
-        _end_move(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
+        _end_move(
+            turn, instance, ExitCode.FAILED, "stopped here, and no other node is heard: see hbmgr status"
+        )
     else:
         _end_if_target_fails(turn, instance, target_peer)
 

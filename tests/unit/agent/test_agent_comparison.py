@@ -343,3 +343,12 @@ def test_settings_are_found_in_a_directory_with_another_name(monkeypatch):
     }
     monkeypatch.setattr(settings, "names_in", entries.get)
     assert settings.guess_config_paths(["slapd.service"], [], []) == ["/etc/ldap/slapd.d"]
+
+
+def test_start_script_beside_the_service_file_is_compared(nodes):
+    """Only a sync makes the copies equal, and the daemon compares nothing but the service's file."""
+    script = nodes.write("node/etc/opensvc/db.d/run", "#!/bin/sh\ntick\n")
+    nodes.configure("[app#1]\nscript = run\nstart = 1")
+    nodes.describe()
+    script.write_text("#!/bin/sh\ntock\n")
+    assert f"file {script} differs" in nodes.compare()["warnings"]

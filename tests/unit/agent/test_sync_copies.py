@@ -132,7 +132,9 @@ def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair
     (pair.n2.root.etc / "svc.dir/old").write_text("")
     pair.n2.root.etc.chmod(0o700)
     assert "sync#i0 .... down rsync svc config to drpnodes, nodes | # n2 need update" in pair.status(pair.n1)
-    assert pair.sync() == (0, [POSTSYNC])
+    code, (removal, last_line) = pair.sync()
+    assert (code, last_line) == (0, POSTSYNC)
+    assert Path(removal.split("n2 alone had etc/opensvc/svc.dir/old: kept there as ")[1]).is_file()
     there = pair.n2.root.etc
     assert (there / "svc.env").read_text() == (etc / "svc.env").read_text()
     assert (there / "svc.env").stat().st_mode & 0o777 == 0o640

@@ -24,6 +24,7 @@ class Node:
 
     def __init__(self, name, other, folder, nodes=("n1", "n2")):
         self.name, self.uid, self.rounds, self.cpu_s, self.path = name, "801", 0, 0.0, Path(folder, name)
+        self.kind = "errors"  # of a difference
         self.problems = []
         self.observed = []
         self.peer = Record(
@@ -50,7 +51,7 @@ class Node:
             ["drill", "80", "192.0.2.5", "", "", False, False],
         ]
         found = {
-            it: {} if theirs == rows else {"errors": "uid"} for it, (_, theirs) in tasks["described"].items()
+            it: {} if theirs == rows else {self.kind: "uid"} for it, (_, theirs) in tasks["described"].items()
         }
         checked = {name: self.problems if name else [] for name in tasks.get("checked", ())}
         reply(
@@ -222,3 +223,50 @@ def test_data_on_a_node_that_is_down_are_still_reported(pair):
     n1.comparisons.refresh(lambda _reply: None)
     exchange(n1, n2)
     assert not n2.comparisons.evidence(n2.state).checked["n1", "db"]
+
+
+def move_to_n2(n1, n2):
+    n1.state.instances["db"].state = State.STOPPED
+    n2.state.instances["db"].state = State.STARTED
+    n1.peer.state_of = lambda _name: State.STARTED
+    n2.peer.state_of = lambda _name: State.STOPPED
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_known_difference_stays_at_each_moment_after_a_move(pair, first):
+    """It ends when the former node has been compared, and is equal."""
+    n1, n2 = pair
+    n1.kind = "warnings"
+    n2.kind = "warnings"
+    n2.uid = "802"
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+    move_to_n2(n1, n2)
+    for number in range(first, first + 6):
+        for node in pair:
+            findings = node.comparisons.evidence(node.state).compared["n1", "db"]
+            assert [finding.id for finding in findings] == ["node-unlike"]
+        pair[number % 2].turn(pair[1 - number % 2])
+    n1.uid = "802"
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+    assert n2.comparisons.evidence(n2.state).compared["n1", "db"] == []
+
+
+@pytest.mark.parametrize("moves_during_round", [False, True])
+def test_node_that_has_got_a_service_is_not_compared_with_the_old_description(pair, moves_during_round):
+    """It would find the service's own port in use, and advise to stop that program."""
+    n1, n2 = pair
+
+    def move_and_work(reply):
+        move_to_n2(n1, n2)
+        n2.work(reply)
+
+    if moves_during_round:
+        n2.comparisons._run_round = move_and_work
+    else:
+        move_to_n2(n1, n2)
+    n2.uid = "802"
+    n2.comparisons.refresh(lambda _reply: None)
+    n2.turn(n1)
+    assert n2.comparisons.evidence(n2.state).compared["n2", "db"] == []

@@ -41,7 +41,9 @@ def clock_text(when: Moment, time_zone: Optional[tzinfo] = None) -> str:
 
 def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     """Return why a service stopped, "" if no journal has the reason."""
-    text = f"{outage.cause.why}: taken over" if outage.is_takeover else outage.cause.why
+    text = outage.cause.why
+    if outage.is_takeover:
+        text = f"{text}: taken over" if text else "taken over"
     text += f" ({outage.cause.rule})" if outage.resource else ""
     return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, time_zone)}"
 
