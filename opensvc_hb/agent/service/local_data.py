@@ -120,7 +120,8 @@ def forget_local_data(root: Root, svcname: str) -> None:
 def covered_paths(root: Root, config: ResolvedConfig, holdings: Sequence[Holding]) -> list[str]:
     """Return the paths whose files move with a service, or are meant to stay."""
     mount_points = names_of(holdings, HoldingKind.MOUNT_POINT)
-    return [*mount_points, str(root.outputs), str(root.log), *excluded_paths(config)]
+    our_folders = (root.outputs, root.log, root.run, root.var)  # an action has the tag of its service
+    return [*mount_points, *map(str, our_folders), *excluded_paths(config)]
 
 
 def service_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:

@@ -211,3 +211,9 @@ def test_unreadable_record_is_reported(left, name):
     local_data.forget_local_data(left, "db")
     (left.local_data / name).mkdir()
     assert "it may have left data on n1" in after_boot(left)[0]
+
+
+def test_lock_of_a_running_action_is_no_data_of_its_service(warnings, tmp_path):
+    """Below OSVC_ROOT the lock lies on a disk, and a round may look while an action holds it."""
+    with (Root(tmp_path / "node").run / "db").open("w"):
+        assert not warnings(f"nodes = n1 n2\nnode_paths = {tmp_path}/data")
