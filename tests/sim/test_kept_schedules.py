@@ -527,6 +527,19 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
            3.0     kill deb2
            9.0     boot deb2
         """,
+    "a held service needs the guardian again in the turn in which an expired deadline recovers": """
+        scene links=net:1.0 services=svc1,svc2 lease=no judged=False limit_s=5.0 leave_within_s=5.0 restart_within_s=4.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb1
+           1.0     unfreeze svc2 on deb1
+           3.0     hold svc2 on deb1
+           4.0     action svc1 verify on deb1 takes 3s
+           5.0     daemon-pause deb1
+           8.0     daemon-resume deb1
+           8.5     on svc2 on deb1
+          12.0     heal
+        """,
 }
 
 

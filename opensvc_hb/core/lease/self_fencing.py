@@ -101,9 +101,13 @@ def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
 
 def deadline_before_beat(state: NodeState, guard_order: GuardOrder) -> float:
     """Return the guardian's deadline until this turn's beat is sent; without a lease it cannot grow."""
+    # That beat has not renewed the lease of `state` yet.
     old_order = state.guard_order
     if uses_lease(state) or old_order is None or not old_order.services:
         return guard_order.until
+    if old_order.until <= state.step_at and state.lease.until is not None:
+        # The lease may have recovered in this turn. The old deadline would then kill a newly guarded service.
+        return min(guard_order.until, state.lease.until)
     return min(guard_order.until, old_order.until)
 
 
