@@ -528,7 +528,7 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
            9.0     boot deb2
         """,
     "a held service needs the guardian again in the turn in which an expired deadline recovers": """
-        scene links=net:1.0 services=svc1,svc2 lease=no judged=False limit_s=5.0 leave_within_s=5.0 restart_within_s=4.0
+        scene links=net:1.0 services=svc1,svc2 lease=no judged=False
            0.0     boot deb1
            0.0     boot deb2
            1.0     unfreeze svc1 on deb1
