@@ -22,7 +22,9 @@ def containers(readers):
     try:
         for node in readers.nodes:
             groups.prepare_podman(node)
-            store = 's,^graphroot.*,graphroot = "/etc/containers/storage",'  # the same path on both
+            # The storage needs the same path on both nodes. In /etc it would be compared as settings.
+            node.run(["mount", "--mkdir", "--bind", "/etc/containers", "/srv/podman"]).check()
+            store = 's,^graphroot.*,graphroot = "/srv/podman/storage",'
             node.run(["sed", "--in-place", store, "/etc/containers/storage.conf"]).check()
             readers.type(node, f"podman import --change 'CMD /bin/work' {image} shop:1")
         readers.type(readers.nodes[0], f"{SET_UP} --disk {BEATS} --timeout 2")

@@ -18,7 +18,8 @@ from installed_lab import SUITES, CleanSystem, InstalledLab
 from lab_config import ProbeService
 from lease_scene import wait_for_takeover
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+# Each test first installs a system, which takes minutes on a busy machine.
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 TIMEOUT_S = 3.0
 INSTALL = "apt-get install -qq --yes --no-install-recommends"

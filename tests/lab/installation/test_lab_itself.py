@@ -113,7 +113,7 @@ def test_cut_network_cable_stays_cut_after_lab_node_reboots(lab):
     lab.cut("n1", "eth2")
     lab.node("n1").kill()
     lab.boot("n1")
-    assert ping(lab, "n2", "n1", "eth1")
+    lab.wait(lambda: ping(lab, "n2", "n1", "eth1"), "eth1 is up after the boot")
     assert not ping(lab, "n2", "n1", "eth2")
     lab.heal("n1", "eth2")
     lab.wait(lambda: ping(lab, "n2", "n1", "eth2"), "eth2 is back")

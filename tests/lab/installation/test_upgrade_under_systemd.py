@@ -14,7 +14,8 @@ from systemd_node import SystemdNode
 
 from opensvc_hb import __version__
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+# Each test first installs a system, which takes minutes on a busy machine.
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 TIMEOUT_S = 10
 MONITOR = f"""\
@@ -87,7 +88,6 @@ def must_live_apart(n1, n2):
         assert node.run(show).strip() == group
 
 
-@pytest.mark.timeout(900)  # two builds and four runs of apt
 def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair, release):
     """The service stays the process that it is, on n1, until its packages are removed: then n2 has it.
 

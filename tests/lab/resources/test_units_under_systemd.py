@@ -9,7 +9,8 @@ import released
 from installed_lab import SUITES, CleanSystem
 from systemd_node import SystemdNode
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+# Each test first installs a system, which takes minutes on a busy machine.
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 NEEDS = "systemd-sysv dbus iproute2 python3-cryptography python3-psutil python3-docker"
 MONITOR = "n1 net eth1 239.131.50.10 5010 10\nn2 net eth1 239.131.50.11 5011 10\n"
