@@ -31,7 +31,7 @@ class Site:
         self.port, self.is_daemon_up = 0, True
         self.lock = threading.Lock()  # held while the cluster changes
 
-    def query(self, _root, message):
+    def query(self, _root, _message, _timeout_s=10.0):
         if not self.is_daemon_up:
             raise HbError("the daemon is not running")
         with self.lock:
@@ -57,7 +57,6 @@ def browser():
 @pytest.fixture
 def site(tmp_path, monkeypatch, browser):
     site = Site(tmp_path)
-    monkeypatch.setattr(command, "query", site.query)
     monkeypatch.setattr("opensvc_hb.cli.hbmgr.asking.query", site.query)
     monkeypatch.setattr(command, "query_daemon", site.query)
     monkeypatch.setattr(command, "local_histories", lambda *_: site.cluster.histories("n1"))
