@@ -386,6 +386,7 @@ HERE = os.uname().nodename.lower()
         ("STARTED", "web stop rid=app#1 stopapp", "refused"),
         ("STARTED", "web delete slaves", "refused"),
         ("STARTED", "web boot rid=app#1", ""),
+        ("STARTED", "web delete dry_run", "refused"),
         ("FROZEN_STOP FROZEN_STOP", "web delete dry_run", "refused"),
         ("STARTED", "web pg_remove force", "refused"),
         ("STOPPED STARTED", "web restart rid=app#1", "agent, changed, refused"),

@@ -44,7 +44,7 @@ def test_every_test_belongs_to_exactly_one_stage():
     stages = [stage for stage in read_stages(TOP).values() if not stage.repeats]
     selections = {stage.name: selection(stage.run) for stage in stages}
     wrong = []
-    for file in sorted(TOP.glob("tests/**/test_*.py")):
+    for file in sorted([*TOP.glob("tests/**/test_*.py"), *TOP.glob("tests/**/*_test.py")]):
         for kind in ("nightly", "other"):
             names = [name for name, selected in selections.items() if (file, kind) in selected]
             if len(names) != 1:
