@@ -540,6 +540,17 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
            8.5     on svc2 on deb1
           12.0     heal
         """,
+    "a standby forbids the retry of a failed start": """
+        scene links=net:1.0 services=svc1,svc2 relations=svc1/hard_anti_affinity/svc2
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc2 on deb1
+           2.0     action svc1 start on deb2 fails
+           3.0     unfreeze svc1 on deb1
+           3.0     unfreeze svc1 on deb2
+           6.0     standby deb2 on deb2 forced
+           7.0     heal
+        """,
 }
 
 

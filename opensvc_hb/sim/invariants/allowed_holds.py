@@ -13,6 +13,7 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import node_tag
+from opensvc_hb.core.model.standby import order_for
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.summarise import resources_up
@@ -77,9 +78,19 @@ def _was_confirmed_dead(world: World, host: Host, _instance: Instance) -> bool:
     return any(beat is not None and node_tag(host.config.node) in beat.dead_node_tags for beat in slot_beats)
 
 
+def is_in_standby(host: Host) -> bool:
+    """Tell whether an operator has put a node into standby, which also forbids the retry of a start."""
+    assert host.core is not None, "it shows a row"
+    return order_for(host.core.standby, host.config.node).is_standby
+
+
+def _retry_must_wait(world: World, host: Host, instance: Instance) -> bool:
+    return _is_active_elsewhere(world, host, instance) or is_in_standby(host)
+
+
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
     """Tell whether a retry is unsafe: a peer may run it, would lose its disks, or a person must decide."""
-    if _is_active_elsewhere(world, host, instance):
+    if _retry_must_wait(world, host, instance):
         return True
     assert host.core is not None, "it shows a row"
     unfenced_peers = [peer for peer in host.core.peers.values() if not peer.confirmed_dead]
@@ -99,7 +110,7 @@ HOLDS: Mapping[str, Hold] = {
     "O6": Hold("its start left something here", "{retry} {service} on {node}", _has_failed_start),
     "O7": Hold("what is left of it here may write to its data", "{retry} {service} on {node}", _is_active),
     "S5": Hold("what is left of it there may write to its data", "", _is_active_elsewhere),
-    "O15": Hold("the same, where its start has failed here, too", "", _is_active_elsewhere),
+    "O15": Hold("its start has failed here, and S5 or a standby forbids a retry", "", _retry_must_wait),
     "O9": Hold("nobody asked to have it watched", "retry {service} on {node}", _always_true),
     "O17": Hold("somebody has it up there", "switch {service} on {node}", _always_true),
     "S4": Hold("the same, on the other node", "", _always_true),
