@@ -317,6 +317,7 @@ def test_manual_pages_pass_mandoc_lint():
     assert (linted.returncode, linted.stdout) == (0, "")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_and_option_is_in_manual_page_and_bash_completion(on_debian, installed, command):
     """Each command and each long option of `--help`, also below a command, has its place in both."""

@@ -181,6 +181,7 @@ def test_move_keeps_its_order_and_its_node_across_restart_of_daemon(node, after_
     assert cluster.at("db", "STOPPING -> STOPPED") > cluster.at("app", "STOPPING -> STOPPED")
 
 
+@pytest.mark.nightly
 def test_flapping_service_stops_returning_but_always_leaves_a_failed_check():
     """It returns again when the window has passed."""
     cluster = Cluster("", "db", check_s=0.5, failback_s=2.0, evaluate_every_s=1.0, move_window_s=100.0)

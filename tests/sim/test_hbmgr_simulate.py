@@ -58,6 +58,7 @@ def failing_run(profile, seed, steps, nodes):
     return Run(profile, seed, 2, outcome.trace, outcome.tally, 0, outcome)
 
 
+@pytest.mark.nightly
 def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invariant(tmp_path):
     """The log, the schedule without what it does not need, and a conversation that does it again."""
     path = tmp_path / "failure.txt"

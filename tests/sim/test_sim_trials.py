@@ -120,6 +120,7 @@ def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
     }
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 def test_simulated_faults_stay_within_clock_drift_and_pause_limits_that_lease_assumes(profile):
     """Clock rates, and pauses of whole machines whose clocks go on: what the schedules say of them."""
@@ -273,6 +274,7 @@ def shortest(failure):
     return FailureShrinker(failure).shrink()
 
 
+@pytest.mark.nightly
 @MADE_SHORT_ONCE
 def test_failing_fault_schedule_is_reduced_to_minimal_steps(failure, shortest):
     """Only what the failure needs is left, and the same invariant fails."""
@@ -284,6 +286,7 @@ def test_failing_fault_schedule_is_reduced_to_minimal_steps(failure, shortest):
     assert shortest.spec.services == "svc1"
 
 
+@pytest.mark.nightly
 @MADE_SHORT_ONCE
 def test_failing_fault_schedule_can_be_saved_as_replayable_scenario(shortest):
     """The text alone leads to the same two instances."""

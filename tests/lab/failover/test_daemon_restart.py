@@ -74,6 +74,7 @@ def test_peer_takes_over_if_daemon_is_not_back_within_its_announced_restart_time
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_killed_daemon_restarted_before_timeout_keeps_its_service_running(lab):
     """SIGKILL and an immediate start: no takeover, the same process goes on."""
     ready(lab, KILLED_TIMEOUT_S)

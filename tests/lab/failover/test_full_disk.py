@@ -30,6 +30,7 @@ def small_var(lab):
         node.run(argv).check()
 
 
+@pytest.mark.nightly
 def test_start_script_that_writes_output_succeeds_on_full_disk(lab):
     """n2's var, where the output of web's script is kept, is full: the script's writes still succeed."""
     small_var(lab)

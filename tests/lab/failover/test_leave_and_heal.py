@@ -84,6 +84,7 @@ def test_healed_split_brain_ends_with_service_on_one_node(lab):
     lab.wait_state("n1", "web", "STOPPED")
 
 
+@pytest.mark.nightly
 def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
     """n2's script fails on takeover: START_FAILED with an alarm; once it is mended nobody types anything."""
     ready(lab)

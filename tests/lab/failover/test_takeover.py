@@ -94,6 +94,7 @@ def mend_deafness(lab):
     lab.heal_link("n1", "disk")
 
 
+@pytest.mark.nightly
 def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
     """n1, which runs web, hears n2 on no link, but n2 hears n1: nobody moves, and n2 raises an alarm."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], more="lease = no\n")
@@ -110,6 +111,7 @@ def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
     assert len(lab.spans("web")) == 1
 
 
+@pytest.mark.nightly
 def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(lab):
     """The same with a lease: no acknowledgement and no slot of its own, so n1 ends web; never two.
 
@@ -149,6 +151,7 @@ def test_switch_command_moves_service_to_peer_and_back(lab):
     assert lab.overlaps() == []
 
 
+@pytest.mark.nightly
 def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
     """n1 is killed, n2 takes web over, n1 boots again: web stays on n2 until somebody switches it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

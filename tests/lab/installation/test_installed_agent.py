@@ -208,6 +208,7 @@ def test_stop_fails_if_active_ip_address_was_removed_from_service_file(lab):
     n1.hbmgr("switch", "web").check()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop
 def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
     """Its lease runs out, and the service is stopped there by the agent before the other node starts it."""

@@ -115,6 +115,7 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
     assert lab.overlaps() == []
 
 
+@pytest.mark.nightly
 def test_guardian_process_of_previous_release_kills_unstoppable_services_when_node_leaves(
     lab, released_source
 ):

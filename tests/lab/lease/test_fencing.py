@@ -101,6 +101,7 @@ def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip
     assert lab.overlaps() == []
 
 
+@pytest.mark.nightly
 def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, strip):
     """The networks are back before the strip has the order: both nodes live, also when it is quick again."""
     begin(lab, strip, ProbeService("web"))

@@ -40,6 +40,7 @@ def answers(node):
     return True
 
 
+@pytest.mark.nightly
 def test_hung_lease_disk_causes_no_failover_while_networks_work(hanging_lab):
     """The disk of n1 hangs for three timeouts: acknowledged beats renew the lease, web stays, n1 answers.
 
@@ -92,6 +93,7 @@ def test_node_with_hung_disk_and_cut_networks_stops_service_before_peer_starts_i
     assert len(lab.spans("web")) == 2
 
 
+@pytest.mark.nightly
 def test_node_whose_lease_disk_hangs_does_not_take_over(hanging_lab):
     """n2, which runs web, dies while the disk of n1 hangs: n1 cannot claim, says so, and claims later."""
     lab = hanging_lab

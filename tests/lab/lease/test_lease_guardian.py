@@ -140,6 +140,7 @@ esac
 """What can be in one place alone, as an address; its stop takes its time."""
 
 
+@pytest.mark.nightly
 def test_service_that_stops_slowly_after_brief_isolation_never_runs_on_two_nodes(lab):
     """n1 is cut off for a moment, and lets go after T: n2 cannot start web before that."""
     script = lab.workdir / "one-place"
@@ -205,6 +206,7 @@ def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(la
     assert "mount point /srv/web of web" in told[0]
 
 
+@pytest.mark.nightly
 def test_paused_node_that_cannot_unmount_file_system_resets_itself_on_resume(lab):
     """All of n1 is paused, guardian included, and web's file system cannot be unmounted: gone on waking.
 

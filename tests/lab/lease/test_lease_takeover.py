@@ -74,6 +74,7 @@ def test_isolated_node_stops_service_before_peer_starts_it(lab):
     assert len(lab.spans("web")) == 2
 
 
+@pytest.mark.nightly
 def test_last_node_stops_its_service_when_lease_disk_fails(lab):
     """n2 is dead and n1's disk fails: nobody can tell n1 that its lease holds, so web ends there.
 
@@ -114,6 +115,7 @@ def test_node_booting_alone_starts_service_as_soon_as_peer_lease_expires(lab):
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_takeover_waits_for_operator_confirmation_when_takeover_option_is_ask(lab):
     """takeover = ask: n1 dies and n2 waits, with an alarm. `hbmgr start` claims the lease and starts."""
     ready(lab, SHORT_TIMEOUT_S, more="takeover = ask\n")
@@ -126,6 +128,7 @@ def test_takeover_waits_for_operator_confirmation_when_takeover_option_is_ask(la
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_confirm_dead_command_allows_takeover_when_disk_lease_cannot_be_acquired(lab):
     """n1 dies and n2's disk fails: n2 cannot claim n1's lease, says so, and waits.
 

@@ -47,6 +47,7 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
     assert has_it == [False, bool(address)]
 
 
+@pytest.mark.nightly
 def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
     """A node that stands still for a third of a timeout keeps its service, and takes none over on waking.
 
@@ -67,6 +68,7 @@ def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
     lab.wait_states(n1, "two", {"n1": "STOPPED", "n2": "STARTED"})
 
 
+@pytest.mark.nightly
 def test_paused_passive_node_does_not_take_over_on_resume(lab):
     """n2 stands still for three timeouts and wakes to a queue of old beats: it lets web where it is."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -105,7 +105,8 @@ def seen_by_us(pair, c, ours, times):
     return took
 
 
-@pytest.mark.parametrize("protocol", ["openha", pytest.param("both", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("protocol", ["openha", "both"])
 def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol):
     """On all links, and on the disk alone; either way. How long it took is printed.
 

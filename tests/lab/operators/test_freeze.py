@@ -55,6 +55,7 @@ def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
     assert len(lab.spans()) == 2
 
 
+@pytest.mark.nightly
 def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
     """freeze-stop on the idle side forbids a takeover there; unfreeze allows it again."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
@@ -71,6 +72,7 @@ def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
     lab.wait_state("n2", "web", "STARTED")
 
 
+@pytest.mark.nightly
 def test_freeze_stop_command_stops_running_service_and_peer_starts_it(lab):
     """freeze-stop where it runs stops it, frozen, and the other node, not frozen, starts it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
@@ -86,6 +88,7 @@ def test_freeze_stop_command_stops_running_service_and_peer_starts_it(lab):
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_service_in_maintenance_is_not_taken_over_until_its_node_is_confirmed_dead(lab):
     """A service frozen where it runs is under maintenance: its node may go, and nobody takes over.
 

@@ -129,6 +129,7 @@ def test_returning_node_starts_service_that_peer_cannot_start(lab):
     assert n2.status()["alarms"], "n2 would fail again"
 
 
+@pytest.mark.nightly
 def test_turning_service_on_restarts_it_if_it_died_unnoticed(lab):
     """By its state it runs, on the other node: it is looked at there before the answer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -42,6 +42,7 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
     assert set(texts(lab, "n1", "M4")) == {"app#1 is down: restart 1/2"}
 
 
+@pytest.mark.nightly
 def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_node(lab):
     """No restart is allowed: freeze-stop here, takeover there; the frozen side says why."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)

@@ -146,6 +146,7 @@ time.sleep(600)
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "environment", ["None", "{}", "{'OPENSVC_HB_SERVICE': 'svc1'}"], ids=["same", "none", "marked"]
 )
@@ -295,6 +296,7 @@ def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplo
     assert world.inbox.empty()
 
 
+@pytest.mark.nightly
 def test_hundred_slow_actions_block_no_other_action(world):
     """All that wait for something run at once; what is asked for behind them is done meanwhile."""
     names = [f"slow{number}" for number in range(100)]

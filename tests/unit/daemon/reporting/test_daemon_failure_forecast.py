@@ -44,6 +44,7 @@ def test_failure_forecast_matches_simulated_outcome(scene):
     assert watched[Failure.HANG] == fate(scene, Failure.WATCHED_HANG)
 
 
+@pytest.mark.nightly
 @pytest.mark.patient
 def test_failure_outcomes_in_safety_documentation_match_simulation():
     """docs/safety.md follows the rules; `make docs` plays the failures anew."""

@@ -199,6 +199,7 @@ def test_with_reservations_two_nodes_never_both_write(paths, turns):
         finished(nodes, True)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("paths", [ONE_PATH, TWO_PATHS])
 @settings(max_examples=40, deadline=None)
 @given(turns=turns_of(HAND, CLUSTER, STOP, POWER_CUT, OTHER_PORT))
