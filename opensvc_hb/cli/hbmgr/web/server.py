@@ -9,13 +9,13 @@ Runs in: a thread for each connection.
 from __future__ import annotations
 
 import base64
-import binascii
 import contextlib
 import hmac
 import ipaddress
 import socket
 import socketserver
 import ssl
+import sys
 import threading
 import time
 from http import HTTPStatus
@@ -101,7 +101,9 @@ class WebServer(ThreadingHTTPServer):
             self._connection_slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Ignore clients that disconnect or do not speak HTTP."""
+        """Print a bug of ours, but ignore clients that disconnect or do not speak TLS."""
+        if not isinstance(sys.exc_info()[1], OSError):
+            super().handle_error(request, client_address)
 
 
 def _hang_up(request: socket.socket) -> None:
@@ -180,7 +182,7 @@ def _password_matches(header: str, password: str) -> bool:
         return False
     try:
         given_password = base64.b64decode(credentials, validate=True).partition(b":")[2]
-    except binascii.Error:
+    except ValueError:  # not base64, or not even ASCII
         return False
     return hmac.compare_digest(given_password, password.encode())
 

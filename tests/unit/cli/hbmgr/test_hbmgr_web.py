@@ -204,3 +204,17 @@ def test_error_is_not_kept_as_long_as_a_page(serve, tmp_path):
     assert ask("/report")[0] == 503
     report.write_text("a month")
     wait_for(lambda: ask("/report")[0] == 200, "the report is back")
+
+
+def test_bug_in_a_page_is_printed(serve, capsys):
+    """Otherwise the page would fail, and the unit's log would be empty."""
+    ask = serve(broken=lambda: {}["missing"])
+    with pytest.raises(http.client.RemoteDisconnected):
+        ask("/broken")
+    assert "KeyError: 'missing'" in capsys.readouterr().err
+
+
+def test_credentials_that_are_not_ascii_are_refused_quietly(serve, capsys):
+    """A client's mistake is no bug of the server."""
+    status, _, _ = serve(password="secret")(authorization="Basic é")
+    assert (status, capsys.readouterr().err) == (401, "")
