@@ -13,6 +13,7 @@ import contextlib
 import os
 import subprocess
 import time
+from pathlib import Path
 from typing import Iterator, Sequence
 
 from installed_lab import PATH, CleanSystem
@@ -42,6 +43,15 @@ LIMIT_S = 60.0
 def _apart(script: str, *words: object) -> list[object]:
     """Return a command that runs a script in a mount namespace of its own."""
     return ["unshare", "--mount", "--propagation", "private", "sh", "-euc", script, "apart", *words]
+
+
+def _is_process_one(pid: int) -> bool:
+    """Tell whether a process is the first of its own namespace."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_text()
+    except OSError:  # it has ended
+        return False
+    return any(line.startswith("NSpid:") and line.split()[-1] == "1" for line in status.splitlines())
 
 
 @contextlib.contextmanager
@@ -96,7 +106,8 @@ class SystemdNode:
     @property
     def pid(self) -> int:
         """Process 1 as this side numbers it, 0 as long as there is none."""
-        return next((pid for pid, (parent, _) in parents().items() if parent == self._outside.pid), 0)
+        children = [pid for pid, (parent, _) in parents().items() if parent == self._outside.pid]
+        return next(filter(_is_process_one, children), 0)  # the boot script's mount and mkdir come before it
 
     def run(self, script: str, timeout_s: float = LIMIT_S, presses_enter: bool = False) -> str:
         """Run lines of shell on the node; return what they printed. It must succeed."""

@@ -376,7 +376,8 @@ DOCKER = Scene(
 ln -s $(command -v docker) $(command -v dockerd) /srv/bin; touch /srv/variables
 dockerd --data-root /srv/docker \\
     --storage-driver vfs --bridge none --iptables=false >$SHARED/logs/docker.$OSVC_NODENAME 2>&1 &
-until docker load -i $SHARED/saved.tar || docker import $SHARED/image.tar work:1; do sleep 1; done
+until docker info >/dev/null; do sleep 1; done
+docker load -i $SHARED/saved.tar || docker import $SHARED/image.tar work:1
 docker tag work:1 side:1; docker save -o $SHARED/saved.tar work:1
 program /srv/bin/side 'case $1 in
 start) docker run -d --pull never --name side --network host docker.io/library/side:1 /bin/work ;;
