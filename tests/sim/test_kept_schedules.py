@@ -551,6 +551,17 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
            6.0     standby deb2 on deb2 forced
            7.0     heal
         """,
+    "a node and its clone end their name checks within two milliseconds, and the other node is off": """
+        scene seed=3 links=dio:1.0 start_s=0.1 wait_for_peer_s=0.5 has_twins=True
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           3.0     kill deb2
+           3.0     kill deb1
+           5.0     boot deb1
+           5.0015  copy-on deb1
+          10.0     heal
+        """,
 }
 
 

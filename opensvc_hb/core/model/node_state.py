@@ -337,6 +337,7 @@ class DuplicateSigns:
 
     check_done: bool = True  # whether the duplicate name check has run since this node was switched on
     check_ended_at: Optional[float] = None  # the end of the first such check
+    starts_from: Optional[float] = None  # after a check, no service starts before this time
     raised_by_peer_at: Optional[float] = None  # when a peer last knew a higher incarnation number for us
     raised_by_slot_at: Optional[float] = None  # when our slot last held a higher incarnation number than ours
     seen_at: Optional[float] = None  # the last time when a duplicate node was noticed

@@ -37,6 +37,10 @@ GRACE_TIMEOUTS = 2.0
 
 SHORT_CHECK_SHARE = 0.35  # in this fraction of the timeout, any live node sends at least three heartbeats
 
+# Two machines may end their checks at the same moment. Each reads the slot before it writes a beat, so they
+# find each other within this many beat intervals.
+START_PAUSE_BEATS = 2.5
+
 REINCARNATE_PAUSE_S = 10.0  # the shortest time between two raises of our incarnation
 
 NO_QUERIES = NameQueries()
@@ -182,6 +186,8 @@ def end_check_if_due(turn: Turn) -> None:
     state = turn.state
     check_ended_at = None if state.duplicates.check_done else turn.now
     signs = replace(state.duplicates, check_done=True, check_ended_at=check_ended_at)
+    if any(link.type.is_slot for link in state.config.links_from(state.config.node)):
+        signs = replace(signs, starts_from=turn.now + START_PAUSE_BEATS * state.config.beat_interval_s)
     turn.update(dup_check=None, duplicates=signs)
     if name_check.is_suspicion:
         turn.persist()

@@ -344,6 +344,10 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     if renewal.loss(turn.current(), replace(instance, state=State.STARTING), turn.now) is not LeaseLoss.NONE:
         turn.put_quiet(next_start.pause(instance, turn.now + turn.config.beat_interval_s))
         return
+    starts_from = turn.state.duplicates.starts_from
+    if starts_from is not None and turn.now < starts_from:  # a duplicate node may yet appear in our slot
+        turn.put_quiet(next_start.pause(instance, starts_from))
+        return
     service = turn.config.services[instance.service]
     possible_owners = rivals(turn.current(), instance)
     new_epoch = next_epoch(instance, any(peer.liveness in OVERDUE for peer in possible_owners))

@@ -34,7 +34,7 @@ from opensvc_hb.core.model.events import (
     Ticked,
 )
 from opensvc_hb.core.model.instance import Purpose, RunningAction
-from opensvc_hb.core.model.messages import Ack, LinkAck
+from opensvc_hb.core.model.messages import Ack, LinkAck, link_tag
 from opensvc_hb.core.model.node_state import (
     DuplicateSigns,
     Lease,
@@ -104,6 +104,29 @@ def test_booted_node_sends_no_heartbeat_for_one_timeout():
     state, effects = run(state, TIMEOUT_S + 0.1)
     assert only(effects, fx.SendNow)[0].beat.incarnation == BEFORE + 1
     assert rule(state) != "T2"
+
+
+@pytest.mark.parametrize(("meets_clone", "expected"), [(False, State.STARTING), (True, State.START_READY)])
+def test_booted_node_starts_only_after_three_heartbeats_without_a_clone_in_its_slot(meets_clone, expected):
+    """A clone may end its check at the same moment, and the peer's acknowledgement then fits both."""
+    state, _ = run(begun(links=("net", "dio"))[0], TIMEOUT_S)
+    interval_s = state.config.beat_interval_s
+    own_slot = state.config.lease_links[state.config.node]
+
+    def acknowledged(state, beats):
+        at = TIMEOUT_S + beats * interval_s
+        state, _ = run(state, at)
+        beat = make_beat(state.config, [make_entry(State.STOPPED)], int(100 * at))
+        links = (LinkAck(link_tag(own_slot.id), state.sequence),)
+        ack = Ack(state.config.node, state.incarnation, state.sequence, b"their", links)
+        return receive(state, replace(beat, acks=(ack,)), now=NOW + at)[0]
+
+    for beats in (0.1, 0.5, 2.0):
+        state = acknowledged(state, beats)
+    assert (rule(state), state.instances["svc1"].state) == ("N1", State.START_READY)
+    if meets_clone:
+        state, _ = step(state, DuplicateNodeDetected(own_slot.id), state.step_at)
+    assert acknowledged(state, 3.0).instances["svc1"].state is expected
 
 
 def test_node_broadcasts_its_name_while_checking_for_duplicate_node():
