@@ -122,6 +122,9 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Alarm:
     retry_obstacle = retry_blocker(state, instance, now)
     retry_in_s = max(0.0, (failure.retry_at or now) - now)
     when = f"not now: {retry_obstacle}" if retry_obstacle else f"the next try in {retry_in_s:.0f} s"
+    if state.in_standby():
+        text = f"{problem}, tried {times}; a node in standby does not try again; to end the standby:"
+        return Alarm("start-retried", text, f"hbmgr online {state.config.node}", name)
     return Alarm("start-retried", f"{problem}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 

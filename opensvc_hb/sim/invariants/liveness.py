@@ -295,7 +295,7 @@ class LivenessPhase:
             elif is_left_to_repair(self._world, host, name):
                 lines.append(f"retry {name} on {node}")
             elif rule is not None and rule.id == "O15" and is_in_standby(host):
-                lines.append(f"retry {name} on {node}")  # as the alarm advises; the next row names the remedy
+                lines.append(f"retry {name} on {node}")  # the next row then asks for `online`
             elif rule is not None and rule.id == "U7" and needs_confirm_dead(self._world, host, name):
                 lines.append(f"confirm-dead {self._absent_node} on {node}")
             elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from conversation import parse_spec
 
+from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.services import earlier_failure_alarms
 from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_copy
@@ -90,3 +91,15 @@ def test_with_three_nodes_failed_start_alarm_suggests_switch_to_node_where_it_fa
     cluster = Cluster("nodes=3")
     commands = [alarm.command for node in cluster.world.hosts for alarm in cluster.alarms(node)]
     assert commands == ["hbmgr switch svc1 --to deb2"] * 3
+
+
+def test_failed_start_on_node_in_standby_advises_online_and_that_starts_the_service():
+    """A node in standby refuses the start that `retry` asks for."""
+    cluster = Cluster()
+    cluster.do("action svc1 start on deb2 fails", "switch svc1 on deb1", "standby deb2 on deb2 entering")
+    cluster.do("action svc1 start on deb2 works", "kill deb1")
+    core = cluster.world.hosts["deb2"].core
+    [alarm] = [alarm for alarm in alarms(AlarmInput(core, core.step_at)) if alarm.id == "start-retried"]
+    assert alarm.command == "hbmgr online deb2"
+    cluster.do("standby deb2 on deb2 online")
+    assert cluster.world.nodes_running("svc1") == ["deb2"]
