@@ -295,3 +295,14 @@ def test_switch_warns_of_a_known_difference_of_its_service(monkeypatch, capsys, 
     monkeypatch.chdir(tmp_path)
     orders.require_safe_stop(Namespace(command="switch", force=False), Root(tmp_path), [name])
     assert ("app.conf differs" in capsys.readouterr().err) is warns
+
+
+def test_held_service_on_a_silent_node_is_not_called_stopped():
+    """A held service runs on without its daemon."""
+    cluster = Cluster()
+    cluster.do("hold app on deb1")
+    cluster.do("daemon-kill deb1", "kill deb2")
+    cluster.do("boot deb2", run_s=8)
+    assert cluster.world.nodes_running("app") == ["deb1"]
+    texts = [finding["text"] for finding in cluster.status("deb2")["findings"]]
+    assert "it is held, and its state on deb1 is not known" in texts

@@ -56,11 +56,15 @@ class ServiceJudge:
         for node, state in states.items():
             if state in TRANSITIONAL:
                 return ServiceVerdict(Protection.UNKNOWN, f"it is {state.name} on {node}")
+        unknown_nodes = [node for node in service.nodes if states.get(node, State.UNKNOWN) is State.UNKNOWN]
+        if service.target is TargetState.HELD and unknown_nodes:
+            cause = f"it is held, and its state on {' and '.join(unknown_nodes)} is not known"
+            return ServiceVerdict(Protection.CHOSEN, cause)
         if service.target is TargetState.HELD:
             return ServiceVerdict(
                 Protection.CHOSEN, "it is held while stopped; to start it:", f"hbmgr on {name}"
             )
-        if any(states.get(node, State.UNKNOWN) is State.UNKNOWN for node in service.nodes):
+        if unknown_nodes:
             is_early = any(self._is_about_to_report(name, node) for node in service.nodes)
             protection = Protection.UNKNOWN if is_early else Protection.DOWN
             return ServiceVerdict(protection, "it runs on no node whose state is known")
