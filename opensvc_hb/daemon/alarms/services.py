@@ -119,12 +119,12 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Alarm:
     cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
     problem = f"its start failed here{aside(cause_text)}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
-    retry_obstacle = retry_blocker(state, instance, now)
-    retry_in_s = max(0.0, (failure.retry_at or now) - now)
-    when = f"not now: {retry_obstacle}" if retry_obstacle else f"the next try in {retry_in_s:.0f} s"
     if state.in_standby():
         text = f"{problem}, tried {times}; a node in standby does not try again; to end the standby:"
         return Alarm("start-retried", text, f"hbmgr online {state.config.node}", name)
+    retry_obstacle = retry_blocker(state, instance, now)
+    retry_in_s = max(0.0, (failure.retry_at or now) - now)
+    when = f"not now: {retry_obstacle}" if retry_obstacle else f"the next try in {retry_in_s:.0f} s"
     return Alarm("start-retried", f"{problem}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 

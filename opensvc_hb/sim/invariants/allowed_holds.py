@@ -13,7 +13,6 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import node_tag
-from opensvc_hb.core.model.standby import order_for
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.summarise import resources_up
@@ -78,14 +77,10 @@ def _was_confirmed_dead(world: World, host: Host, _instance: Instance) -> bool:
     return any(beat is not None and node_tag(host.config.node) in beat.dead_node_tags for beat in slot_beats)
 
 
-def is_in_standby(host: Host) -> bool:
-    """Tell whether an operator has put a node into standby, which also forbids the retry of a start."""
-    assert host.core is not None, "it shows a row"
-    return order_for(host.core.standby, host.config.node).is_standby
-
-
 def _retry_must_wait(world: World, host: Host, instance: Instance) -> bool:
-    return _is_active_elsewhere(world, host, instance) or is_in_standby(host)
+    """Tell whether another node may have the service active, or this node is in standby."""
+    assert host.core is not None, "it shows a row"
+    return _is_active_elsewhere(world, host, instance) or host.core.in_standby()
 
 
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:

@@ -28,7 +28,6 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     OUTAGES_WITHOUT_PEER,
     Hold,
     current_rule,
-    is_in_standby,
     is_left_to_repair,
     needs_confirm_dead,
 )
@@ -294,8 +293,8 @@ class LivenessPhase:
                 lines.append(f"stop {name} on {node}")  # it was only declared started: stop it to start it
             elif is_left_to_repair(self._world, host, name):
                 lines.append(f"retry {name} on {node}")
-            elif rule is not None and rule.id == "O15" and is_in_standby(host):
-                lines.append(f"retry {name} on {node}")  # the next row then asks for `online`
+            elif rule is not None and rule.id == "O15" and host.core.in_standby():
+                lines.append(f"standby {node} on {node} online")
             elif rule is not None and rule.id == "U7" and needs_confirm_dead(self._world, host, name):
                 lines.append(f"confirm-dead {self._absent_node} on {node}")
             elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):
