@@ -14,19 +14,18 @@ from typing import Mapping
 from opensvc_hb.core.commands import instance_commands
 from opensvc_hb.core.commands.target_commands import is_peer_probing
 from opensvc_hb.core.lease import renewal
-from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import CommandGiven, Order, PeerConfirmedDead
-from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FAILED, ActionVerb, State, Verb
+from opensvc_hb.core.model.states import FAILED, State, Verb
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.services import checks
+from opensvc_hb.core.services.resource_monitor import cancel_restart
 from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
-from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
 
 _ALL_STATES = frozenset(State)
@@ -123,7 +122,7 @@ def _order_must_wait(turn: Turn, command: Order, deferred: list[Order]) -> bool:
     instance = turn.instances.get(command.service)
     if instance is None:
         return False
-    is_blocked = _cancel_restart(turn, instance, command.verb) or _awaits_child(turn, command, deferred)
+    is_blocked = cancel_restart(turn, instance, command.verb) or _awaits_child(turn, command, deferred)
     if is_blocked or not instance.verified or not _lease_is_known(turn, instance):
         return True
     return not _peers_are_known(turn, instance, command) or _awaits_checks(turn, command)
@@ -155,21 +154,6 @@ def _may_be_unheard(turn: Turn, peer: Peer) -> bool:
     """Tell whether a peer may be alive but unheard because this daemon has just started or was stalled."""
     is_new_listener = not peer.heard or turn.state.stalled_at is not None
     return is_new_listener and peer.liveness is Liveness.UNPROVEN
-
-
-def _cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
-    """Cancel a running resource restart that blocks the command; tell whether the command must wait."""
-    # A running repair of failed resources is cancelled too, except by `on` or `retry`, which ask for it.
-    action = instance.action
-    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
-    if is_repair and verb in (Verb.ON, Verb.RETRY):
-        return False
-    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
-        return False
-    if not instance.pending_stop.restart_cancelled:
-        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-        turn.put(pending_stop.mark_restart_cancel(instance, is_cancelled=True))
-    return True
 
 
 def _lease_is_known(turn: Turn, instance: Instance) -> bool:

@@ -367,6 +367,8 @@ def _handle_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
     elif rule.verdict in (Verdict.CLAIM, Verdict.WAIT):
         _add_waiter(turn, instance, event)  # the rules claim the peer's lease; the reply follows the result
+    elif rule.id == "T2":
+        _add_waiter(turn, instance, event)  # the rules decide when this node has checked its name
     elif rule.verdict is Verdict.OFFER:
         request_start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
     else:

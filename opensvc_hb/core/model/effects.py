@@ -51,7 +51,7 @@ class RunAction:
     verb: ActionVerb
     limit_s: float  # time limit, counted from when a worker begins the action
     # the latest time, by this node's clock, at which the action may begin; a later action is not run, and
-    # ends as `NOT_RUN`. None for no limit.
+    # ends as `NOT_RUN`. The permit may extend it (`start_permit`). None for no limit.
     begin_by: Optional[float] = None
     rid: str = ""  # the ID of the resource to restart; only for a restart action
     attempt: str = ""  # the attempt's number, such as `1/2`, for the service's log

@@ -19,7 +19,7 @@ from __future__ import annotations
 from typing import Iterator, Optional
 
 from opensvc_hb.core.lease.renewal import loss
-from opensvc_hb.core.model.config import Protocol
+from opensvc_hb.core.model.config import Config, Protocol
 from opensvc_hb.core.model.duplicate_check import DuplicateCheck
 from opensvc_hb.core.model.events import DaemonStarted, DuplicateNodeDetected, OwnLinkListening, SlotFound
 from opensvc_hb.core.model.instance import Instance, Offer
@@ -178,6 +178,12 @@ def check_ends_at(state: NodeState) -> float:
     return max(since + timeout_s, check.promised_at)
 
 
+def start_pause_s(config: Config) -> float:
+    """Return how long nothing starts after the name check; only a slot can reveal a clone in that time."""
+    has_slot = any(link.type.is_slot for link in config.links_from(config.node))
+    return START_PAUSE_BEATS * config.beat_interval_s if has_slot else 0.0
+
+
 def end_check_if_due(turn: Turn) -> None:
     """Begin to send beats once the duplicate name check is over."""
     name_check = turn.state.dup_check
@@ -186,8 +192,9 @@ def end_check_if_due(turn: Turn) -> None:
     state = turn.state
     check_ended_at = None if state.duplicates.check_done else turn.now
     signs = replace(state.duplicates, check_done=True, check_ended_at=check_ended_at)
-    if any(link.type.is_slot for link in state.config.links_from(state.config.node)):
-        signs = replace(signs, starts_from=turn.now + START_PAUSE_BEATS * state.config.beat_interval_s)
+    pause_s = start_pause_s(state.config)
+    if pause_s:
+        signs = replace(signs, starts_from=turn.now + pause_s)
     turn.update(dup_check=None, duplicates=signs)
     if name_check.is_suspicion:
         turn.persist()

@@ -282,7 +282,7 @@ def apply_verdict(turn: Turn, name: str) -> None:
 
 def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:
     """If an operator's start waited for a proof and a row now forbids the start, refuse that order."""
-    ends_by_itself = rule.when.proof is ProofState.EARLY or rule.when.peer_first
+    ends_by_itself = rule.when.proof is ProofState.EARLY or rule.when.peer_first or rule.id == "T2"
     if rule.verdict is not Verdict.HOLD or ends_by_itself:
         return instance
     has_unused_consent = instance.next_start.takeover_requested and not instance.pending

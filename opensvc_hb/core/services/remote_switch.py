@@ -23,6 +23,7 @@ from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import switch_command_for_peer
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.services import checks, related_moves, switchover
+from opensvc_hb.core.services.resource_monitor import cancel_restart
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -117,7 +118,10 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     if not is_same_epoch or is_answered or not to_node:
         return
     group = running_group(turn.current(), name, turn.config.node)
-    if any(turn.instances[member].action is not None for member in group) or turn.is_stopping:
+    busy_members = [member for member in group if turn.instances[member].action is not None]
+    if busy_members == [name]:
+        cancel_restart(turn, instance, Verb.SWITCH)  # as for a switch that is typed on this node
+    if busy_members or turn.is_stopping:
         return  # decided once the action has finished, if the request still stands
     if not checks.refresh_results(turn, group, since=turn.state.started_at):
         return  # any recent results will do: an operator's node has just asked for new ones

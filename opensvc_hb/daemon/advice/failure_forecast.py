@@ -13,6 +13,7 @@ from typing import Any, Sequence
 
 from opensvc_hb.core.model.config import Config, TakeoverPolicy
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.peers.duplicate_node import start_pause_s
 from opensvc_hb.core.queries.fence_turns import configured_turn
 from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
 
@@ -120,6 +121,7 @@ class _Model:
         # A path that only one node sends on does not keep the other node from being taken for dead.
         self._most_links = max(networks, key=len), max(disks, key=len)
         self._timeout_s = config.longest_timeout_s
+        self._start_after_boot_s = self._timeout_s + start_pause_s(config)
         self._policies = config.policies
         self._uses_lease = bool(config.lease_links)
         self._can_fence = config.fenced >= set(config.peers)
@@ -146,7 +148,7 @@ class _Model:
             explanation = "but nothing is taken over while no device answers"
             cases.append(Case(Failure.DEVICE, Fate(FailureOutcome.STAYS), explanation))
         cases += [self._silence_case(Failure.DAEMON, self._policies.restart_within_s), self._one_boots_case()]
-        cases.append(Case(Failure.BOTH_BACK, Fate(FailureOutcome.STARTS, round(self._timeout_s))))
+        cases.append(Case(Failure.BOTH_BACK, Fate(FailureOutcome.STARTS, round(self._start_after_boot_s))))
         return tuple(cases)
 
     def _link_case(self, failure: Failure) -> Case:
@@ -212,7 +214,8 @@ class _Model:
         if self._can_fence and not self._uses_lease and not self._can_query_power:
             remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
-        after_s = self._timeout_s
+        # A fencing device is asked during the pause that follows the name check.
+        after_s = self._timeout_s if self._can_fence else self._start_after_boot_s
         remark = ""
         if not self._can_fence and not self._uses_lease:
             after_s = max(after_s, self._policies.wait_for_peer_s)

@@ -21,13 +21,13 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ACTIVE, State
 from opensvc_hb.core.model.target import TargetOrder
-from opensvc_hb.core.peers.fencing import is_pinned_to_peer
+from opensvc_hb.core.peers.fencing import fence_proof, is_pinned_to_peer
 from opensvc_hb.core.queries import relations
 from opensvc_hb.core.queries.health import check_result_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
 from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles
-from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.rules.situation import ProofState, Rule
 from opensvc_hb.core.services.resource_monitor import matched_rules
 from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes
 from opensvc_hb.daemon.advice.instance_warnings import service_warnings
@@ -150,6 +150,8 @@ def _lease_document(state: NodeState, now: float) -> Optional[st.LeaseStatus]:
 def _peer_document(state: NodeState, peer: Peer, problems: DaemonProblems, now: float) -> st.PeerStatus:
     heard_times = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
     wait_left_s = state.started_at + state.config.policies.wait_for_peer_s - now
+    # If a slot or a fencing device can prove that the peer is dead, `wait_for_peer` delays nothing.
+    is_awaited = peer.liveness is Liveness.WAITING and fence_proof(state, peer, now) is ProofState.NONE
     return {
         "liveness": peer.liveness.value,
         "incarnation": peer.incarnation,
@@ -158,7 +160,7 @@ def _peer_document(state: NodeState, peer: Peer, problems: DaemonProblems, now: 
         "same_configuration": not peer.config_digest or peer.config_digest == state.config.digest,
         "runs_openha": peer.is_openha,
         "restarting_for_s": _seconds_left(peer.promise.until, now),
-        "waiting_for_s": round(wait_left_s, 3) if peer.liveness is Liveness.WAITING else None,
+        "waiting_for_s": round(wait_left_s, 3) if is_awaited else None,
         "confirmed_dead": peer.confirmed_dead,
         "ails": peer.node_degraded,
         "opens_key_ids": accepted_key_ids(peer.key_prints, problems.keys),

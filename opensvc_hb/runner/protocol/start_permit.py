@@ -1,4 +1,4 @@
-"""Until when may starts and stops begin? The daemon writes that to a shared page after each turn.
+"""Until when may waiting actions begin? The daemon writes that to a shared page after each turn.
 
 An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
 `core/peers/start_permit` defines what the page means.
@@ -14,7 +14,7 @@ from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Request
 
-_LAYOUT = struct.Struct("=dqd")
+_LAYOUT = struct.Struct("=dqdd")
 
 
 class PermitShm:
@@ -25,7 +25,8 @@ class PermitShm:
         self.write(StartPermit())
 
     def write(self, permit: StartPermit) -> None:
-        os.pwrite(self.descriptor, _LAYOUT.pack(permit.until, permit.revoked_up_to, permit.stops_until), 0)
+        page = _LAYOUT.pack(permit.until, permit.revoked_up_to, permit.stops_until, permit.lease_until)
+        os.pwrite(self.descriptor, page, 0)
 
     def __del__(self) -> None:
         """Close the descriptor only at destruction, because the threads that use it end in any order."""
@@ -36,5 +37,6 @@ def may_still_begin(permit_fd: int, request: Request) -> bool:
     """Tell whether an action may still begin: neither its permit nor its deadline has expired."""
     # During an upgrade the daemon may be older than its runner, and write a shorter page.
     page = os.pread(permit_fd, _LAYOUT.size, 0).ljust(_LAYOUT.size, b"\0")
-    until, revoked_up_to, stops_until = _LAYOUT.unpack(page)
-    return may_begin(StartPermit(until, revoked_up_to, stops_until=stops_until), request, boottime())
+    until, revoked_up_to, stops_until, lease_until = _LAYOUT.unpack(page)
+    permit = StartPermit(until, revoked_up_to, stops_until=stops_until, lease_until=lease_until)
+    return may_begin(permit, request, boottime())

@@ -111,3 +111,18 @@ def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
     lab.wait_states(n2, "web", {"n1": "STOPPED", "n2": "STARTED"})
     lab.heal("n1", "eth1")
     lab.wait_state("n1", "web", "STARTED")
+
+
+@pytest.mark.nightly
+def test_address_without_link_uses_up_its_restart_although_the_wait_outlasts_a_lease(lab):
+    """The restart waits `ready_timeout` for the link. It must then begin, fail and count."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
+    address += "restart = 1\nready_timeout = 8\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
+    lab.start_daemons()
+    lab.hand_over("web")
+    assert lab.node("n1").status()["lease"]["needed"]
+    lab.cut("n1", "eth1")
+    lab.wait_state("n2", "web", "STARTED")
+    assert len(texts(lab, "n1", "M4")) == 1
+    assert not lab.overlaps()

@@ -8,6 +8,8 @@ import pytest
 from core_builders import (
     NOW,
     TIMEOUT_S,
+    answers,
+    command,
     make_beat,
     make_config,
     make_entry,
@@ -44,12 +46,13 @@ from opensvc_hb.core.model.node_state import (
     SlotWrite,
     new_node,
 )
-from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.peers.duplicate_node import GRACE_TIMEOUTS, SHORT_CHECK_SHARE
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.errors import ExitCode
 
 BEFORE = 5
 """The incarnation in the store."""
@@ -419,3 +422,26 @@ def test_restarted_idle_daemon_checks_for_duplicate_node_before_writing_disk_hea
     asking = replace(state, phase=Phase.VERIFYING)
     after, _ = step(asking, found, NOW)
     assert (after.dup_check, after.incarnation) == (None, 7)
+
+
+def test_start_that_is_typed_during_the_name_check_waits_and_is_refused_if_a_clone_is_found():
+    """The check ends within seconds, so a refusal before its end would break a script after a boot."""
+    state, _ = tell(begun()[0], 0.1, 7)
+    state, effects = command(state, Verb.START, now=NOW + 0.2)
+    assert (rule(state), answers(effects)) == ("T2", [])
+    assert state.instances["svc1"].pending
+    _, effects = tell(state, 0.3, 8)
+    [answer] = answers(effects)
+    assert answer.code is ExitCode.REFUSED
+    assert "rule T1" in answer.text
+
+
+def test_start_that_is_typed_during_the_name_check_succeeds_after_it():
+    """The peer is heard once and then stays silent, so this node starts the service."""
+    state, _ = tell(begun()[0], 0.1, 7, hears=False)
+    state, _ = command(state, Verb.START, now=NOW + 0.2)
+    state, effects = run(state, 4 * TIMEOUT_S)
+    [start] = [action for action in only(effects, fx.RunAction) if action.verb is ActionVerb.START]
+    started = ActionFinished("svc1", start.action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
+    _, effects = step(state, started, state.step_at)
+    assert [answer.code for answer in answers(effects)] == [ExitCode.DONE]

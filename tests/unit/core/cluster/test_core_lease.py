@@ -52,7 +52,8 @@ from opensvc_hb.core.services.negotiation import apply_verdict, matching_rule
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.errors import ExitCode
 
 LINKS = ("net", "dio")
@@ -1001,5 +1002,7 @@ def test_node_booting_alone_reports_that_it_waits_for_peer_lease(links, end):
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
     state = make_node(made, [make_instance(State.STOPPED)], peer, started_at=NOW - 6.0)
     texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW))]
+    shown = status_document(state, {}, DaemonProblems(), NOW)["peers"][peer.node]
+    assert shown["waiting_for_s"] == (None if made.lease_links else 84.0)
     begin = f"{peer.node} was not heard since this daemon started: {end}"
     assert f"{begin}; if its daemon does not run, type there: systemctl start opensvc-hb" in texts

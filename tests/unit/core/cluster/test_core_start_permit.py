@@ -76,3 +76,15 @@ def test_stop_may_begin_only_within_the_guardians_time_which_each_renewal_extend
     assert not may_begin(permit, stop, too_late)
     renewed = replace(state, guard_order=replace(order, until=order.until + 1.0))
     assert may_begin(renew_permit(permit, renewed, FIRST_ID), stop, too_late)
+
+
+@pytest.mark.parametrize("verb", [ActionVerb.RESTART, ActionVerb.PREPARE])
+@pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.UNKNOWN])
+def test_action_of_the_monitor_may_begin_as_long_as_the_lease_is_renewed(verb, liveness):
+    """A restart waits a minute for a link. The service runs here already, so it needs no peer's word."""
+    action = RunAction("svc1", "svc1", 7, verb, 60.0, begin_by=NOW + 1.0)
+    renewed = leave(StartPermit(), liveness, until=NOW + 62.0)
+    assert may_begin(renewed, action, NOW + 60.0)
+    assert not may_begin(renewed, action, NOW + 62.0)
+    expired = leave(renewed, liveness, until=NOW + 62.0, is_broken=True)
+    assert not may_begin(expired, action, NOW + 60.0)

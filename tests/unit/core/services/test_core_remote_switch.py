@@ -16,9 +16,10 @@ from core_builders import (
 )
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import AgentFlagsSeen, Ticked
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, AgentFlagsSeen, Ticked
+from opensvc_hb.core.model.instance import Purpose, RunningAction
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.services import switchover
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
@@ -112,3 +113,16 @@ def test_refused_switch_request_is_not_executed_later():
     state, effects = step(state, AgentFlagsSeen(frozenset()), NOW)
     assert not stops(effects)
     assert stops(receive(state, make_beat(CONFIG, [replace(entry, state_sequence=4)], 61))[1])
+
+
+def test_switch_request_cancels_the_restart_of_a_resource():
+    """A restart that waits for a link lasts longer than the request."""
+    restart = RunningAction(3, ActionVerb.RESTART, Purpose.MONITOR, State.STARTED, NOW)
+    restarting = make_instance(State.STARTED, epoch=4, highest_epoch=4, action=restart)
+    state = make_node(CONFIG, [restarting], make_peer(CONFIG, [make_entry(State.STOPPED)]))
+    entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
+    state, effects = receive(state, make_beat(CONFIG, [entry]))
+    assert only(effects, fx.CancelAction) == [fx.CancelAction("svc1", 3)]
+    assert not stops(effects)
+    cancelled = ActionFinished("svc1", 3, ActionVerb.RESTART, ActionResult.TIMED_OUT, Avail.UNKNOWN)
+    assert stops(step(state, cancelled, NOW + 0.1)[1])
