@@ -100,6 +100,7 @@ class NodeComparer:
         self._kept_until: dict[str, float] = {}  # by svcname, when a result without a description ends
         self._wakeup = Wakeup()
         self._new_clients: TimedQueue[Reply] = TimedQueue()
+        self._doubted_svcnames: TimedQueue[str] = TimedQueue()
         self._last_instances: object = None  # only the event loop writes this field and the next
         self._settled_at = 0.0
         # The comparison thread replaces these three values as a whole, so any thread may read them.
@@ -127,6 +128,11 @@ class NodeComparer:
     def refresh(self, reply: Reply) -> None:
         """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""
         self._new_clients.put(reply)
+        self._wakeup.notify()
+
+    def recheck_start_error(self, svcname: str) -> None:
+        """If this node's last check found an error for a service, repeat it soon. Runs in: any thread."""
+        self._doubted_svcnames.put(svcname)
         self._wakeup.notify()
 
     def evidence(self, state: NodeState) -> Evidence:
@@ -189,6 +195,9 @@ class NodeComparer:
         while True:
             self._published.yield_to_actions()
             state = self._published.state
+            while not self._doubted_svcnames.empty():
+                if self._doubted_svcnames.get() in self.start_errors:
+                    self._due_at = boottime()
             wakes_at = min(self._settled_at, self._due_at)
             if state and (self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at):
                 try:

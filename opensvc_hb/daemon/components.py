@@ -387,6 +387,7 @@ class Components:
             used = {address.partition(" on ")[2] for address in addresses}
             if used & (interfaces | bridges):
                 self._status_cache.probe_next(svcname)
+                self._comparisons.recheck_start_error(svcname)
 
     def _reset_node(self, reason: str, should_crash: bool) -> str:
         """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""

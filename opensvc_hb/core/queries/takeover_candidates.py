@@ -117,7 +117,10 @@ def node_obstacle(state: NodeState, name: str, node: str) -> str:
         return refusal(state, name) or "it is FROZEN_STOP here: unfreeze it first"
     if instance.state not in PERMISSIVE:
         return f"it is {instance.state.name} here"
-    return _local_obstacle(state, instance) or (f"{node} is in standby" if state.in_standby() else "")
+    why = _local_obstacle(state, instance)
+    if why:
+        return f"{node} cannot start it: {why}"
+    return f"{node} is in standby" if state.in_standby() else ""
 
 
 def _is_turned_on(state: NodeState, instance: Instance) -> bool:

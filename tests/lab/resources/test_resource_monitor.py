@@ -126,3 +126,19 @@ def test_address_without_link_uses_up_its_restart_although_the_wait_outlasts_a_l
     lab.wait_state("n2", "web", "STARTED")
     assert len(texts(lab, "n1", "M4")) == 1
     assert not lab.overlaps()
+
+
+@pytest.mark.nightly
+def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
+    """The error of its last check must not outlast its cause. Until then, the refusal names the node."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n2 = lab.node("n2")
+    lab.cut("n2", "eth1")
+    lab.wait(lambda: "n2 cannot start it" in n2.hbmgr("status").out, "n2 has noticed the cut")
+    n2.hbmgr("check")
+    assert "n2 cannot start it: ip#1" in n2.hbmgr("switch", "web", "--to", "n2").err
+    lab.heal("n2", "eth1")
+    lab.wait(lambda: n2.hbmgr("switch", "web", "--to", "n2").status == 0, "n2 takes the service")
