@@ -455,8 +455,9 @@ def test_start_limit_is_cleared_if_earlier_starts_may_count(tmp_path, state, tri
 def test_probe_before_start_reads_no_arguments_of_a_unit_without_containers(tmp_path):
     """Users wait for this probe, and only the client of an engine can name a container."""
     unit = driver("app.unit")
-    systemd = FakeSystemd(tmp_path, {"db.service": {"text": "ExecStart=/usr/bin/db --port 1"}})
-    resource = unit("app#1", converted(unit, unit="db"), context(tmp_path, systemd))
+    name = f"db{os.getpid()}.service"  # the probe also sees the processes of other tests' units
+    systemd = FakeSystemd(tmp_path, {name: {"text": "ExecStart=/usr/bin/db --port 1"}})
+    resource = unit("app#1", converted(unit, unit=name), context(tmp_path, systemd))
     assert resource.held() == ()
     assert {line.split()[0] for line in systemd.ran} == {"systemctl"}
 

@@ -81,6 +81,8 @@ def test_other_users_cannot_forge_service_marker_of_process(tmp_path):
         try:
             comm = Path(f"/proc/{pid}/comm")
             wait_for(lambda: comm.read_text() == "sleep\n", "the program has begun")
+            # During an exec, the kernel sets the name before the environment.
+            wait_for(Path(f"/proc/{pid}/environ").read_bytes, "the program has its environment")
             process_tags._write_timer_slack(str(pid), number)
             marks = TagReader(str(runtime))
             marks.reload()
