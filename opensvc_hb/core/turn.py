@@ -497,3 +497,18 @@ def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ..
         inputs.extend(claim_evidence(peer, turn.now))
     inputs.extend(lease_evidence(turn.state, turn.now))
     return tuple(inputs)
+
+
+def cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
+    """Cancel a running resource restart that blocks a command; tell whether the command must wait."""
+    # A running repair of failed resources is cancelled too, except by `on` or `retry`, which ask for it.
+    action = instance.action
+    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
+    if is_repair and verb in (Verb.ON, Verb.RETRY):
+        return False
+    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
+        return False
+    if not instance.pending_stop.restart_cancelled:
+        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+        turn.put(pending_stop.mark_restart_cancel(instance, is_cancelled=True))
+    return True

@@ -24,8 +24,7 @@ from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.services import checks
-from opensvc_hb.core.services.resource_monitor import cancel_restart
-from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
+from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn, cancel_restart
 from opensvc_hb.errors import ExitCode
 
 _ALL_STATES = frozenset(State)

@@ -128,7 +128,7 @@ def _target_reply(turn: Turn, instance: Instance, target: TargetState) -> Option
             continue
         if peer.follows_targets and (peer_entry.target is None or _has_older_target(instance, peer)):
             return None
-        if target is TargetState.ON and peer_entry.problem == PROBING:
+        if peer_entry.problem == PROBING:
             return None
         node_states[peer.node] = peer_entry.state
     if target is TargetState.ON:

@@ -28,7 +28,9 @@ CANNOT_START = "!" * FILE_DIGEST_CHARS
 COPY_IS_OLD = "!<!"
 UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 
-PROBING = "?"  # a value of `Entry.problem`: the running service is being probed after `hbmgr on`
+# A value of `Entry.problem`: the result of the target is not known yet. The running service is being probed
+# after `on`, or its action must end before `off` or `hold` is obeyed.
+PROBING = "?"
 # Prefix in `Entry.switch_request`: the rest is the reason why a move was given up. Older releases ignore it.
 STAYED = "- "
 NO_RESULT = "has no result yet"  # the end of an `Entry.unproven_check` whose check has not run

@@ -26,7 +26,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, PERMISSIVE, RUNS_OR_CHANGES, UP, ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.summary import InstanceSummary, Summary
-from opensvc_hb.core.model.target import TargetState, one_line
+from opensvc_hb.core.model.target import TargetState, allows_running, one_line
 from opensvc_hb.core.queries.health import summary
 
 _BOOT_LEFTOVER_STATES = frozenset({State.STOP_FAILED, State.STOPPING})
@@ -238,6 +238,12 @@ def _file_digest(service: Optional[Service], instance: Instance) -> str:
 def _problem_text(instance: Instance, start_blocker: str) -> str:
     """Return an entry's `problem`: why the instance cannot start here, or which resources are down."""
     if instance.next_start.retry_requested and instance.state in UP:
+        return PROBING
+    if (
+        instance.state is State.STARTED
+        and instance.action is not None
+        and not allows_running(instance.target)
+    ):
         return PROBING
     frozen_by_agent = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
     reason = failed_resources_text(instance) or start_blocker or instance.health.missing_prerequisite

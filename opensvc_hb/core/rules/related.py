@@ -88,7 +88,8 @@ def _awaits_reports(state: NodeState, name: str) -> bool:
     """Tell whether a report is due that may show a live peer to be the better node for a service's group."""
     group = with_followers(state, (name,))
     service = state.config.services[name]
-    if len(group) == 1 and not service.required_checks and not state.config.relations.named(name, *SOFT):
+    has_preferences = len(group) > 1 or service.required_checks or state.config.relations.named(name, *SOFT)
+    if not has_preferences and not state.instances[name].health.missing_prerequisite:
         return False
     is_unchecked = any(
         unproven_check(state, member, state.config.node).endswith(NO_RESULT) for member in group

@@ -16,7 +16,7 @@ from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Role, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Role, State, Verb
 from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
@@ -45,7 +45,7 @@ from opensvc_hb.core.services import start_order, target_sync
 from opensvc_hb.core.services.split_brain import goes_first, precedence, reannounce_addresses, stop_as_loser
 from opensvc_hb.core.services.switchover import is_clean_on_peer, is_up_on_peer
 from opensvc_hb.core.storage import reservations
-from opensvc_hb.core.turn import Turn, change_state, decision_inputs
+from opensvc_hb.core.turn import Turn, cancel_restart, change_state, decision_inputs
 from opensvc_hb.core.writers import disk_loss, next_start
 
 _PROOF_PENDING = (ProofState.WANTED, ProofState.PENDING, ProofState.FENCE, ProofState.FENCING)
@@ -226,6 +226,10 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
             )
             if rule.when.peer_first and peer_unmet < own_unmet_prefs:
                 rule = replace(rule, id="R5", sentence=RULE_SENTENCES["R5"])
+            error = instance.health.missing_prerequisite
+            if rule.when.peer_first and error:
+                sentence = f"{prior_peer.node} may start it first, because this node has an error ({error})"
+                return replace(rule, sentence=sentence)
             return _with_node_name(rule, prior_peer.node)
     return rule
 
@@ -248,6 +252,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
         self_fencing.cancel_and_stop(turn, instance, rule.sentence, rule.id, *_STOPS_BY_VERDICT[rule.verdict])
         return
     if instance.action is not None:
+        if rule.verdict is Verdict.KEEP:
+            cancel_restart(turn, instance, Verb.HOLD)  # as for a hold that is typed on this node
         return
     if instance.disk_loss.unsure_until is not None:
         if reservations.is_heard_since_loss(turn.current(), instance):

@@ -62,7 +62,7 @@ def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, ev
     if still_down or event.avail is Avail.UNKNOWN:
         reports = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, event.detail),)
     elif event.avail is Avail.UP:
-        reports = ()
+        reports = instance_health.addresses_without_link(instance)  # this probe counts them as up
     others = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
     start_waiters = [waiter for waiter in instance.pending if waiter not in others]
     instance = instance_health.note_failures(instance, reports, instance.health.all_up)

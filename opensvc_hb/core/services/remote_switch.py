@@ -23,8 +23,7 @@ from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import switch_command_for_peer
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.services import checks, related_moves, switchover
-from opensvc_hb.core.services.resource_monitor import cancel_restart
-from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.turn import Turn, cancel_restart
 from opensvc_hb.errors import ExitCode
 
 

@@ -32,7 +32,7 @@ from opensvc_hb.core.model.monitored_resources import (
 )
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, ProbeStatus, State
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
@@ -277,21 +277,6 @@ def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule:
     deadline = begin_by(turn, instance)
     details = {"rid": resource.rid, "attempt": attempt_text}
     turn.run(instance, ActionVerb.RESTART, Purpose.MONITOR, State.STARTED, limit_s, deadline, **details)
-
-
-def cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
-    """Cancel a running resource restart that blocks a command; tell whether the command must wait."""
-    # A running repair of failed resources is cancelled too, except by `on` or `retry`, which ask for it.
-    action = instance.action
-    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
-    if is_repair and verb in (Verb.ON, Verb.RETRY):
-        return False
-    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
-        return False
-    if not instance.pending_stop.restart_cancelled:
-        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-        turn.put(pending_stop.mark_restart_cancel(instance, is_cancelled=True))
-    return True
 
 
 def on_attempt_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:

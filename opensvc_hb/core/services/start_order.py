@@ -1,8 +1,8 @@
 """Several nodes could start a service: which one goes first?
 
-The node to which it was switched, or else the best one (`ranking`) that is heard and can start it. The others
-wait for the timeout at most. Whatever the order, a node starts a service only with the others' permission, or
-after their leases have expired.
+The node to which it was switched, or else the best one (`ranking`) that is heard and can start it. A node
+whose own check has found an error comes last. The others wait for the timeout at most. Whatever the order, a
+node starts a service only with the others' permission, or after their leases have expired.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from opensvc_hb.core.writers import next_start
 def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional[Peer]:
     """Return the node that should start a service before this one does; None if it is this one's turn."""
     service = state.config.services[instance.service]
-    if not service.has_start_order and not with_followers(state, (service.name,))[1:]:
+    comes_last = bool(instance.health.missing_prerequisite)
+    if not comes_last and not service.has_start_order and not with_followers(state, (service.name,))[1:]:
         return None
     peers = listed_peers(state, instance.service)
     live = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
@@ -32,7 +33,8 @@ def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional
         return None
     nodes = ranked_nodes(state, (service.name,))
     peer_by_node = {peer.node: peer for peer in peers}
-    ahead = [peer_by_node[node] for node in nodes[: nodes.index(state.config.node)] if node in peer_by_node]
+    nodes_ahead = nodes if comes_last else nodes[: nodes.index(state.config.node)]
+    ahead = [peer_by_node[node] for node in nodes_ahead if node in peer_by_node]
     timed_out_nodes = {node for node, deadline in instance.next_start.waits_for if deadline <= now}
     target_peers = [peer for peer in peers if peer.node in switch_targets]
     for peer in (*target_peers, *ahead):

@@ -6,6 +6,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import CheckRound, Instance, InstanceHealth
+from opensvc_hb.core.model.monitored_resources import NO_CARRIER
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import UP, State
 
@@ -42,10 +43,20 @@ def note_adoption(instance: Instance, after_boot: bool, status_unknown: bool = F
     return replace(instance, health=health)
 
 
+def addresses_without_link(instance: Instance) -> tuple[ResourceReport, ...]:
+    return tuple(report for report in instance.health.failed_resources if NO_CARRIER in report.detail)
+
+
 def carry_over(instance: Instance, state: State) -> InstanceHealth:
     """Return the part of the record that outlasts a change to `state`."""
+    prerequisite = instance.health.missing_prerequisite
+    addresses = addresses_without_link(instance)
+    if addresses and state is State.STOPPING:
+        # A stop does not bring a link back, and the next start may be decided before the next status.
+        prerequisite = f"{addresses[0].rid}: {addresses[0].detail}"
     return replace(
         instance.health,
+        missing_prerequisite=prerequisite,
         failed_resources=(),
         all_up=False,
         status_unknown=False,

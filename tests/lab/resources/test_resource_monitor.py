@@ -142,3 +142,40 @@ def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
     assert "n2 cannot start it: ip#1" in n2.hbmgr("switch", "web", "--to", "n2").err
     lab.heal("n2", "eth1")
     lab.wait(lambda: n2.hbmgr("switch", "web", "--to", "n2").status == 0, "n2 takes the service")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("operator", ["n1", "n2"])
+def test_hold_off_and_on_work_on_either_node_while_a_restart_waits_for_the_link(lab, operator):
+    """`hold` and `off` cancel the restart. `on` then chooses the node that users can reach."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
+    address += "restart = 5\nready_timeout = 600\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
+    lab.start_daemons()
+    lab.hand_over("web")
+    node = lab.node(operator)
+    lab.cut("n1", "eth1")
+    lab.wait(lambda: texts(lab, "n1", "M4"), "the restart waits")
+    assert "FROZEN_START on n1" in node.hbmgr("hold", "web").check().out
+    node.hbmgr("on", "web")
+    lab.wait(lambda: len(texts(lab, "n1", "M4")) == 2, "the next restart waits")
+    assert "FROZEN_STOP on n1" in node.hbmgr("off", "web").check().out
+    assert "STARTED on n2" in node.hbmgr("on", "web").check().out
+    assert not lab.overlaps()
+
+
+@pytest.mark.nightly
+def test_retry_fails_while_the_address_has_no_link(lab):
+    """Nothing can be started, and users still do not reach the service."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)])
+    lab.start_daemons()
+    lab.hand_over("web")
+    lab.cut("n1", "eth1")
+    lab.wait(lambda: texts(lab, "n1", "O9"), "n1 has noticed the cut")
+    for node in lab.nodes:
+        retried = node.hbmgr("retry", "web")
+        assert retried.status == 1
+        assert "hbmgr switch web" in retried.err
+    lab.heal("n1", "eth1")
+    lab.wait(lambda: lab.node("n1").hbmgr("retry", "web").status == 0, "the link is back")

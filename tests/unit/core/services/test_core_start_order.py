@@ -24,7 +24,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import Avail, State, Verb
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
-from opensvc_hb.core.writers import next_start
+from opensvc_hb.core.writers import instance_health, next_start
 from opensvc_hb.errors import ExitCode
 
 THREE = ("deb1", "deb2", "deb3")
@@ -141,3 +141,21 @@ def test_peer_that_reports_having_service_is_asked_before_start_even_if_not_in_n
     service = replace(state.config.services["svc1"], nodes=THREE[:2])
     state = replace(state, config=dataclasses.replace(state.config, services={"svc1": service}))
     assert rule_ids(state, NOW) == {"S4"}
+
+
+@pytest.mark.parametrize(
+    ("entry", "liveness", "after"),
+    [
+        (make_entry(STOPPED), Liveness.ALIVE, STOPPED),
+        (make_entry(State.START_READY), Liveness.ALIVE, STOPPED),
+        (make_entry(STOPPED, file_digest=CANNOT_START), Liveness.ALIVE, State.START_READY),
+        (make_entry(FROZEN), Liveness.ALIVE, State.START_READY),
+        (make_entry(State.STARTED), GONE, State.STARTING),
+    ],
+)
+def test_first_node_with_an_error_waits_only_for_a_peer_that_can_start(entry, liveness, after):
+    """An address without a link starts well, but nobody reaches it."""
+    config = make_config()
+    instance = instance_health.note_missing_prerequisite(make_instance(STOPPED), "ip#1: no link")
+    state = make_node(config, [next_start.pause(instance, 1.0)], make_peer(config, [entry], liveness))
+    assert decided(state)[1] is after
