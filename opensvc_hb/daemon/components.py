@@ -363,7 +363,10 @@ class Components:
 
     def _start_problem(self, folder_problem: str) -> str:
         """Return why a start may fail here, "" if nothing is wrong."""
-        problem = self.guardian.problem or self._store.problem or folder_problem or self._store.memory_only
+        guardian_problem = self.guardian.problem
+        if guardian_problem:
+            return f"the guardian does not answer: {guardian_problem}"
+        problem = self._store.problem or folder_problem or self._store.memory_only
         return problem or self._health.processes or self._agent.failure_text(self._status_cache.common_error)
 
     def _check_network(self) -> bytes:

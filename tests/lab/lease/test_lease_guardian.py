@@ -97,6 +97,22 @@ def test_killed_guardian_process_is_replaced_without_moving_services(lab):
     assert_handed_over(lab, TIMEOUT_S, gone_at, gone_at)
 
 
+@pytest.mark.nightly
+def test_spare_node_without_a_guardian_is_not_ready(lab):
+    """The spare node guards nothing yet, but it could start nothing. Both nodes report that."""
+    ready(lab, TIMEOUT_S)
+    n1, n2 = lab.nodes
+    in_the_way = n2.root / "run/opensvc/guardian.sock"
+    n2.run(["sh", "-c", f"rm {in_the_way} && mkdir {in_the_way}"]).check()
+    n2.machine.signal(guardian_pid(n2), signal.SIGKILL)
+    lab.wait(lambda: "the guardian does not answer" in n2.hbmgr("status").out, "n2 has an alarm")
+    lab.wait(lambda: "may fail to start on n2" in n1.hbmgr("status").out, "n2 announces that it is degraded")
+    assert n1.hbmgr("health").status != 0
+    n2.run(["rmdir", str(in_the_way)]).check()
+    lab.wait(lambda: "all is well" in n1.hbmgr("status").out, "n2 has a guardian again")
+    assert len(lab.spans("web")) == 1
+
+
 def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
     """web ignores SIGTERM and its stop script hangs; n1 is cut off: killed by 0.9 T, then n2 starts it."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))

@@ -581,6 +581,15 @@ def test_service_needing_lease_does_not_start_without_guardian(line):
     assert line.guardian.problem == ""
 
 
+def test_missing_guardian_is_a_problem_before_any_service_needs_it(line):
+    """A refused start is in the order only for a moment, and a spare node has no order at all."""
+    assert line.guardian.problem == "it is being started again"
+    line.order()
+    assert line.guardian.problem == "it is being started again"
+    line.guardian.on_connected(line.connection)
+    assert line.guardian.problem == ""
+
+
 def test_service_list_is_resent_to_guardian_only_when_changed(line):
     """A renewal is a number; a thousand names would be sent with each beat otherwise."""
     line.guardian.on_connected(line.connection)
