@@ -19,7 +19,8 @@ from installed_lab import CleanSystem
 from shared_disk import SharedDisk
 from systemd_node import SystemdNode
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+# On a fresh machine, the first test also builds the stock Debian.
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 SUITE = "trixie"
 """Debian 12's podman knows no Quadlet."""
