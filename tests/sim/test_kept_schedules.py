@@ -562,6 +562,18 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
            5.0015  copy-on deb1
           10.0     heal
         """,
+    "a daemon sees its clone in its slot during the first probe, and the other node has left": """
+        scene links=net:2.0,dio:1.0 start_s=1.2 restart_within_s=8.0 leave_within_s=16.0 has_twins=True
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb2
+           2.7602  action svc1 verify on deb2 takes 2.117s
+          12.9197  daemon-stop deb2
+          14.1501  copy-on deb2
+          15.5816  leave deb1
+          23.6433  daemon-start deb2
+          28.0     heal
+        """,
 }
 
 

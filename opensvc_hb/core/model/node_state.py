@@ -341,6 +341,8 @@ class DuplicateSigns:
     raised_by_peer_at: Optional[float] = None  # when a peer last knew a higher incarnation number for us
     raised_by_slot_at: Optional[float] = None  # when our slot last held a higher incarnation number than ours
     seen_at: Optional[float] = None  # the last time when a duplicate node was noticed
+    # until when a duplicate that has sent beats next to ours forbids starts; None once that time is over
+    sends_until: Optional[float] = None
 
 
 @dataclass(frozen=True)

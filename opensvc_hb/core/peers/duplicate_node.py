@@ -11,7 +11,8 @@ because its services need beats. It only resumes a check that the previous daemo
 
 Remaining duplicates are found by numbers: a peer, or our own slot, knows a higher incarnation than we ever
 had. The first time our store was lost, and we begin above it. If the peer had acknowledged us before, it is
-another machine: of the two, the one with the lower number that runs nothing falls silent and checks.
+another machine: of the two, the one with the lower number that runs nothing falls silent and checks. A
+machine that runs a service, or still probes one, goes on sending and starts nothing else (row T1).
 """
 
 from __future__ import annotations
@@ -70,6 +71,8 @@ def initial_name_check(event: DaemonStarted, now: float) -> Optional[DuplicateCh
 
 
 def duplicate_state(state: NodeState) -> DuplicateNode:
+    if state.duplicates.sends_until is not None:
+        return DuplicateNode.FOUND
     if state.dup_check is None:
         return DuplicateNode.NONE
     return DuplicateNode.CHECKING if state.dup_check.evidence_at is None else DuplicateNode.FOUND
@@ -209,7 +212,17 @@ def end_check_if_due(turn: Turn) -> None:
     turn.mark_all_dirty()
 
 
+def forget_silent_duplicate(turn: Turn) -> None:
+    """Permit starts again once a duplicate that sent beats next to ours has been silent for the timeout."""
+    sends_until = turn.state.duplicates.sends_until
+    if sends_until is not None and turn.now >= sends_until:
+        turn.update(duplicates=replace(turn.state.duplicates, sends_until=None))
+        turn.mark_all_dirty()
+
+
 def changes_at(state: NodeState) -> Iterator[float]:
+    if state.duplicates.sends_until is not None:
+        yield state.duplicates.sends_until
     if state.dup_check is not None:
         yield check_ends_at(state)
 
@@ -249,10 +262,19 @@ def _handle_duplicate(turn: Turn, evidence: str) -> None:
         if turn.state.duplicates.seen_at is None:
             message = f"another machine uses the name {turn.config.node}"
             turn.journal("", "alarm", message, f"{evidence}: what runs here goes on")
-        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+        _forbid_starts(turn)
         return
     _start_check(turn, 0, evidence)
     _record_duplicate(turn, evidence)
+
+
+def _forbid_starts(turn: Turn) -> None:
+    """Start nothing while this node goes on sending next to a duplicate, which may run any other service."""
+    signs = turn.state.duplicates
+    if signs.sends_until is None:
+        turn.mark_all_dirty()
+    until = turn.now + turn.config.longest_timeout_s
+    turn.update(duplicates=replace(signs, seen_at=turn.now, sends_until=until))
 
 
 def _end_exemptions(turn: Turn) -> None:
@@ -338,7 +360,7 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
     state = turn.state
     turn.update(incarnation=highest_seen + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
     if is_duplicate:
-        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+        _forbid_starts(turn)
     message = f"incarnation {state.incarnation} -> {highest_seen + 1}"
     turn.journal("", "alarm" if is_duplicate else "node", message, why)
     beat_stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)

@@ -13,7 +13,7 @@ DAEMON_STOPPING_RULES: tuple[Rule, ...] = (
     ),
 )
 
-# Another machine may have this node's name: no beat is sent, and no service starts.
+# Another machine may have this node's name: no service starts.
 DUPLICATE_NAME_RULES: tuple[Rule, ...] = (
     Rule(
         "T1",

@@ -368,6 +368,21 @@ def test_node_running_services_raises_alarm_when_its_disk_heartbeat_is_overwritt
         )
 
 
+def test_node_that_runs_a_service_starts_no_other_until_its_duplicate_is_silent_for_the_timeout():
+    """The peer's acknowledgements and the slot cannot tell the two machines apart."""
+    config = make_config(links=("net", "dio"))
+    peer = make_peer(config, [make_entry(State.STOPPED)])
+    state = make_node(config, [make_instance(State.STARTED)], peer, lease=LEASE)
+    state, _ = step(state, DuplicateNodeDetected(config.lease_links["deb1"].id), NOW)
+    idle = make_instance(State.STOPPED)
+    assert state.dup_check is None
+    assert matching_rule(state, idle, NOW).id == "T1"
+    state, _ = step(state, Ticked(), NOW + TIMEOUT_S - 0.1)
+    assert matching_rule(state, idle, state.step_at).id == "T1"
+    state, _ = step(state, Ticked(), NOW + TIMEOUT_S)
+    assert matching_rule(state, idle, state.step_at).id != "T1"
+
+
 def test_node_replaced_by_duplicate_during_stall_sends_no_heartbeats():
     """Its lease has expired, so its services end. Its STOPPED would let the peer start them once more."""
     config = make_config(links=("net", "dio"))
