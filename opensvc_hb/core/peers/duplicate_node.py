@@ -11,8 +11,10 @@ because its services need beats. It only resumes a check that the previous daemo
 
 Remaining duplicates are found by numbers: a peer, or our own slot, knows a higher incarnation than we ever
 had. The first time our store was lost, and we begin above it. If the peer had acknowledged us before, it is
-another machine: of the two, the one with the lower number that runs nothing falls silent and checks. A
-machine that runs a service, or still probes one, goes on sending and starts nothing else (row T1).
+another machine: of the two, the one with the lower number that runs nothing falls silent and checks.
+
+If another machine writes to our slot while a service may run here, this node goes on sending, and starts
+nothing else (row T1).
 """
 
 from __future__ import annotations
@@ -360,7 +362,7 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
     state = turn.state
     turn.update(incarnation=highest_seen + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
     if is_duplicate:
-        _forbid_starts(turn)
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
     message = f"incarnation {state.incarnation} -> {highest_seen + 1}"
     turn.journal("", "alarm" if is_duplicate else "node", message, why)
     beat_stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
