@@ -220,9 +220,14 @@ class _ServiceTrack:
 
     def close_run(self, node: str, end_time: Moment, cause: Cause) -> None:
         """Close the service's run on a node, if one is open."""
-        if node in self.running:
-            down_at = min((outage.begin for outage in self.ongoing.pop(node, {}).values()), default=None)
-            self.closed.append(self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause))
+        if node not in self.running:
+            return
+        failure = min(self.ongoing.pop(node, {}).values(), key=lambda outage: outage.begin, default=None)
+        down_at = None if failure is None else failure.begin
+        if failure is not None and cause.is_planned:
+            # The outage began with the failed resource, so the operator's order is not its cause.
+            cause = Cause(f"{failure.resource} was down, then {cause.why}", cause.rule)
+        self.closed.append(self.running.pop(node)._replace(end=end_time, down_since=down_at, cause=cause))
 
     def suspend_run(self, node: str, since_s: float) -> None:
         """Close the run on a silent node provisionally; `reopen_run` or `confirm_run_ended` settles it."""

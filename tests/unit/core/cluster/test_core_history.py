@@ -138,6 +138,18 @@ def test_clock_skew_between_nodes_is_derived_from_heartbeats():
     assert remarks == ["all times are by the clock of n1: that of n2 is 40.0 s ahead"]
 
 
+def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_stopped_the_service():
+    records = [
+        change("n1", 10, "STARTING", "STARTED"),
+        entry("n1", 100, "monitor", Facts(part="app#1", after="down"), "web", rule="M4"),
+        change("n1", 110, "STARTED", "STOPPING", reason="switch by root"),
+    ]
+    (outage,) = histories([records])["web"].outages
+    assert outage.begin.at_s - BEGAN == 100
+    assert outage.cause.why == "app#1 was down, then switch by root"
+    assert not outage.cause.is_planned
+
+
 def test_resource_restart_appears_in_history_without_move():
     """As docs/restarts.md shows it: when it was found down, for how long, and by which rule."""
 
