@@ -574,6 +574,38 @@ svc4/parents/svc3,svc4/soft_affinity/svc3
           23.6433  daemon-start deb2
           28.0     heal
         """,
+    "a node agrees to a start, and is restored from a snapshot before its answer is read": """
+        scene seed=3922676648 links=net:1.0,net:1.0,dio:1.0 rates=0.9948,1.0197 start_s=0.02 watchdog=True
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           0.5     unfreeze svc1 on deb2
+           2.2474  kill deb2
+           4.4626  freeze-stop svc1 on deb1
+           9.8322  snapshot deb1
+          11.353   cut net deb2<>deb1
+          11.4141  boot deb2
+          11.5318  revert deb1
+          12.0     heal
+        """,
+    "two nodes that have lost the disks and do not hear each other both find the disks free": """
+        scene nodes=4 links=net:0.5 services=svc1@deb1+deb3+deb2+deb4 rates=1.0191,1.0202,0.9878,0.9802 \
+judged=False start_s=0.01 lease=no watch_s=0.05
+           0.0     boot deb1
+           0.0     boot deb2
+           0.0     boot deb3
+           0.0     boot deb4
+           0.25    unfreeze svc1 on deb2
+           0.25    unfreeze svc1 on deb1
+           0.25    unfreeze svc1 on deb4
+           0.4     unfreeze svc1 on deb3
+           0.7044  cut net deb1<>deb3
+           0.7044  action svc1 start on deb2 fails
+           0.7044  cut net deb4<>deb1
+           0.7044  cut net deb4<>deb2
+           0.7044  cut net deb4<>deb3
+          10.0     heal
+        """,
 }
 
 

@@ -25,10 +25,12 @@ class DiskReservations:
         # by (node, service): when the node lost the disks, true seconds, and the epoch of its instance then
         self.disks_lost_at: dict[tuple[str, str], tuple[float, int]] = {}
         self.handover_times: dict[str, tuple[float, ...]] = {}  # by service, when its disks changed hands
-        # by service, when the disks' newest owner had previously lost them; 0 if never
+        # by service, when the disks' newest owner had previously lost them; 0 if never, or if it has seen
+        # them free since
         self.owner_last_lost_at: dict[str, float] = {}
         # by service, since when no node has its disks
         self.unreserved_since: dict[str, float] = {}
+        self._seen_free: set[tuple[str, str]] = set()  # (node, service): lost disks that the node found free
         self._forgotten: set[str] = set()  # services whose disks are reserved by a node that has booted since
         # by service, how long after each start a host outside of the cluster takes its disks
         self.steal_delays_s: dict[str, float] = {}
@@ -61,6 +63,9 @@ class DiskReservations:
         old_holder = self._holders.get(service)
         self._holders[service] = node
         lost_at, _ = self.disks_lost_at.pop((node, service), (0.0, 0))
+        if (node, service) in self._seen_free:
+            self._seen_free.remove((node, service))
+            lost_at = 0.0
         self.unreserved_since.pop(service, None)
         if service in self.steal_delays_s:
             sim_state.timeline.after(self.steal_delays_s[service], self._steal_disks, node, service)
@@ -91,6 +96,7 @@ class DiskReservations:
                     break
                 lost_instance = host.core.instances.get(name)
                 if lost_instance is not None and lost_disks(lost_instance):
+                    self._seen_free.add((node, name))
                     sim_state.post(node, DisksReleased(name, lost_instance.epoch))
         for (node, service), (_, epoch_at_loss) in tuple(self.disks_lost_at.items()):
             host = sim_state.hosts[node]

@@ -398,6 +398,9 @@ class Checker:
         peer_core = self.world.hosts[peer.node].core
         if peer_core is None or node not in peer_core.peers or peer.incarnation != peer_core.incarnation:
             return  # the daemon that acknowledged the offer is dead
+        made_at = self.world.hosts[node].clock.true_time(intent.made_at)
+        if self._suspend_checker.was_reverted_since(peer.node, made_at):
+            return  # the peer has forgotten what it acknowledged
         offered_at = (intent.incarnation, intent.sequence)
         if peer_core.dup_check is not None or has_clone_heard(self.world, peer.node, node, offered_at):
             return  # a clone of the peer gave the acknowledgement

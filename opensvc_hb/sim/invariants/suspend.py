@@ -65,6 +65,10 @@ class SuspendChecker:
         """Tell whether a node has just resumed, and does not know yet how much time has passed."""
         return node in self._unaware
 
+    def was_reverted_since(self, node: str, since: float) -> bool:
+        """Tell whether a node was restored from a snapshot at or after a true time."""
+        return self._reverted_at.get(node, -math.inf) >= since
+
     def on_service_up(self, node: str, service: str) -> None:
         """Record when a service comes up on a node."""
         self._up_since[node, service] = self._world.now
