@@ -184,6 +184,7 @@ class _NodeHistory:
     silent_s: Optional[float] = None  # since when a peer reports the node as silent; None if none does
     has_left: bool = False  # the node left cleanly: services that it did not stop keep running
     restarted: bool = False  # a new daemon was heard, which has not reported its services yet
+    heard: Optional[set[str]] = None  # the peers that the present daemon has heard; None if that is unknown
     old_seen_s: float = 0.0  # the time of the latest information before the new daemon was heard
 
 
@@ -236,6 +237,12 @@ class _ServiceTrack:
         run = self.closed.pop()
         silent_since = _exact_time(since_s)
         self.unsure_runs[node] = run._replace(down_since=min(run.down_since or silent_since, silent_since))
+
+    def suspend_unheard_run(self, node: str, since_s: float, until_s: float) -> None:
+        """Close provisionally the run on a node that fell silent between two times, while nobody listened."""
+        cause = Cause(f"{node} fell silent", is_node_loss=True)
+        self.close_run(node, Moment(since_s, since_s, until_s), cause)
+        self.unsure_runs[node] = self.closed.pop()
 
     def confirm_run_ended(self, node: str, latest_s: float) -> None:
         """Confirm that a provisionally closed run has ended, at `latest_s` at the latest."""
@@ -291,6 +298,7 @@ class HistoryBuilder:
             node_track.silent_s = None
             node_track.has_left = False
             node_track.offline_at = node_track.seen_s
+            node_track.heard = set()
         elif node_track.silent_s is not None and at_s > node_track.silent_s + _TOLERANCE_S:
             self._on_still_alive(record.node, node_track)
         if record.service:
@@ -298,6 +306,8 @@ class HistoryBuilder:
                 self.services[record.service] = _ServiceTrack(self._max_entries)
             self._on_service_entry(self.services[record.service], at_s, record)
         elif facts.node and record.kind == "peer":
+            if facts.after == HEARD and node_track.heard is not None:
+                node_track.heard.add(facts.node)
             self._on_peer_entry(at_s, facts)
         node_track.seen_s = at_s
         node_track.writes_alive = node_track.writes_alive or record.kind == ALIVE
@@ -364,6 +374,18 @@ class HistoryBuilder:
             service.open_run(node, Moment(first_s, first_s, since_s))
         self._on_silence(service, node, since_s)
 
+    def _on_start_without_contact(self, service: _ServiceTrack, starter: str, at_s: float) -> str:
+        """Close the runs on nodes that the starting daemon has never heard; return one of them, or ""."""
+        starter_track = self._nodes[starter]
+        if starter_track.heard is None:
+            return ""
+        unheard_nodes = sorted(service.running.keys() - starter_track.heard - {starter})
+        for node in unheard_nodes:
+            node_track = self._node_track(node, at_s)
+            node_track.silent_s = max(node_track.seen_s, service.running[node].begin.at_s)
+            service.suspend_unheard_run(node, node_track.silent_s, at_s)
+        return unheard_nodes[0] if unheard_nodes else ""
+
     # -- journal entries about services -----------------------------------------------------
 
     def _on_service_entry(self, service: _ServiceTrack, at_s: float, record: JournalRecord) -> None:
@@ -413,7 +435,8 @@ class HistoryBuilder:
         if facts.after == "STARTING":
             if facts.seconds is not None:
                 self._on_takeover(service, facts.node, at_s - facts.seconds)
-            service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
+            unheard_node = self._on_start_without_contact(service, node, at_s)
+            service.starts[node] = Start(at_s, record.reason, record.rule, facts.node or unheard_node)
         elif record.rule == "B1" and service.closed:  # the stop was refused: the service stays up
             service.unsure_runs[node] = service.closed.pop()
         self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)

@@ -138,6 +138,25 @@ def test_clock_skew_between_nodes_is_derived_from_heartbeats():
     assert remarks == ["all times are by the clock of n1: that of n2 is 40.0 s ahead"]
 
 
+@pytest.mark.parametrize("ran_on", [False, True])
+def test_takeover_by_a_node_that_boots_alone_is_no_double_run_unless_a_journal_shows_one(ran_on):
+    """Both nodes have lost their power, so no journal says when n1 fell silent."""
+    first = [change("n1", 10, "STARTING", "STARTED"), entry("n1", 50, "alive", Facts())]
+    if ran_on:
+        first.append(change("n1", 400, "STARTED", "STOPPING"))
+    second = [
+        entry("n2", 300, "node", Facts(after=BOOTED, life=2)),
+        change("n2", 320, "STOPPED", "STARTING"),
+        change("n2", 330, "STARTING", "STARTED"),
+    ]
+    web = histories([second, first])["web"]
+    assert len(web.split_brains) == ran_on
+    if not ran_on:
+        (outage,) = web.outages
+        assert outage.is_takeover
+        assert outage.duration_range(0.0) == (10, 280)
+
+
 def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_stopped_the_service():
     records = [
         change("n1", 10, "STARTING", "STARTED"),
