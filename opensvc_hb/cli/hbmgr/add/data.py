@@ -76,7 +76,8 @@ class Holders(NamedTuple):
                 to_copy[directory] = summary
             elif source == self.node and summary.files and (summary.digest or self.node) != on_disk.digest:
                 raise SetupRefused(
-                    f"{device} has other files of {directory}: name an empty disk, or --data-from disk"
+                    f"{device} has other files of {directory}. To use those: --data-from disk. To use the "
+                    f"files of {self.node}, name a blank disk, or erase this one: see docs/disks.md"
                 )
         return to_copy
 

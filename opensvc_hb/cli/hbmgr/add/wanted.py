@@ -208,7 +208,8 @@ class AddRequest:
         errors = [f"{node}: {self.disk} {disk.problem}" for node, disk in disks.items() if disk.problem]
         if errors:
             remedy = f"on a terminal, hbmgr add {self._options.service} --dry-run lists the free shared disks"
-            raise SetupRefused("\n".join([*errors, remedy]))
+            erasure = "to erase a disk whose data nobody needs, see docs/disks.md"
+            raise SetupRefused("\n".join([*errors, remedy, erasure]))
         differing_nodes = [node for node, disk in disks.items() if disk != disks[self._own_node]]
         if differing_nodes:
             raise SetupRefused(
