@@ -149,7 +149,14 @@ class Components:
         check_folders = partial(unwritable_dir_error, root)
         shorten = partial(truncate_output_files, root)
         put = self._inbox.put
-        self._health = NodeHealth(check_folders, self._start_problem, put, self._check_network, shorten)
+        self._health = NodeHealth(
+            check_folders,
+            self._start_problem,
+            put,
+            self._check_network,
+            shorten,
+            lacks_guardian=lambda: bool(self.guardian.problem),
+        )
         self._down_interfaces: frozenset[str] = frozenset()
         self._strays = StrayWatch(
             lambda: self.board.state,
@@ -361,9 +368,15 @@ class Components:
         self._status_cache.probe_next(self.board.svcname_of(name))
         self._reports.wake()
 
+    def _guardian_problem(self) -> str:
+        """Return why no guardian answers, with the error of its last start; "" if one answers."""
+        problem = self.guardian.problem
+        start_error = self._inherited_state.supervisor.start_error
+        return f"its start fails: {start_error}" if problem and start_error else problem
+
     def _start_problem(self, folder_problem: str) -> str:
         """Return why a start may fail here, "" if nothing is wrong."""
-        guardian_problem = self.guardian.problem
+        guardian_problem = self._guardian_problem()
         if guardian_problem:
             return f"the guardian does not answer: {guardian_problem}"
         problem = self._store.problem or folder_problem or self._store.memory_only
@@ -452,7 +465,7 @@ class Components:
             realtime=self.board.realtime,
             keys=self.board.loaded.files.keyring.fingerprints,
             reset=self._inherited_state.reset.text if self._inherited_state.reset is not None else "",
-            guardian=self.guardian.problem,
+            guardian=self._guardian_problem(),
             state_files=self._state_files.problem,
             openha=self._openha_detector.check(),
             pid=os.getpid(),

@@ -96,6 +96,7 @@ class GuardianSupervisor:
         self._closing = threading.Event()
         self._first_guardian: Union[FoundGuardian, str] = ""
         self._loss_message = ""
+        self.start_error = ""  # why the last attempt found no guardian, or ""; read by other threads
         self._pause_s = _RETRY_FIRST_S
         self._start_within_s = START_WITHIN_S
         self._socket: Optional[socket.socket] = None
@@ -138,6 +139,7 @@ class GuardianSupervisor:
     def _supervise_once(self, found: Union[FoundGuardian, str]) -> Union[FoundGuardian, str]:
         """Listen to the guardian until it is gone, or pause if there is none; then connect again."""
         if isinstance(found, FoundGuardian):
+            self.start_error = ""
             if self._loss_message:
                 event_text = f"{self._loss_message}; process {found.connection.pid} is the guardian now"
                 self.inbox.put(GuardianUp(found.connection, GuardianActed((), event_text)))
@@ -153,7 +155,9 @@ class GuardianSupervisor:
         else:
             if not self._loss_message:
                 self.inbox.put(GuardianActed((), f"no guardian: {found}: nothing can start"))
+            if found != self.start_error:
                 log.error("no guardian: %s", found)
+            self.start_error = found
             self._loss_message = self._loss_message or f"there was no guardian ({found})"
             self._closing.wait(self._pause_s)
             self._pause_s = min(2 * self._pause_s, _RETRY_MAX_S)

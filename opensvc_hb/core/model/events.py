@@ -273,6 +273,7 @@ class NodeHealthChanged(Event):
     """A start may fail on this node, whatever the service; `why` is one line, "" when that is over."""
 
     why: str
+    lacks_guardian: bool = False  # no guardian answers, so a start would not even begin
 
 
 @dataclass(frozen=True)

@@ -405,6 +405,7 @@ class NodeState:
     guard_order: Optional[GuardOrder] = None  # the last order sent to the guardian, kept to send only changes
     watched: tuple[tuple[str, str], ...] = ()  # the monitored services, as last reported to the daemon
     degraded_reason: str = ""  # the reason why any start may fail on this node; "" for none
+    lacks_guardian: bool = False  # no guardian answers, so no service that needs one can start here
     agents_limit_s: float = 0.0  # how long a power-off may take with the fence agents' own timeouts
     mac_addresses: bytes = b""  # this node's MAC addresses, 6 bytes each
     # The services that may start here soon, each with the time when its start was prepared.

@@ -84,8 +84,21 @@ def summary_of(state: NodeState) -> Summary:
     hide_stopped = peer_may_ignore_targets(state)
     parts = {name: _part(state, state.instances[name], hide_stopped) for name in sorted(state.instances)}
     groups = _group_members(parts, {group for summary in parts.values() for group in summary.groups})
-    key = (state.config, state.unconfirmed_from is None, state.lease.is_expired, state.disputed, hide_stopped)
-    return Summary(state.instances, *key, state.standby, parts, *_table_and_digest(state, parts), **groups)
+    table, digest = _table_and_digest(state, parts)
+    return Summary(
+        instances=state.instances,
+        config=state.config,
+        confirmed=state.unconfirmed_from is None,
+        lease_expired=state.lease.is_expired,
+        disputed=state.disputed,
+        peer_may_ignore_targets=hide_stopped,
+        lacks_guardian=state.lacks_guardian,
+        standby=state.standby,
+        parts=parts,
+        table=table,
+        digest=digest,
+        **groups,
+    )
 
 
 def is_summary_current(summary: Summary, state: NodeState, instances: Mapping[str, Instance]) -> bool:
@@ -99,6 +112,7 @@ def _has_same_inputs(summary: Summary, state: NodeState) -> bool:
         and summary.confirmed is (state.unconfirmed_from is None)
         and summary.lease_expired is state.lease.is_expired
         and summary.disputed == state.disputed
+        and summary.lacks_guardian is state.lacks_guardian
         and summary.standby is state.standby
         and summary.peer_may_ignore_targets is peer_may_ignore_targets(state)
     )
@@ -199,7 +213,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         target=instance.target,
         file_digest=_file_digest(service, instance),
         problem=_problem_text(instance, "" if service is None else obstacle(service, instance))
-        or lease_delay(node, instance)
+        or start_delay(node, instance)
         or one_line(instance.health.failed_check)
         or ("it is in standby" if instance.state in IDLE and node.in_standby() else ""),
         monitor_moves=len(instance.monitored.moves),
@@ -250,10 +264,13 @@ def _problem_text(instance: Instance, start_blocker: str) -> str:
     return one_line("it is frozen in the agent" if frozen_by_agent else reason)
 
 
-def lease_delay(state: NodeState, instance: Instance) -> str:
-    """Return why an expired lease delays the start of an instance here; "" if it does not."""
-    is_blocked = state.lease.is_expired and instance.state in IDLE and is_shared(state, instance.service)
-    return "its lease expired, and not all that ran there has ended" if is_blocked else ""
+def start_delay(state: NodeState, instance: Instance) -> str:
+    """Return why this node's lease or guardian delays the start of an instance; "" if neither does."""
+    if instance.state not in IDLE or not is_shared(state, instance.service):
+        return ""
+    if state.lease.is_expired:
+        return "its lease expired, and not all that ran there has ended"
+    return "its guardian does not answer" if state.lacks_guardian else ""
 
 
 def failed_resources_text(instance: Instance) -> str:

@@ -19,7 +19,7 @@ from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries.groups import newest_target
 from opensvc_hb.core.queries.relations import excluded_by_relation
 from opensvc_hb.core.queries.remedy import command_for_peer
-from opensvc_hb.core.queries.summarise import lease_delay
+from opensvc_hb.core.queries.summarise import start_delay
 
 
 class TakeoverReadiness(enum.Enum):
@@ -130,7 +130,7 @@ def _is_turned_on(state: NodeState, instance: Instance) -> bool:
 
 def _local_obstacle(state: NodeState, instance: Instance) -> str:
     service = state.config.services[instance.service]
-    why = obstacle(service, instance) or instance.health.missing_prerequisite or lease_delay(state, instance)
+    why = obstacle(service, instance) or instance.health.missing_prerequisite or start_delay(state, instance)
     return refusal(state, instance.service) or why
 
 

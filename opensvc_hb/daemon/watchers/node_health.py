@@ -40,6 +40,14 @@ def fork_error() -> str:
     return ""
 
 
+@dataclass(frozen=True)
+class _Condition:
+    """The result of a check, without the words of its problem, which may change with each check."""
+
+    has_problem: bool = False
+    lacks_guardian: bool = False
+
+
 @dataclass(eq=False)
 class NodeHealth:
     """The thread that checks this node's health."""
@@ -51,12 +59,14 @@ class NodeHealth:
     # returns this node's MAC addresses, which are announced to the peers; raises OSError
     read_mac_addresses: Callable[[], bytes] = bytes
     shorten_outputs: Callable[[], None] = lambda: None  # keeps programs' output from filling the disk
+    lacks_guardian: Callable[[], bool] = bool  # tells whether no guardian answers
 
     def __post_init__(self) -> None:
         self.folder_problem = ""  # the result of the last `check_folders`
         self.processes = ""  # why no process can be created here; "" if one can
         self._mac_addresses = b""
-        self._reported_problem = self._last_problem = ""
+        self._reported = _Condition()
+        self._last_seen = _Condition()
         self._stop_event = threading.Event()
 
     def start(self) -> None:
@@ -71,11 +81,11 @@ class NodeHealth:
         self.folder_problem = self.check_folders()
         self.processes = fork_error()
         problem = self.why_start_may_fail(self.folder_problem)
-        old_problem = self._last_problem
-        self._last_problem = problem
-        if bool(problem) is bool(old_problem) is not bool(self._reported_problem):
-            self._reported_problem = problem
-            self.put_event(NodeHealthChanged(problem))
+        condition = _Condition(bool(problem), self.lacks_guardian())
+        if condition == self._last_seen and condition != self._reported:
+            self._reported = condition
+            self.put_event(NodeHealthChanged(problem, condition.lacks_guardian))
+        self._last_seen = condition
         with contextlib.suppress(OSError):
             mac_addresses = self.read_mac_addresses()
             if mac_addresses != self._mac_addresses:

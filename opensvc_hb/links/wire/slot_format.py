@@ -10,7 +10,7 @@ Layout, version 1, numbers big-endian:
                 length of the datagram (4), its digest (16), digest of this block (16);
                 the rest of the block is reserved: written as zeros, covered by the
                 block's digest, not interpreted
-    block 1     the lease block, see `lease_delay`: sealed by itself, together with the
+    block 1     the lease block, see `lease_block`: sealed by itself, together with the
                 datagram, and not covered by any digest of block 0; a slot is a beat
                 whatever stands there (earlier versions of ours left zeros)
     blocks 2-9  the datagram, then zeros

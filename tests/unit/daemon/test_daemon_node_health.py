@@ -38,6 +38,15 @@ def test_lasting_problem_is_reported_once_and_transient_one_never():
     assert told == [NodeHealthChanged("another"), NodeHealthChanged("")]
 
 
+def test_loss_of_the_guardian_is_reported_although_the_node_has_another_problem():
+    losses = iter([False, False, True, True, True])
+    told = []
+    health = NodeHealth(lambda: WHY, lambda why: why, told.append, lacks_guardian=lambda: next(losses))
+    for _ in range(5):
+        health.check()
+    assert told == [NodeHealthChanged(WHY), NodeHealthChanged(WHY, lacks_guardian=True)]
+
+
 def test_a_node_that_cannot_fork_reports_it(monkeypatch):
     """A leak has used up the process numbers."""
 
