@@ -39,6 +39,7 @@ def test_lasting_problem_is_reported_once_and_transient_one_never():
 
 
 def test_loss_of_the_guardian_is_reported_although_the_node_has_another_problem():
+    """A full disk only warns the peers, but a missing guardian refuses their switches."""
     losses = iter([False, False, True, True, True])
     told = []
     health = NodeHealth(lambda: WHY, lambda why: why, told.append, lacks_guardian=lambda: next(losses))

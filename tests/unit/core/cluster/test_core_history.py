@@ -158,6 +158,7 @@ def test_takeover_by_a_node_that_boots_alone_is_no_double_run_unless_a_journal_s
 
 
 def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_stopped_the_service():
+    """A report must not count that time as planned."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
         entry("n1", 100, "monitor", Facts(part="app#1", after="down"), "web", rule="M4"),
