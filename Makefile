@@ -18,7 +18,7 @@ PYTEST := $(BIN)/pytest --timeout 300
 FAST := not slow and not patient and not nightly
 RUN_STAGES := $(BIN)/python tests/run_stages.py
 # the stages of `make test`; tests/stages.ini declares all stages
-EACH_CHANGE := lab suite decisions packaging oldest-library lint
+EACH_CHANGE := lab suite decisions packaging lint
 TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests

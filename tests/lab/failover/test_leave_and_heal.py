@@ -100,6 +100,7 @@ def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
     assert nodes_living(lab, "web") == ["n2"]
 
 
+@pytest.mark.nightly
 def test_killed_action_runner_process_is_replaced_and_service_can_still_be_moved(lab):
     """The process that runs actions is killed on both nodes; a switch works all the same."""
     ready(lab)

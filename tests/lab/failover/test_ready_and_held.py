@@ -103,6 +103,7 @@ def test_resources_left_running_by_killed_service_start_are_stopped_and_reported
     assert "ipname = 10.9.8.7" in n1.hbmgr("check").err
 
 
+@pytest.mark.nightly
 def test_service_stays_starting_until_slow_start_script_is_ready(lab):
     """STARTING until it answers, and the page says what for; a stop meanwhile waits for nothing."""
     late = lab.workdir / "late.sh"

@@ -168,6 +168,7 @@ def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
     assert lab.overlaps() == []
 
 
+@pytest.mark.nightly
 def test_slow_start_of_one_service_does_not_delay_takeover_of_another(lab):
     """Two services fail over together; the start of one does not end, the other is up at once."""
     lab.configure(TIMEOUT_S, [ProbeService("quick")])

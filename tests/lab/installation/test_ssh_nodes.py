@@ -8,6 +8,7 @@ from ssh_node import SshNodes
 pytestmark = pytest.mark.lab
 
 
+@pytest.mark.nightly
 def test_lab_node_can_run_command_on_peer_over_ssh_by_hostname(lab):
     """As root, without a password, with the other node's environment, also after it was off."""
     ssh = SshNodes(lab)

@@ -161,6 +161,7 @@ def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     assert "never tried with --off" in n1.hbmgr("check", "--all").out, "no daemon has verified it"
 
 
+@pytest.mark.nightly
 def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
     """And not in the night in which it is needed; what is right is shown with its age."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")

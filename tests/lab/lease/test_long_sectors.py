@@ -10,6 +10,7 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 2.0
 
 
+@pytest.mark.nightly
 def test_nodes_with_different_sector_sizes_exchange_disk_heartbeats(lab):
     """With the disk as their only path they go on hearing each other: none touches the other's slot."""
     n1, n2 = lab.nodes

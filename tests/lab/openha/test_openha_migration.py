@@ -329,6 +329,7 @@ def test_last_migration_step_enables_lease_without_restarting_services(lab):
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_import_leaves_openha_tree_unchanged(lab):
     """The import reads OpenHA's tree and writes nothing there: the way back needs it."""
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)

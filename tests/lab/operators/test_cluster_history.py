@@ -17,6 +17,7 @@ def boot_and_join(lab: Lab, name: str, services):
             lab.wait_states(node, service, {name: "STOPPED", lab.peer_of(name).name: "STARTED"})
 
 
+@pytest.mark.nightly
 def test_explain_command_merges_journals_of_both_nodes_once_peer_is_back(lab: Lab):
     """While n1 is gone nobody waits for it; later its last entries arrive."""
     n1, n2 = lab.nodes

@@ -12,6 +12,7 @@ OLD_LOCKS = ("run/opensvc/hb.lock", "run/opensvc/guardian.lock", "var/lib/opensv
 """Those of release 0.1.0, which everybody could open."""
 
 
+@pytest.mark.nightly
 def test_lock_files_held_by_ordinary_user_do_not_block_daemon_or_service_start(lab):
     """On n1: daemon and guardian begin, and the service starts; afterwards nobody else can open a lock."""
     n1, _ = lab.nodes

@@ -8,6 +8,7 @@ from lab_config import ProbeService
 pytestmark = pytest.mark.lab
 
 
+@pytest.mark.nightly
 def test_missing_start_script_on_peer_blocks_move_and_start_is_retried_once_script_exists(lab):
     """Both nodes tell what is missing on n2; n1 dies, and nobody types anything on n2."""
     lab.configure(2.0, [ProbeService("web")])

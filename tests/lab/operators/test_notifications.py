@@ -26,6 +26,7 @@ def told(node):
     return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
 
+@pytest.mark.nightly
 def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     """The command hangs as the takeover begins: the service starts all the same, and its start is told."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

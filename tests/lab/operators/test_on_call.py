@@ -19,6 +19,7 @@ def alarms(node, service="web"):
     return " ".join(one["text"] for one in node.status()["alarms"] if one["service"] == service)
 
 
+@pytest.mark.nightly
 def test_new_service_file_is_copied_to_peer_and_later_takeover_appears_in_event_log(lab):
     """The alarm names the missing file; where both have it all is up; the survivor tells who had it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

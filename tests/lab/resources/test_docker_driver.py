@@ -137,6 +137,7 @@ def texts(result) -> list:
     return found
 
 
+@pytest.mark.nightly
 def test_service_with_own_docker_daemon_starts_and_stops_leaving_no_processes(site):
     """Daemon first, then sets in order; again, nothing happens; behind the last container all is gone."""
     node = site.lab.node("n1")

@@ -19,6 +19,7 @@ def alarms(node):
     return " ".join(alarm["text"] for alarm in node.status()["alarms"])
 
 
+@pytest.mark.nightly
 def test_service_file_edited_while_service_runs_is_applied_on_both_nodes(lab):
     """The alarm of the node with the older file would not undo the change."""
     with_commands(lab)

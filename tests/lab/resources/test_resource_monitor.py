@@ -77,6 +77,7 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     lab.wait_state("n2", "web", "STARTED")
 
 
+@pytest.mark.nightly
 def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     """`svcmgr resource monitor` says nothing while all is up; else it restarts, in the agents' words."""
     lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")

@@ -45,6 +45,7 @@ def said(result):
     return [" ".join(line[LOG_TIME:].split()) for line in result.err.splitlines()]
 
 
+@pytest.mark.nightly
 def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     """Only from the node that runs it; a node that does not answer is an error."""
     with_commands(lab)
