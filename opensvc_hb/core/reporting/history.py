@@ -34,6 +34,7 @@ _ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between two `alive` en
 _TOLERANCE_S = 1.0
 _SAME_EVENT_S = 60.0  # a command or a node's failure reaches all its services within this time
 _HEARD_LIVENESS = frozenset({"alive", "one-way"})
+_UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", SILENT})  # these are no sign of life
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
 
@@ -357,7 +358,7 @@ class HistoryBuilder:
             for service in self.services.values():
                 self._on_silence(service, facts.node, at_s - facts.seconds)
             return
-        if not self._has_journal(facts.node, at_s):
+        if facts.after not in _UNHEARD_LIVENESS and not self._has_journal(facts.node, at_s):
             track.seen_s = at_s
 
     def _on_silence(self, service: _ServiceTrack, node: str, since_s: float) -> None:

@@ -146,6 +146,7 @@ def test_takeover_by_a_node_that_boots_alone_is_no_double_run_unless_a_journal_s
         first.append(change("n1", 400, "STARTED", "STOPPING"))
     second = [
         entry("n2", 300, "node", Facts(after=BOOTED, life=2)),
+        entry("n2", 315, "peer", Facts("n1", before="unproven", after="waiting")),
         change("n2", 320, "STOPPED", "STARTING"),
         change("n2", 330, "STARTING", "STARTED"),
     ]
