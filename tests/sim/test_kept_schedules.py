@@ -606,6 +606,30 @@ judged=False start_s=0.01 lease=no watch_s=0.05
            0.7044  cut net deb4<>deb3
           10.0     heal
         """,
+    "a node has found its clone, and then its path to the only disk fails for a while": """
+        scene links=dio:4.0 start_s=0.4 has_twins=True
+           0.0     boot deb1
+           0.0     boot deb2
+           2.0     unfreeze svc1 on deb2
+           4.9861  kill deb2
+           6.228   boot deb2
+           6.6771  copy-on deb2
+          11.2835  disk deb2 fails
+          23.076   disk deb2 works
+          30.0     heal
+        """,
+    "a node has found its clone, and then its path to the only disk hangs for a while": """
+        scene links=dio:4.0 start_s=0.4 has_twins=True
+           0.0     boot deb1
+           0.0     boot deb2
+           2.0     unfreeze svc1 on deb2
+           4.9861  kill deb2
+           6.228   boot deb2
+           6.6771  copy-on deb2
+          11.2835  disk deb2 hangs
+          23.076   disk deb2 works
+          30.0     heal
+        """,
 }
 
 

@@ -19,6 +19,8 @@ class DuplicateCheck:
     listening: Mapping[str, Optional[float]] = field(default_factory=dict)
     evidence_at: Optional[float] = None  # when another machine with this node's name was last noticed
     evidence: str = ""  # how the duplicate machine was noticed, as text
+    # for how long our slot was seen unchanged since the duplicate was last noticed
+    slot_quiet_s: float = 0.0
     # by peer, the newest (incarnation, sequence) in our name that the peer acknowledges
     acked_by: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     # peers that report hearing a node of our name, or that wait for its daemon to restart

@@ -152,6 +152,13 @@ class OwnLinkListening(Event):
 
 
 @dataclass(frozen=True)
+class OwnSlotUnchanged(Event):
+    """During the duplicate name check, a read has found this node's own slot as the previous read left it."""
+
+    link_id: str
+
+
+@dataclass(frozen=True)
 class DuplicateNodeDetected(Event):
     """A second machine uses the name of the node that owns this link.
 

@@ -24,7 +24,13 @@ from typing import Iterator, Optional
 from opensvc_hb.core.lease.renewal import loss
 from opensvc_hb.core.model.config import Config, Protocol
 from opensvc_hb.core.model.duplicate_check import DuplicateCheck
-from opensvc_hb.core.model.events import DaemonStarted, DuplicateNodeDetected, OwnLinkListening, SlotFound
+from opensvc_hb.core.model.events import (
+    DaemonStarted,
+    DuplicateNodeDetected,
+    OwnLinkListening,
+    OwnSlotUnchanged,
+    SlotFound,
+)
 from opensvc_hb.core.model.instance import Instance, Offer
 from opensvc_hb.core.model.messages import Ack
 from opensvc_hb.core.model.node_state import DuplicateSigns, NameQueries, NodeState, Peer, PeerAck, Phase
@@ -87,6 +93,17 @@ def on_own_link(turn: Turn, event: OwnLinkListening) -> None:
         until = max(check.promised_at, turn.now + event.restarting_for_s)
         listening = {**check.listening, event.link_id: since}
         turn.update(dup_check=replace(check, listening=listening, promised_at=until))
+
+
+def on_own_slot_unchanged(turn: Turn, event: OwnSlotUnchanged) -> None:
+    """Record for how long reads have shown that a duplicate has not written to our slot."""
+    check = turn.state.dup_check
+    if check is None or check.evidence_at is None:
+        return
+    readable_since = check.listening.get(event.link_id)
+    if readable_since is not None:
+        quiet_s = turn.now - max(check.evidence_at, readable_since)
+        turn.update(dup_check=replace(check, slot_quiet_s=quiet_s))
 
 
 def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
@@ -156,7 +173,8 @@ def _record_duplicate(turn: Turn, evidence: str, restarting_for_s: float = 0.0) 
         turn.journal("", "alarm", text, f"{evidence}: nothing starts here until it is silent")
         turn.mark_all_dirty()
     until = turn.now + restarting_for_s
-    turn.update(dup_check=replace(check, evidence_at=turn.now, evidence=evidence, promised_at=until))
+    check = replace(check, evidence_at=turn.now, evidence=evidence, promised_at=until, slot_quiet_s=0.0)
+    turn.update(dup_check=check)
 
 
 def check_ends_at(state: NodeState) -> float:
@@ -172,7 +190,7 @@ def check_ends_at(state: NodeState) -> float:
     if check.heard_by & heard and not runs:
         return float("inf")
     if check.evidence_at is not None:
-        return max(check.evidence_at + timeout_s, check.promised_at)
+        return max(check.evidence_at + _silence_needed_s(state.config, check, heard), check.promised_at)
     listen_times = [since for since in check.listening.values() if since is not None]
     if check.listening and not listen_times:
         # No link can be listened on. A node whose links never come up must not wait for ever.
@@ -183,10 +201,23 @@ def check_ends_at(state: NodeState) -> float:
     return max(since + timeout_s, check.promised_at)
 
 
+def _silence_needed_s(config: Config, check: DuplicateCheck, heard_peers: set[str]) -> float:
+    """Return how long after its last sign a duplicate counts as gone; infinite while nobody could see it."""
+    # If our path to the disk fails or hangs, the duplicate may well be writing there.
+    timeout_s = config.longest_timeout_s
+    if not _has_slot(config) or check.slot_quiet_s >= timeout_s:
+        return timeout_s
+    # A peer that misses the duplicate also proves that. After two timeouts, its report cannot be an old one.
+    return 2 * timeout_s if check.missed_by & heard_peers else float("inf")
+
+
+def _has_slot(config: Config) -> bool:
+    return any(link.type.is_slot for link in config.links_from(config.node))
+
+
 def start_pause_s(config: Config) -> float:
     """Return how long nothing starts after the name check; only a slot can reveal a clone in that time."""
-    has_slot = any(link.type.is_slot for link in config.links_from(config.node))
-    return START_PAUSE_BEATS * config.beat_interval_s if has_slot else 0.0
+    return START_PAUSE_BEATS * config.beat_interval_s if _has_slot(config) else 0.0
 
 
 def end_check_if_due(turn: Turn) -> None:

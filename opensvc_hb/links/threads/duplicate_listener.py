@@ -11,7 +11,14 @@ from __future__ import annotations
 
 from typing import Callable, Optional, Union
 
-from opensvc_hb.core.model.events import DuplicateNodeDetected, Event, LinkFailed, LinkWorks, OwnLinkListening
+from opensvc_hb.core.model.events import (
+    DuplicateNodeDetected,
+    Event,
+    LinkFailed,
+    LinkWorks,
+    OwnLinkListening,
+    OwnSlotUnchanged,
+)
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.links.carrier import Carrier, Received, SlotCarrier
 from opensvc_hb.links.network.multicast import MulticastCarrier
@@ -108,6 +115,8 @@ class DuplicateSlotListener(Listener):
             self._restart_grace_s = self._read_restart_grace_s(slot_content)
         elif slot_content != self._last_slot_content:
             self._put(DuplicateNodeDetected(self.link.id, self._read_restart_grace_s(slot_content)))
+        else:
+            self._put(OwnSlotUnchanged(self.link.id))
         self._last_slot_content = slot_content
 
     def _read_restart_grace_s(self, slot_content: bytes) -> float:

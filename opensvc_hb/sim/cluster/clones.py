@@ -12,7 +12,7 @@ from functools import partial
 from typing import Callable, Iterator, Optional
 
 from opensvc_hb.core.model.config import Link
-from opensvc_hb.core.model.events import DuplicateNodeDetected, OwnLinkListening
+from opensvc_hb.core.model.events import DuplicateNodeDetected, OwnLinkListening, OwnSlotUnchanged
 from opensvc_hb.core.model.states import State
 from opensvc_hb.sim.cluster.disks import READ_PAUSE_MAX_S, READS_PER_TIMEOUT, Content, DaemonPort, Disk, Wait
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -67,7 +67,9 @@ def poll_slot(link: Link, disk: Disk, disk_io: DaemonPort, is_sending: Callable[
             last_content = None
             disk_io.put(OwnLinkListening(link.id, is_disk_ok, restart_grace_s if is_disk_ok else 0.0))
         if is_disk_ok:
-            if last_content is not None and slot_content != last_content:
+            if slot_content == last_content:
+                disk_io.put(OwnSlotUnchanged(link.id))
+            elif last_content is not None:
                 disk_io.put(DuplicateNodeDetected(link.id, restart_grace_s))
             last_content = slot_content
         yield partial(disk_io.timeline.after, poll_interval_s)

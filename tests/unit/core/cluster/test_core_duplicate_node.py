@@ -29,6 +29,7 @@ from opensvc_hb.core.model.events import (
     DaemonStopping,
     DuplicateNodeDetected,
     OwnLinkListening,
+    OwnSlotUnchanged,
     SlotFound,
     StopKind,
     Stored,
@@ -249,6 +250,34 @@ def test_write_by_another_machine_to_our_disk_heartbeat_area_reveals_duplicate_n
     state, _ = step(state, OwnLinkListening(slot, is_listening=True), NOW + 0.1)
     state, _ = step(state, DuplicateNodeDetected(slot), NOW + 1.0)
     assert rule(state) == "T1"
+
+
+def found_in_slot():
+    """A booted node that has just seen its duplicate write to its slot, and the slot's link."""
+    state, _ = begun(links=("net", "dio"))
+    slot = state.config.lease_links["deb1"].id
+    state, _ = step(state, OwnLinkListening(slot, is_listening=True), NOW + 0.1)
+    return step(state, DuplicateNodeDetected(slot), NOW + 1.0)[0], slot
+
+
+def test_duplicate_counts_as_silent_only_after_a_read_of_the_slot_has_shown_that():
+    """While the disk hangs, the duplicate may write there unseen."""
+    state, slot = found_in_slot()
+    state, _ = step(state, OwnSlotUnchanged(slot), NOW + 1.5)
+    state, _ = run(state, 5 * TIMEOUT_S)
+    assert rule(state) == "T1"
+    state, _ = step(state, OwnSlotUnchanged(slot), state.step_at)
+    assert state.dup_check is None
+
+
+def test_node_that_cannot_read_its_slot_believes_a_peer_that_misses_the_duplicate():
+    """A dead disk must not keep the node silent for ever."""
+    state, slot = found_in_slot()
+    state, _ = step(state, OwnLinkListening(slot, is_listening=False), NOW + 1.1)
+    for at in range(2, int(2 * TIMEOUT_S) + 3):
+        assert state.dup_check is not None or at > 2 * TIMEOUT_S + 1
+        state, _ = tell(state, float(at), 100, hears=False, sequence=1000 + at)
+    assert state.dup_check is None
 
 
 def test_duplicate_check_waits_out_restart_grace_period_found_in_own_disk_heartbeat():
