@@ -21,7 +21,12 @@ from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.duplicate_check import make_name_query
-from opensvc_hb.core.model.events import DuplicateNodeDetected, OwnLinkListening, SlotWritten
+from opensvc_hb.core.model.events import (
+    DuplicateNodeDetected,
+    OwnLinkListening,
+    OwnSlotUnchanged,
+    SlotWritten,
+)
 from opensvc_hb.links.carrier import Received
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.network.raw_socket import udp_port_filter
@@ -49,8 +54,10 @@ def test_node_checking_for_its_duplicate_reads_own_disk_heartbeat_and_writes_not
     links.send_name_query(make_name_query(make_config(NODES[0], [DISK])))
     (works,) = take_until(inbox, lambda event: isinstance(event, OwnLinkListening))
     assert works == OwnLinkListening(DISK.id, is_listening=True, restarting_for_s=60.0)
+    assert take_until(inbox, lambda _: True) == [OwnSlotUnchanged(DISK.id)]
     disk.content = make_slot(DISK, 6)
-    assert take_until(inbox, lambda _: True) == [DuplicateNodeDetected(DISK.id)]
+    taken = take_until(inbox, lambda event: not isinstance(event, OwnSlotUnchanged))
+    assert taken[-1] == DuplicateNodeDetected(DISK.id)
     assert disk.written == []
 
 
