@@ -630,6 +630,21 @@ judged=False start_s=0.01 lease=no watch_s=0.05
           23.076   disk deb2 works
           30.0     heal
         """,
+    "a clone reads its original's promise to restart, and then a peer's late report of that original": """
+        scene links=net:1.0,unicast:1.0,dio:1.0 rates=0.9989,1.0233 start_s=0.3 restart_within_s=4.0 \
+has_twins=True
+           0.0     boot deb1
+           0.5     unfreeze svc1 on deb1
+          17.298   copy-on deb1
+          19.1082  boot deb2
+          19.4102  daemon-kill deb2
+          19.4839  daemon-start deb2
+          20.3227  cut net deb1<>deb2
+          20.3227  cut unicast deb1<>deb2
+          21.1661  daemon-stop deb1
+          21.4245  daemon-kill deb2
+          30.0     heal
+        """,
 }
 
 

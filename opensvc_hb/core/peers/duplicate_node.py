@@ -172,7 +172,8 @@ def _record_duplicate(turn: Turn, evidence: str, restarting_for_s: float = 0.0) 
         text = f"another machine uses the name {turn.config.node}"
         turn.journal("", "alarm", text, f"{evidence}: nothing starts here until it is silent")
         turn.mark_all_dirty()
-    until = turn.now + restarting_for_s
+    # A sign without a promise, such as a peer's report, may be older than the beat that made the promise.
+    until = max(check.promised_at, turn.now + restarting_for_s)
     check = replace(check, evidence_at=turn.now, evidence=evidence, promised_at=until, slot_quiet_s=0.0)
     turn.update(dup_check=check)
 
