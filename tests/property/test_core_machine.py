@@ -33,7 +33,8 @@ DELAY_MAX_S = 0.9
 PAUSE_MAX_S = 0.9
 """Of a node in the first profile: with all of the above still less than the timeout."""
 
-pytestmark = [pytest.mark.nightly, pytest.mark.slow]
+# After a violation, hypothesis shortens the example for up to five minutes. An earlier timeout would hide it.
+pytestmark = [pytest.mark.nightly, pytest.mark.slow, pytest.mark.timeout(900)]
 
 PROFILE = {
     "deadline": None,

@@ -645,6 +645,14 @@ has_twins=True
           21.4245  daemon-kill deb2
           30.0     heal
         """,
+    "freeze-stop is refused while force-stop probes a service that is about to start": """
+        scene links=net:1.0
+           0.0     boot deb1
+           0.0     boot deb2
+           2.0     unfreeze svc1 on deb1
+           2.0     force-stop svc1 on deb1
+           2.0     freeze-stop svc1 on deb1
+        """,
 }
 
 

@@ -22,6 +22,7 @@ from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
+from opensvc_hb.errors import ExitCode
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.clones import has_clone_heard, is_undetectable_clone
 from opensvc_hb.sim.cluster.world import World
@@ -351,6 +352,8 @@ class Checker:
         for name, verb in verbs:
             only_cmd = [service for service, _ in verbs].count(name) == 1
             if verb == "freeze-stop" and only_cmd and core.phase is Phase.RUNNING and name in core.instances:
+                if _is_force_stop_probe(core.instances[name]) and _is_refused(name, effects):
+                    continue  # the operator was told to wait for the probe, so nothing was promised
                 is_startable = core.instances[name].state in (State.STOPPED, State.START_READY)
                 violation_text = f"{node} may start {name}, which was frozen"
                 self.must(not is_startable, violation_text, "freeze without effect")
@@ -489,6 +492,12 @@ _FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose
 
 def _commands_in(effects: tuple[fx.Effect, ...]) -> list[fx.Journal]:
     return [effect for effect in effects if isinstance(effect, fx.Journal) and effect.kind == "operator"]
+
+
+def _is_refused(name: str, effects: tuple[fx.Effect, ...]) -> bool:
+    """Tell whether a step refuses a command for this service."""
+    replies = [effect for effect in effects if isinstance(effect, fx.Reply)]
+    return any(reply.code is ExitCode.REFUSED and reply.text.startswith(f"{name}: ") for reply in replies)
 
 
 def _is_force_stop_probe(instance: Instance) -> bool:

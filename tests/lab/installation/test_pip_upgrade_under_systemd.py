@@ -12,7 +12,7 @@ import released
 from installed_lab import LAUNCHER, SERVICE, CleanSystem
 from systemd_node import SystemdNode
 
-# On a fresh machine, the first test also builds the stock Debian.
+# Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 MONITOR = "n1 net eth1 239.131.50.10 5010 5\nn2 net eth1 239.131.50.11 5011 5\n"

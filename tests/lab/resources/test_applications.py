@@ -19,7 +19,7 @@ from installed_lab import CleanSystem
 from shared_disk import SharedDisk
 from systemd_node import SystemdNode
 
-# On a fresh machine, the first test also builds the stock Debian.
+# Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 SUITE = "trixie"
