@@ -653,6 +653,16 @@ has_twins=True
            2.0     force-stop svc1 on deb1
            2.0     freeze-stop svc1 on deb1
         """,
+    "a peer asks for a switch while an operator's start probes a service that has died": """
+        scene links=net:2.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb1
+           1.5     unfreeze svc1 on deb2
+           3.0     resources svc1 down on deb1
+           3.0     switch svc1 on deb2
+           3.0     start svc1 on deb1
+        """,
 }
 
 

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.states import START_VERBS, UP, ActionVerb, Avail, Pro
 from opensvc_hb.core.queries.summarise import failed_resources_text
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
+from opensvc_hb.core.services import remote_switch
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.resource_monitor import RUNNING_RULE_IDS, begin_by
 from opensvc_hb.core.turn import Turn, change_state
@@ -81,4 +82,6 @@ def _may_repair(turn: Turn, instance: Instance) -> bool:
     is_refused = obstacle(service, instance) or refusal(turn.state, instance.service)
     if instance.state is not State.STARTED or instance.health.force_started or is_refused:
         return False
+    if remote_switch.is_requested(turn, instance):
+        return False  # the switch would cancel the repair at once
     return matching_rule(turn.current(), instance, turn.now).id in RUNNING_RULE_IDS

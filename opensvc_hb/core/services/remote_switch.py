@@ -99,23 +99,40 @@ def undo_failed_move(turn: Turn, name: str) -> None:
 def process_switch_requests(turn: Turn, name: str) -> None:
     """Obey the peers' requests, and follow our own."""
     for peer in turn.peers.values():
-        owner_entry = peer.table.get(name)
-        if owner_entry is not None and owner_entry.switch_request and peer.liveness is Liveness.ALIVE:
+        if _has_open_request(turn.instances[name], peer):
             _handle_request(turn, turn.instances[name], peer)
     instance = turn.instances[name]
     if instance.switchover.request is not None:
         _track_switch_request(turn, instance, instance.switchover.request)
 
 
-def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
-    name = instance.service
-    peer_entry = peer.table[instance.service]
-    epoch, _, rest = peer_entry.switch_request.partition(" ")
-    to_node, _, who = rest.partition(" ")
+def is_requested(turn: Turn, instance: Instance) -> bool:
+    """Tell whether a peer waits for this node's decision on its request to switch the service."""
+    return any(_has_open_request(instance, peer) for peer in turn.peers.values())
+
+
+def _has_open_request(instance: Instance, peer: Peer) -> bool:
+    """Tell whether a live peer asks to move this run of the service, and has no answer yet."""
+    peer_entry = peer.table.get(instance.service)
+    if peer_entry is None or not peer_entry.switch_request or peer.liveness is not Liveness.ALIVE:
+        return False
+    epoch, to_node, _who = _parse_request(peer_entry.switch_request)
     is_same_epoch = instance.state is State.STARTED and epoch == str(instance.epoch)
     is_answered = dict(instance.switchover.answered).get(peer.node) == peer_entry.state_sequence
-    if not is_same_epoch or is_answered or not to_node:
-        return
+    return is_same_epoch and not is_answered and to_node != ""
+
+
+def _parse_request(text: str) -> tuple[str, str, str]:
+    """Return the epoch that is to end, the node that is to run the service, and who asks."""
+    epoch, _, rest = text.partition(" ")
+    to_node, _, who = rest.partition(" ")
+    return epoch, to_node, who
+
+
+def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
+    name = instance.service
+    peer_entry = peer.table[name]
+    _epoch, to_node, who = _parse_request(peer_entry.switch_request)
     group = running_group(turn.current(), name, turn.config.node)
     busy_members = [member for member in group if turn.instances[member].action is not None]
     if busy_members == [name]:
