@@ -30,6 +30,9 @@ SILENCE_MAX_S = 2.0
 DELAY_MAX_S = 0.9
 """Of beats on their way: with a beat a second, this network is never silent for the timeout of 5 s."""
 
+RESTART_WITHIN_S = 20.0
+"""How long a daemon that promises to restart is waited for."""
+
 PAUSE_MAX_S = 0.9
 """Of a node in the first profile: with all of the above still less than the timeout."""
 
@@ -90,7 +93,9 @@ class Cluster(RuleBasedStateMachine):
     )
     def begin(self, links, wait_s, heal, ask, takeover_frozen, seed, unfrozen):
         self.wait_s = wait_s
-        policies = Policies(wait_s, ask, takeover_frozen, heal, restart_within_s=20.0, leave_within_s=30.0)
+        policies = Policies(
+            wait_s, ask, takeover_frozen, heal, restart_within_s=RESTART_WITHIN_S, leave_within_s=30.0
+        )
         self.build = lambda: World(
             tuple(make_config(node, links, TIMEOUT_S, SERVICES, policies=policies) for node in NODES)
         )
@@ -308,7 +313,10 @@ class Wild(Cluster):
         for node in NODES:
             if self.world.hosts[node].core is None:
                 self.do("daemon", node)
-        self.do("run", 3 * TIMEOUT_S + self.wait_s + 2.0)
+        # A node that has lost its store cannot tell its own promise to restart from that of a clone.
+        has_lost_store = any(what == "lose_store" for what, _ in self.done)
+        promise_s = RESTART_WITHIN_S if has_lost_store else 0.0
+        self.do("run", 3 * TIMEOUT_S + self.wait_s + 2.0 + promise_s)
         for service in SERVICES:
             states = {node: self.state(node, service) for node in NODES}
             where = [n for n in self.world.nodes_running(service) if states[n] is not State.STOP_FAILED]
@@ -347,6 +355,28 @@ class Wild(Cluster):
             perform(world, network, what, how)
         assert world.log == self.world.log
         assert world.beats == self.world.beats
+
+
+def test_node_without_its_store_starts_services_once_its_old_promise_to_restart_has_run_out():
+    """Both nodes have lost their stores, and the slot of one still promises a restart."""
+    cluster = Wild()
+    cluster.begin(
+        links=("net", "dio"),
+        wait_s=0.0,
+        heal=HealPolicy.FREEZE,
+        ask=TakeoverPolicy.AUTOMATIC,
+        takeover_frozen=False,
+        seed=0,
+        unfrozen=False,
+    )
+    cluster.restart_daemon(node="deb1", off_s=5.0)
+    for node in NODES:
+        cluster.kill(node=node)
+        cluster.lose_store(node=node)
+    cluster.boot(node="deb2")
+    cluster.faults_stop()
+    cluster.operators_clear_up()
+    assert cluster.world.nodes_running("svc1") == ["deb1"]
 
 
 TestNeverSilent = NeverSilent.TestCase
