@@ -189,6 +189,7 @@ class Switchover:
     group: tuple[str, ...] = ()  # all members of the last move; () for a service that is tied to none
     failure: str = ""  # the reason why the last hand-over failed; "" if it has not
     must_return: bool = False  # whether the group's move has failed, and the service is to be asked back
+    epoch: int = 0  # the highest epoch when our stop ended; a higher one is that of a later start
 
 
 @dataclass(frozen=True)

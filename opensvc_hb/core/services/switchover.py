@@ -118,7 +118,8 @@ def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     to = instance.switchover.to
     if not others:  # a member must not choose another node than its group
         to = _next_node(turn, instance.service, to)
-    switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
+    until = turn.now + limit_s + turn.config.longest_timeout_s
+    switchover = replace(instance.switchover, to=to, until=until, epoch=instance.highest_epoch)
     return turn.put(replace(instance, pending=waiters, switchover=switchover))
 
 
@@ -187,6 +188,17 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         _end_move(turn, instance, ExitCode.FAILED, f"{refusal_text}; it comes back here")
     elif has_timed_out(instance, turn.now) and state is not State.STARTING:
         _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} did not start it in time")
+    elif state is State.STOPPED and target_peer.table[name].epoch > instance.switchover.epoch:
+        _shorten_wait(turn, instance)
+
+
+def _shorten_wait(turn: Turn, instance: Instance) -> None:
+    """Wait only briefly for a target that has begun a start, and reports the service as stopped again."""
+    # If that start could not run, the target tries again within a timeout. If beats were lost, the target may
+    # also have run the service and switched it back. Each node would then wait for the other one.
+    until = turn.now + 2 * turn.config.longest_timeout_s
+    if instance.switchover.until is not None and until < instance.switchover.until:
+        turn.put(replace(instance, switchover=replace(instance.switchover, until=until)))
 
 
 def _awaits_daemon(turn: Turn, instance: Instance) -> bool:
