@@ -9,11 +9,9 @@ another.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import random
 import shutil
-import struct
 import subprocess
 import sys
 import time
@@ -25,7 +23,7 @@ from lab import TREE, Node
 from machine import Machine
 from pacemaker import Pacemaker
 from programs import page_client
-from shared_disk import LOOP_GET_STATUS64, LOOP_INFO64_BYTES, LOOP_INFO64_OFFSET_AT, LOOP_SET_STATUS64
+from shared_disk import set_connected
 from wire import Wire
 
 CLIENT = 9
@@ -73,12 +71,9 @@ class DataDisk:
 
     def fail(self, node: str) -> None:
         """Take the node's disk away: nothing is written any more."""
-        status = bytearray(LOOP_INFO64_BYTES)
         descriptor = os.open(self._devices[node], os.O_RDONLY)
         try:
-            fcntl.ioctl(descriptor, LOOP_GET_STATUS64, status)
-            struct.pack_into("Q", status, LOOP_INFO64_OFFSET_AT, DISK_BYTES)
-            fcntl.ioctl(descriptor, LOOP_SET_STATUS64, bytes(status))
+            set_connected(descriptor, is_connected=False)
         finally:
             os.close(descriptor)
 

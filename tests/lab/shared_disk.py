@@ -25,14 +25,20 @@ DISK_BYTES = 1 << 20
 LOOP_SET_STATUS64 = 0x4C04
 LOOP_GET_STATUS64 = 0x4C05
 LOOP_INFO64_BYTES = 232
-LOOP_INFO64_OFFSET_AT = 24
+LOOP_INFO64_SIZE_LIMIT_AT = 32
+NO_SIZE_LIMIT = 0
+LESS_THAN_A_SECTOR = 1
 
 
-def begin_at(descriptor: int, offset_bytes: int) -> None:
-    """Let a loop device begin at another place of its file; at the file's end it has no blocks."""
+def set_connected(descriptor: int, is_connected: bool) -> None:
+    """Give a loop device all blocks of its file, or none.
+
+    The device keeps its offset. With an offset at the file's end, a write in flight would lengthen the file.
+    """
+    limit_bytes = NO_SIZE_LIMIT if is_connected else LESS_THAN_A_SECTOR
     status = bytearray(LOOP_INFO64_BYTES)
     fcntl.ioctl(descriptor, LOOP_GET_STATUS64, status)
-    struct.pack_into("Q", status, LOOP_INFO64_OFFSET_AT, offset_bytes)
+    struct.pack_into("Q", status, LOOP_INFO64_SIZE_LIMIT_AT, limit_bytes)
     fcntl.ioctl(descriptor, LOOP_SET_STATUS64, bytes(status))
 
 
@@ -47,7 +53,6 @@ class SharedDisk:
     def __init__(
         self, image: Path, path: Path, hangable: Collection[str] = (), size: int = DISK_BYTES
     ) -> None:
-        self._size = size
         self.image = image
         self.path = path
         self._hangable = frozenset(hangable)
@@ -100,11 +105,11 @@ class SharedDisk:
 
     def fail(self, node: str) -> None:
         """Take every block of the node's device away: its reads and writes fail at once."""
-        begin_at(self._descriptors[node], self._size)
+        set_connected(self._descriptors[node], is_connected=False)
 
     def mend(self, node: str) -> None:
         """Give the node its blocks back."""
-        begin_at(self._descriptors[node], 0)
+        set_connected(self._descriptors[node], is_connected=True)
 
     def detach(self) -> None:
         """Let go of the devices; the kernel frees each when its node has, too."""

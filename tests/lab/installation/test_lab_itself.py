@@ -250,6 +250,29 @@ def test_the_shared_disk_can_fail_on_one_node(lab):
     assert lab.node("n1").run(["sh", "-c", read]).out == "again"
 
 
+WRITE_UNTIL_REFUSED = """
+import mmap, os, sys
+disk = os.open(sys.argv[1], os.O_RDWR | os.O_DIRECT)
+buffer = mmap.mmap(-1, 4096)
+buffer[0] = int(sys.argv[2])
+while True:
+    os.pwrite(disk, buffer, 0)
+"""
+
+
+def test_shared_disk_keeps_its_size_when_it_fails_during_a_write(lab):
+    """A write in flight does not land behind the disk's end. Nodes warn if their disks differ in size."""
+    image = lab.disk.image
+    size = image.stat().st_size
+    for number in range(1, 11):
+        writer = lab.node("n1").spawn(python(WRITE_UNTIL_REFUSED, str(lab.disk.path), str(number)))
+        lab.wait(lambda number=number: image.read_bytes()[0] == number, "n1 writes")
+        lab.disk.fail("n1")
+        assert writer.wait(5) == 1
+        lab.disk.mend("n1")
+        assert image.stat().st_size == size
+
+
 WRITE_AND_READ = """
 import mmap, os, sys
 disk = os.open(sys.argv[1], os.O_RDWR | os.O_DIRECT)

@@ -10,7 +10,7 @@ from typing import Iterable
 
 import released
 from installed_lab import CleanSystem
-from shared_disk import begin_at
+from shared_disk import set_connected
 from systemd_node import SystemdNode
 
 SERVERS = """
@@ -76,7 +76,7 @@ class Server(SystemdNode):
     def set_disks(self, names: Iterable[str], are_connected: bool) -> None:
         for name in names:
             with Path(self.disks[name]).open("rb") as device:
-                begin_at(device.fileno(), 0 if are_connected else DISK_BYTES)
+                set_connected(device.fileno(), are_connected)
 
     def cut_power(self) -> None:
         """End the node so that it says nothing more, and its cached files never reach the shared disks."""
