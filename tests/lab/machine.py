@@ -33,6 +33,8 @@ CREDENTIALS = struct.Struct("3i")
 CONSENT = {"OPENSVC_HB_RESET": "process1"}
 """In its environment, process 1 of a machine agrees to be ended by a guardian: it is the lab's own."""
 BOOT_LIMIT_S = 60.0
+NO_POWER = "the power was cut"
+"""The answer of a machine that loses its power during a request."""
 
 
 class LabError(AssertionError):
@@ -183,7 +185,7 @@ class Machine:
             for process in self._processes.values():
                 process.ended.set_result(-signal.SIGKILL)
             for _argv, waiting in self._asked.values():
-                waiting.set_result("the power was cut")
+                waiting.set_result(NO_POWER)
             self._processes.clear()
             self._asked.clear()
 
@@ -197,7 +199,10 @@ class Machine:
             self._asked[self._next_id] = (fields.get("argv"), answer)
             message = json.dumps({"id": self._next_id, **fields}).encode()
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(descriptors)}i", *descriptors))]
-        self._channel.sendmsg([message], rights if descriptors else [])
+        try:
+            self._channel.sendmsg([message], rights if descriptors else [])
+        except ConnectionError:  # process 1 has just ended
+            raise LabError(f"{self.name}: {fields['verb']}: {NO_POWER}") from None
         got = answer.result(BOOT_LIMIT_S)
         if isinstance(got, str):
             raise LabError(f"{self.name}: {fields['verb']}: {got}")

@@ -18,7 +18,7 @@ from typing import Callable, Optional, Protocol, Sequence
 
 from lab import POLL_S, Lab, Node
 from lab_config import ProbeService
-from machine import LabError, Process, Result
+from machine import NO_POWER, LabError, Process, Result
 from programs.probe_service import lock_holder, lock_path
 from random_plan import Deed
 
@@ -26,10 +26,13 @@ ENDS_WITHIN_S = 150.0
 """No command takes as long, whatever it waits for."""
 CONFIGURATION = 6
 """systemd starts no new daemon after this code: RestartPreventExitStatus."""
-NO_POWER = "the power was cut"
-"""What a machine answers that is just losing it."""
 BOOTS_AFTER_S = 3.0
 """A machine that was reset is back so soon."""
+
+
+def has_lost_power(node: Node, error: LabError) -> bool:
+    """Tell whether a request to a node has failed because the node is off, or is just being reset."""
+    return not node.machine.is_on or NO_POWER in str(error)
 
 
 @dataclass(frozen=True)
@@ -185,7 +188,7 @@ class User:
                 node.daemon = None
                 self.changes += 1
                 if is_kept:
-                    node.launch_daemon()
+                    self._launch_daemon(node)
         for typed in [one for one in self.flying if not one.runs]:
             self.flying.remove(typed)
             self.witness.ended(typed)
@@ -232,7 +235,7 @@ class User:
             try:
                 typed.result = node.run(["env", *words], ENDS_WITHIN_S)  # which looks where the node looks
             except LabError as error:
-                has_power = node.machine.is_on and node.machine.lives == life and NO_POWER not in str(error)
+                has_power = node.machine.lives == life and not has_lost_power(node, error)
                 typed.hangs = str(error) if has_power else ""
             typed.took_s = time.monotonic() - began
             typed.where = self.where()
@@ -360,8 +363,14 @@ class User:
             self._signal(node.daemon, signal.SIGCONT)
         elif node.machine.is_on:
             self.tell("", f"the daemon of {node.name} is started")
-            with contextlib.suppress(LabError):  # its guardian has just reset it; the next boot starts one
-                node.launch_daemon()
+            self._launch_daemon(node)
+
+    def _launch_daemon(self, node: Node) -> None:
+        try:
+            node.launch_daemon()
+        except LabError as error:
+            if not has_lost_power(node, error):  # after a reset by its guardian, the next boot starts one
+                raise
 
     # Mending.
 

@@ -12,6 +12,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 TIMEOUT_S = 2.0
 COUNT = 1_000_000
+THROW_LIMIT_S = 600.0
+"""The thrower needs a processor all the time, so other labs slow it down."""
 
 
 def listener(node, port):
@@ -42,7 +44,7 @@ def test_million_forged_heartbeats_cause_no_failover(lab):
         lab.workdir / "thrower.log",
     )
     lab.hold(lambda: [span.node for span in lab.living("web")] == ["n1"], 5.0, "web stays on n1")
-    lab.wait(lambda: not thrower.running, "the thrower is done")
+    lab.wait(lambda: not thrower.running, "the thrower is done", THROW_LIMIT_S)
     print((lab.workdir / "thrower.log").read_text())
     assert thrower.wait(0) == 0
     assert [span.node for span in lab.spans("web")] == ["n1"]

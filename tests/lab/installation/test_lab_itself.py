@@ -14,6 +14,7 @@ from lab import Lab
 from lab_config import ProbeService
 from machine import LabError
 from probe_log import overlaps, spans
+from random_use import has_lost_power
 from waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -334,6 +335,24 @@ def test_lab_node_that_resets_itself_is_powered_off_and_can_boot_again(lab):
         node.run(["true"])
     lab.boot("n1")
     assert node.run(["true"]).status == 0
+
+
+def test_request_during_the_reset_of_a_lab_node_fails_as_a_loss_of_power(lab):
+    """The judge of random use tells such a failure from a fault, at whatever moment the reset comes."""
+    node = lab.node("n1")
+    for _ in range(10):
+        node.spawn(python("import ctypes; ctypes.CDLL(None).reboot(0x01234567)"))
+        with pytest.raises(LabError) as raised:
+            ask_until_refused(node)
+        assert has_lost_power(node, raised.value)
+        lab.wait(lambda: node.machine.was_reset, "the machine is gone")
+        lab.boot("n1")
+
+
+def ask_until_refused(node):
+    """Send one request after the other; the first one that fails raises its error."""
+    for _ in range(100_000):
+        node.run(["true"])
 
 
 def test_dummy_service_logs_on_which_node_it_ran(lab):

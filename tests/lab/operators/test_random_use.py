@@ -20,8 +20,9 @@ import time
 
 import pytest
 from lab import LATE_S
+from machine import LabError
 from random_plan import plan
-from random_use import MoodyService, Typed, User
+from random_use import MoodyService, Typed, User, has_lost_power
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
@@ -170,7 +171,17 @@ class Judge:
         for node in self.lab.nodes:
             if node.daemon is None:
                 self.user.start_daemon(node)
-        return all(node.machine.is_on and node.hbmgr("status").status == 0 for node in self.lab.nodes)
+        return all(self.shows_status(node) for node in self.lab.nodes)
+
+    @staticmethod
+    def shows_status(node) -> bool:
+        """Tell whether a node's daemon answers. After a pause, its guardian may be resetting the node."""
+        try:
+            return node.hbmgr("status").status == 0
+        except LabError as error:
+            if has_lost_power(node, error):
+                return False
+            raise
 
     def repair(self) -> None:
         """Type what the alarms of services say, as it stands; where there is none, have the service on."""
