@@ -248,7 +248,7 @@ class NodeComparer:
         """Run a full round if one is due; if only a peer's description has changed, only compare."""
         key_id = self._published.loaded.files.keyring.sealing_key.id
         peer_requests = {node: received.document.request for node, received in self._peer_documents.items()}
-        inputs = _OwnInputs(self._request_id, peer_requests, _running_here(state), self._published.loaded)
+        inputs = _OwnInputs(self._request_id, peer_requests, running_here(state), self._published.loaded)
         to_compare = self._peer_descriptions(state, key_id)
         is_full_round = inputs != self._last_inputs or boottime() >= self._due_at
         if not is_full_round and to_compare == self._last_compared:
@@ -323,7 +323,7 @@ class NodeComparer:
         loaded = self._published.loaded
         svcnames = [service.svcname for service in state.config.services.values()]
         return RoundTasks(
-            to_describe=_running_here(state) if is_full_round else [],
+            to_describe=running_here(state) if is_full_round else [],
             to_compare=to_compare,
             to_check=["", *svcnames] if is_full_round and svcnames else [],
             holdings=loaded.holdings,
@@ -361,7 +361,7 @@ class NodeComparer:
             self.documents.publish(encode_document(replace(document, descriptions={})))
 
 
-def _running_here(state: NodeState) -> list[str]:
+def running_here(state: NodeState) -> list[str]:
     """Return the svcnames of the services that run here and have another node."""
     svcnames = []
     for service in state.config.shared_services:

@@ -25,7 +25,7 @@ from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
+from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer, running_here
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.file_check import ConfigFileChecker
 from opensvc_hb.daemon.configuration.files import ClusterFiles
@@ -53,6 +53,7 @@ from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
+from opensvc_hb.daemon.watchers.interfaces import InterfaceWatch
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.daemon.watchers.node_health import NodeHealth, unwritable_dir_error
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
@@ -73,7 +74,6 @@ from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.log_permissions import truncate_output_files
-from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.runner.client.api import Runner, environment_for_actions
@@ -153,11 +153,11 @@ class Components:
             check_folders,
             self._start_problem,
             put,
-            self._check_network,
+            lambda: mac_addresses_of(read_network()),
             shorten,
             lacks_guardian=lambda: bool(self.guardian.problem),
         )
-        self._down_interfaces: frozenset[str] = frozenset()
+        self._interfaces = InterfaceWatch(lambda: self.board.loaded.holdings, self._on_interface_changed)
         self._strays = StrayWatch(
             lambda: self.board.state,
             lambda: self.board.loaded.holdings,
@@ -255,6 +255,7 @@ class Components:
         self._inherited_state.supervisor.start(self._inherited_state.found_guardian)
         self._store.start()
         self._journal.start()
+        self._interfaces.start()
         self._status_cache.start()
         self.configuration.start()
         self._file_check.start()
@@ -299,6 +300,7 @@ class Components:
         """Shut all components down; pending decisions are stored and reported first."""
         crash_mark.remove_mark(self._root)
         self._health.close()
+        self._interfaces.close()
         self._strays.close()
         self._file_check.closing.set()
         self._inherited_state.supervisor.close()
@@ -382,28 +384,13 @@ class Components:
         problem = self._store.problem or folder_problem or self._store.memory_only
         return problem or self._health.processes or self._agent.failure_text(self._status_cache.common_error)
 
-    def _check_network(self) -> bytes:
-        """Return this node's MAC addresses, and recheck services whose interface went down or came up.
-
-        The peer must learn at once on which node clients can reach these services.
-        """
-        network = read_network()
-        down = frozenset(item.name for item in network.interfaces if not (item.is_up and item.has_carrier))
-        changed = down ^ self._down_interfaces
-        self._down_interfaces = down
-        if changed:
-            self._probe_services_on(changed)
-        return mac_addresses_of(network)
-
-    def _probe_services_on(self, interfaces: frozenset[str]) -> None:
-        """Probe the services that have an address on one of these interfaces, or on its bridge."""
-        bridges = {Path(f"/sys/class/net/{name}/master").resolve().name for name in interfaces}
-        for svcname, holdings in self.board.loaded.holdings.items():
-            addresses = [holding.name for holding in holdings if holding.kind is HoldingKind.ADDRESS]
-            used = {address.partition(" on ")[2] for address in addresses}
-            if used & (interfaces | bridges):
-                self._status_cache.probe_next(svcname)
-                self._comparisons.recheck_start_error(svcname)
+    def _on_interface_changed(self, svcnames: list[str]) -> None:
+        """Check these services again, the stopped ones first: each running one waits a while for its link."""
+        state = self.board.state
+        running = frozenset(() if state is None else running_here(state))
+        for svcname in sorted(svcnames, key=lambda svcname: svcname in running):
+            self._status_cache.probe_next(svcname)
+            self._comparisons.recheck_start_error(svcname)
 
     def _reset_node(self, reason: str, should_crash: bool) -> str:
         """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""

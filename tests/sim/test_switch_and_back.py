@@ -16,15 +16,16 @@ def test_nodes_do_not_wait_for_each_other_until_the_time_limit_of_the_start():
 
     def order(node, verb, then_s):
         with checker.operator():
-            world.command(node, "svc1", verb)
+            command_id = world.command(node, "svc1", verb)
         world.run(then_s)
+        return command_id
 
     for node in NODES:
         world.boot(node)
     world.run(1.0)
     for node in NODES:
         order(node, Verb.UNFREEZE, then_s=1.0)
-    order("deb1", Verb.SWITCH, then_s=0.7)
+    first_switch = order("deb1", Verb.SWITCH, then_s=0.7)
     world.cuts.update((link.id, "deb1") for link in world.hosts["deb2"].config.links_from("deb2"))
     world.run(0.8)
     assert world.nodes_running("svc1") == ["deb2"]
@@ -34,3 +35,4 @@ def test_nodes_do_not_wait_for_each_other_until_the_time_limit_of_the_start():
     assert world.nodes_running("svc1") == []
     world.run(TIMEOUT_S + 2.0)
     assert world.nodes_running("svc1") == ["deb1"]
+    assert "deb2 took it, and has it stopped again" in world.replies[first_switch].text

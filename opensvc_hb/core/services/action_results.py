@@ -24,7 +24,7 @@ from opensvc_hb.core.model.instance import URGENT_PURPOSES, Freeze, Instance, Pu
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FAILED, UP, ActionVerb, Avail, State
+from opensvc_hb.core.model.states import CANCELLABLE, FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.services import partial_restart
 from opensvc_hb.core.services.failed_move import recover_failed_stop
@@ -50,6 +50,7 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
         return
     action = instance.action
     took_s = turn.now - action.started_at
+    was_cancelled = _was_cancelled(instance, event)
     # a probe after a failure must not replace the failure's reason
     is_reprobe = action.purpose is Purpose.PROBE and instance.state in FAILED
     old_detail = instance.health.detail if is_reprobe or action.success_state is State.START_FAILED else ""
@@ -57,13 +58,14 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     instance = turn.put(replace(pending_stop.mark_restart_cancel(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
     if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
-        message = f"{action.verb.value} {event.outcome.value} in {took_s:.1f} s"
+        ending = "was cancelled after" if was_cancelled else f"{event.outcome.value} in"
+        message = f"{action.verb.value} {ending} {took_s:.1f} s"
         journal_inputs = (("exit status", str(event.exit_status)), ("resources", event.avail.value))
         entry_facts = Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3))
         turn.journal(event.service, "action", message, event.detail, inputs=journal_inputs, facts=entry_facts)
     if action.purpose is Purpose.REPAIR:
         if not _stop_on_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
-            partial_restart.on_repair_finished(turn, instance, action, event)
+            partial_restart.on_repair_finished(turn, instance, action, event, was_cancelled)
     elif action.verb is ActionVerb.START:
         _on_start_finished(turn, instance, event)
     elif action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE):
@@ -83,6 +85,15 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     elif instance.pending_stop.final_state is not None and event.avail is Avail.DOWN:
         stop = replace(action, purpose=Purpose.LEASE, success_state=instance.pending_stop.final_state)
         _on_stop_finished(turn, instance, stop, event)
+
+
+def _was_cancelled(instance: Instance, event: ActionFinished) -> bool:
+    """Tell whether an action has ended because this node cancelled it; the runner reports a timeout then."""
+    stop = instance.pending_stop
+    has_cancelled = (
+        stop.restart_cancelled or stop.cancelled_for is not None or stop.requested_state is not None
+    )
+    return has_cancelled and event.verb in CANCELLABLE and event.outcome is ActionResult.TIMED_OUT
 
 
 def on_start_pending(turn: Turn, event: StartWaits) -> None:

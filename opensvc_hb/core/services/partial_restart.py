@@ -45,7 +45,9 @@ def on_file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
         turn.put(next_start.await_service_file(instance, old_digest))
 
 
-def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+def on_repair_finished(
+    turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished, was_cancelled: bool
+) -> None:
     """After the probe, start the resources that are down; otherwise answer the waiting operators."""
     still_down = event.avail in (Avail.DOWN, Avail.MIXED)
     if still_down and action.verb is ActionVerb.VERIFY and _may_repair(turn, instance):
@@ -61,7 +63,8 @@ def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, ev
         return
     reports = instance.health.failed_resources
     if still_down or event.avail is Avail.UNKNOWN:
-        reports = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, event.detail),)
+        detail = "another command cancelled the start of what was down" if was_cancelled else event.detail
+        reports = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, detail),)
     elif event.avail is Avail.UP:
         reports = instance_health.addresses_without_link(instance)  # this probe counts them as up
     others = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
@@ -73,7 +76,11 @@ def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, ev
     for waiter in start_waiters:
         succeeded = not failure_text or waiter.verb is Verb.FREEZE_START  # a freeze needs nothing to be up
         exit_code = ExitCode.DONE if succeeded and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
-        reply_text = f"{waiter.note}{f'; but {failure_text}' if failure_text else ''}"
+        reply_text = waiter.note
+        if failure_text:
+            reply_text += f"; but {failure_text}"
+        elif action.verb is ActionVerb.START and exit_code is ExitCode.DONE:
+            reply_text += "; what was down of it was started"
         turn.reply(waiter.command_id, exit_code, f"{instance.service}: {reply_text}")
 
 

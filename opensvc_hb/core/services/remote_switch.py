@@ -204,8 +204,8 @@ def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Op
     for node, state in states.items():
         has_failed = (node, state) in ((request.to, State.START_FAILED), (request.node, State.STOP_FAILED))
         if has_failed or state in (State.STARTED, State.FROZEN_START):
-            reason = f"{state.name} on {node}, but it was to go to {request.to}: see hbmgr events there"
-            return ExitCode.FAILED, reason
+            wrong_node_text = "" if node == request.to else f", but it was to go to {request.to}"
+            return ExitCode.FAILED, f"{state.name} on {node}{wrong_node_text}: see hbmgr events there"
     return (ExitCode.TIMED_OUT, f"{request.to} did not start it in time") if now >= request.deadline else None
 
 

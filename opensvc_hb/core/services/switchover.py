@@ -176,6 +176,7 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
     """End a hand-over if the target's start has failed, has become impossible, or does not begin in time."""
     name = instance.service
     state = target_peer.table[name].state
+    has_begun_and_ended = state is State.STOPPED and target_peer.table[name].epoch > instance.switchover.epoch
     if state is State.START_FAILED:
         reply_text = f"its start failed on {target_peer.node}: see hbmgr events there"
         if is_clean_on_peer(target_peer, name):
@@ -187,8 +188,11 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         refusal_text = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
         _end_move(turn, instance, ExitCode.FAILED, f"{refusal_text}; it comes back here")
     elif has_timed_out(instance, turn.now) and state is not State.STARTING:
-        _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} did not start it in time")
-    elif state is State.STOPPED and target_peer.table[name].epoch > instance.switchover.epoch:
+        what_happened = "did not start it in time"
+        if has_begun_and_ended:
+            what_happened = "took it, and has it stopped again: see hbmgr events there"
+        _end_move(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} {what_happened}")
+    elif has_begun_and_ended:
         _shorten_wait(turn, instance)
 
 

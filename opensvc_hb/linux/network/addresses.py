@@ -114,7 +114,7 @@ def read_network(within_s: float = netlink.REPLY_LIMIT_S) -> NetState:
     interfaces = tuple(
         Interface(
             index=index,
-            name=attributes.get(netlink.IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+            name=netlink.link_name(attributes),
             is_up=bool(flags & IFF_UP),
             is_loopback=bool(flags & IFF_LOOPBACK),
             has_arp=hardware_type == ARPHRD_ETHER and not flags & IFF_NOARP,

@@ -7,15 +7,17 @@ Source: netlink(7), rtnetlink(7), linux/rtnetlink.h, linux/if_addr.h.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
-from typing import Iterator
+from typing import Iterator, Optional
 
 NEW_ADDRESS = 20
 DELETE_ADDRESS = 21
 GET_ADDRESS = 22
 GET_LINK = 18
+LINK_EVENTS_GROUP = 0x1
 ERROR = 2
 DONE = 3
 REQUEST = 0x1
@@ -65,6 +67,39 @@ def links(within_s: float = REPLY_LIMIT_S) -> list[tuple[int, int, int, Attribut
         _family, hardware_type, if_index, flags, _change = _IFINFOMSG.unpack_from(payload)
         interfaces.append((if_index, flags, hardware_type, attributes(payload[_IFINFOMSG.size :])))
     return interfaces
+
+
+def open_link_events() -> socket.socket:
+    """Return a socket that becomes readable when an interface changes; `changed_links` reads it."""
+    events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    try:
+        events.bind((0, LINK_EVENTS_GROUP))
+    except OSError:
+        events.close()
+        raise
+    return events
+
+
+def changed_links(events: socket.socket) -> Optional[set[str]]:
+    """Return the names of the interfaces that have changed; None if the kernel has dropped such events."""
+    names: set[str] = set()
+    is_complete = True
+    while True:
+        try:
+            datagram = events.recv(_RECEIVE_BYTES, socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return names if is_complete else None
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:
+                raise
+            is_complete = False
+            continue
+        for _message_type, payload in _split_messages(datagram):
+            names.add(link_name(attributes(payload[_IFINFOMSG.size :])))
+
+
+def link_name(link_attributes: Attributes) -> str:
+    return link_attributes.get(IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
 
 
 def ifindex(payload: bytes) -> int:

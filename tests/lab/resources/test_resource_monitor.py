@@ -146,6 +146,28 @@ def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
 
 
 @pytest.mark.nightly
+def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_briefly(lab):
+    """A check sees the link while it is back. That result must not outlast the next cut."""
+    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+
+    def knows_of_the_cut():
+        return "n2 cannot start it" in n1.hbmgr("status").out
+
+    for _ in range(3):
+        lab.cut("n2", "eth1")
+        lab.wait(knows_of_the_cut, "n1 knows of the cut")
+        assert "interface eth1 has no link" in n1.hbmgr("switch", "web").err
+        lab.heal("n2", "eth1")
+        n2.hbmgr("check")
+        lab.wait(lambda: not knows_of_the_cut(), "n1 knows that the link is back")
+    assert [span.node for span in lab.spans("web")] == ["n1"]
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize("operator", ["n1", "n2"])
 def test_hold_off_and_on_work_on_either_node_while_a_restart_waits_for_the_link(lab, operator):
     """`hold` and `off` cancel the restart. `on` then chooses the node that users can reach."""

@@ -126,3 +126,42 @@ def test_switch_request_cancels_the_restart_of_a_resource():
     assert not stops(effects)
     cancelled = ActionFinished("svc1", 3, ActionVerb.RESTART, ActionResult.TIMED_OUT, Avail.UNKNOWN)
     assert stops(step(state, cancelled, NOW + 0.1)[1])
+
+
+def repairing():
+    """Return a node on which an operator's `start` has found the service dead, and the action that starts it."""
+    state, effects = command(node(State.STARTED, State.STOPPED), Verb.START)
+    (probe,) = only(effects, fx.RunAction)
+    found_down = ActionFinished("svc1", probe.action_id, ActionVerb.VERIFY, ActionResult.DONE, Avail.DOWN)
+    state, effects = step(state, found_down, NOW)
+    (start,) = only(effects, fx.RunAction)
+    return state, start.action_id
+
+
+def test_start_of_a_dead_service_says_that_it_has_started_something():
+    """`already STARTED` alone would hide that the service was down."""
+    state, action_id = repairing()
+    done = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
+    text = "already STARTED; what was down of it was started"
+    assert told(step(state, done, NOW + 0.1)[1]) == [(ExitCode.DONE, text)]
+
+
+def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
+    """The peer's switch goes first."""
+    state, action_id = repairing()
+    entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
+    state, _ = receive(state, make_beat(CONFIG, [entry]))
+    cancelled = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
+    _, effects = step(state, cancelled, NOW + 0.1)
+    text = "already STARTED; but another command cancelled the start of what was down"
+    assert (told(effects), stops(effects)) == ([(ExitCode.FAILED, text)], True)
+
+
+def test_failed_start_on_the_requested_node_is_not_called_a_start_on_the_wrong_node():
+    """The service did go to the node that was named."""
+    state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
+    state, _ = receive(state, make_beat(CONFIG, [make_entry(State.STOPPING, 4, sequence=2)]))
+    failed = replace(state.instances["svc1"], state=State.START_FAILED)
+    beat = make_beat(CONFIG, [make_entry(State.STOPPED, 4, sequence=3)], 61)
+    _, effects = receive(replace(state, instances={"svc1": failed}), beat)
+    assert told(effects) == [(ExitCode.FAILED, "START_FAILED on deb1: see hbmgr events there")]
