@@ -389,7 +389,8 @@ class Components:
         state = self.board.state
         running = frozenset(() if state is None else running_here(state))
         for svcname in sorted(svcnames, key=lambda svcname: svcname in running):
-            self._status_cache.probe_next(svcname)
+            # A running service keeps its current check, or a busy bridge could silence its monitor.
+            self._status_cache.probe_next(svcname, invalidate=svcname not in running)
             self._comparisons.recheck_start_error(svcname)
 
     def _reset_node(self, reason: str, should_crash: bool) -> str:

@@ -129,7 +129,7 @@ def test_switch_request_cancels_the_restart_of_a_resource():
 
 
 def repairing():
-    """Return a node on which an operator's `start` has found the service dead, and the action that starts it."""
+    """Return a node on which `start` has found the service dead, and the id of the action that starts it."""
     state, effects = command(node(State.STARTED, State.STOPPED), Verb.START)
     (probe,) = only(effects, fx.RunAction)
     found_down = ActionFinished("svc1", probe.action_id, ActionVerb.VERIFY, ActionResult.DONE, Avail.DOWN)
