@@ -663,6 +663,50 @@ has_twins=True
            3.0     switch svc1 on deb2
            3.0     start svc1 on deb1
         """,
+    "a daemon starts as its guardian launches the stop of a service that has died": """
+        scene links=net:5.0,dio:5.0 services=svc1@deb2+deb1 rates=0.987,1.0237 start_s=3.0 limit_s=15.0 \
+              restart_within_s=40.0 leave_within_s=40.0 reboot_s=8.054 kill_s=0.1474
+           0.0     boot deb1
+           0.0     boot deb2
+           2.5     unfreeze svc1 on deb2
+           2.5     unfreeze svc1 on deb1
+           6.109   kill deb1
+          11.8254  confirm-dead deb1 on deb2
+          35.8339  kill deb2
+          38.9732  boot deb1
+          45.4877  confirm-dead deb2 on deb1
+          51.4692  daemon-stop deb1
+          51.653   boot deb2
+          52.1245  resources svc1 down on deb1
+          54.5535  daemon-start deb1
+        """,
+    "each node takes over unheard, and the last one restarts its daemon as the other one wakes": """
+        scene seed=2376983879 links=net:2.0,unicast:2.0,dio:2.0 start_s=0.04 limit_s=6.0 reboot_s=1.168 \
+              restart_within_s=8.0 leave_within_s=16.0 evaluate_every_s=2.0 kill_s=0.0531 copies_s=0.04
+           0.0     boot deb1
+           3.35    boot deb2
+           4.35    unfreeze svc1 on deb1
+           4.35    unfreeze svc1 on deb2
+          11.6655  daemon-stop deb1
+          57.6621  daemon-pause deb2
+          58.0837  daemon-start deb1
+          61.2114  daemon-kill deb1
+          61.4263  daemon-resume deb2
+          61.4734  daemon-start deb1
+        """,
+    "a paused daemon reads the end of a slow start and an operator's stop in one step": """
+        scene links=net:1.0,unicast:1.0 judged=False start_s=0.1 limit_s=3.0 ready_s=3.0 lease=no \
+              restart_within_s=4.0 leave_within_s=8.0 evaluate_every_s=0.2 monitor=freezestop
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           0.8     unfreeze svc1 on deb2
+           2.3026  action svc1 start on deb2 late 5.976s
+           2.3026  switch svc1 on deb1
+           5.302   daemon-pause deb2
+           6.5396  stop svc1 on deb2
+           7.5984  daemon-resume deb2
+        """,
 }
 
 

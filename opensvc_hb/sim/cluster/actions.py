@@ -119,6 +119,8 @@ class Runner:
         # services whose last start or stop by a daemon failed by itself, without being cancelled or killed. A
         # later stop by the guardian does not clear this.
         self.failed: set[str] = set()
+        # services whose stop the guardian had announced, but not yet begun, when the daemon started
+        self.awaited_stops: set[str] = set()
         self.actions: list[Action] = []
         self._start_counts: dict[str, int] = {}
         self._is_suspended = False
@@ -178,7 +180,7 @@ class Runner:
         for action in self.actions:
             action.has_ended = True
         self.actions.clear()
-        for service_set in (*self._service_sets, self.stopped, self.needs_stop):
+        for service_set in (*self._service_sets, self.stopped, self.needs_stop, self.awaited_stops):
             service_set.clear()
         self._start_counts.clear()
         self._deferred_calls.clear()
@@ -252,7 +254,9 @@ class Runner:
         return {act.request.verb for act in self.actions if act.is_running and act.request.service == service}
 
     def _has_pending_change(self, service: str) -> bool:
-        """Tell whether a start, stop or restart of a service is running or waiting for the lock."""
+        """Tell whether a start, stop or restart of a service is running, awaited or waiting for the lock."""
+        if service in self.awaited_stops:
+            return True
         requests = (action.request for action in self.actions if not action.waits)
         return any(request.service == service and request.verb in CHANGING_VERBS for request in requests)
 

@@ -48,6 +48,7 @@ class Guardian:
         self._missed_order: Optional[ArmGuardian] = None
         self._deferred_calls: list[Callable[[], None]] = []
         self._unsent_reports: list[GuardianActed] = []
+        self._launching_stops: list[str] = []  # services whose stop is announced, and has not begun
         self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last check
 
     def order(self, guard: ArmGuardian) -> bool:
@@ -77,8 +78,10 @@ class Guardian:
         order = self.memory.order
         return (order.until, order.timeout_s, order.services) if order and order.services else (None, 0.0, ())
 
-    def take_unsent_reports(self) -> tuple[GuardianActed, ...]:
-        """Return the reports that no daemon has read, for a new daemon."""
+    def greet_daemon(self) -> tuple[GuardianActed, ...]:
+        """Return the reports that no daemon has read, and have the new daemon wait for announced stops."""
+        # The real daemon probes nothing until the guardian is idle: see `GuardianSupervisor.await_idle`.
+        self.runner.awaited_stops = set(self._launching_stops)
         reports = tuple(self._unsent_reports)
         self._unsent_reports.clear()
         return reports
@@ -148,12 +151,12 @@ class Guardian:
         for action in actions:
             if isinstance(action, schedule.StopInstance):
                 self._act(action.service, f"the guardian stops {action.service}")
-                self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
+                self._launch_stop(action.service, action.svcname)
             elif isinstance(action, schedule.KillInstance):
                 self._act(action.service, f"the guardian kills {action.service}")
                 self.timeline.after(self.kill_s, self._kill_service, action.service)
                 if action.then_stops:
-                    self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
+                    self._launch_stop(action.service, action.svcname)
             else:
                 self._act("", f"the guardian resets the node: {', '.join(action.services)} held")
                 self.reset()
@@ -164,10 +167,16 @@ class Guardian:
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
         self._report_gone(observations)
 
+    def _launch_stop(self, service: str, svcname: str) -> None:
+        self._launching_stops.append(service)
+        self.timeline.after(self.kill_s, self._stop_service, service, svcname)
+
     def _stop_service(self, service: str, svcname: str) -> None:
         if self._is_suspended:
             self._deferred_calls.append(lambda: self._stop_service(service, svcname))
         elif not self._is_off:
+            self._launching_stops.remove(service)
+            self.runner.awaited_stops.intersection_update(self._launching_stops)
             self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
 
     def _kill_service(self, service: str) -> None:

@@ -80,7 +80,7 @@ class World(SimState):
         old_lease = host.guardian.lease()
         is_boot = is_first_run or not host.has_stored
         started = ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run)
-        self.inboxes.give(node, started, *host.guardian.take_unsent_reports())
+        self.inboxes.give(node, started, *host.guardian.greet_daemon())
         if host.is_deaf:
             self.block_ports(node)
         if host.frozen:

@@ -310,7 +310,7 @@ class Checker:
                     self.rules[effect.rule] = self.rules.get(effect.rule, 0) + 1
                     is_forced = order_for(core.standby, node).stage is not Stage.ENTERING
                     self.must(is_forced or effect.rule != "Y7", "only a forced standby stops a service")
-                    self._suspend_checker.on_journal_entry(node, effect)
+                self._suspend_checker.on_journal_entry(node, effect)
             elif isinstance(effect, fx.Persist):
                 self.must(index == 0, "what must be stored is stored before anything else")
             elif isinstance(effect, fx.SendNow):
@@ -342,7 +342,7 @@ class Checker:
             old_instance = last_state.instances.get(effect.service)
             action = old_instance.action if old_instance is not None else None
             is_stop = effect.text.startswith(("stop by", "freeze-stop by"))
-            if is_stop and action is not None and action.unready:
+            if is_stop and action is not None and action.unready and not _ends_before(effect, effects):
                 violation_text = f"{node} has a stop of {effect.service} wait for its start"
                 self.must(action.action_id in cancelled_ids, violation_text, "stop that waits")
 
@@ -492,6 +492,13 @@ _FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose
 
 def _commands_in(effects: tuple[fx.Effect, ...]) -> list[fx.Journal]:
     return [effect for effect in effects if isinstance(effect, fx.Journal) and effect.kind == "operator"]
+
+
+def _ends_before(command: fx.Journal, effects: tuple[fx.Effect, ...]) -> bool:
+    """Tell whether the start of a command's service has ended earlier in the same step."""
+    entries = [effect for effect in effects[: effects.index(command)] if isinstance(effect, fx.Journal)]
+    ended = [(entry.service, entry.facts.part) for entry in entries if entry.kind == "action"]
+    return (command.service, ActionVerb.START.value) in ended
 
 
 def _is_refused(name: str, effects: tuple[fx.Effect, ...]) -> bool:

@@ -4,8 +4,10 @@ While n1 is suspended, n2 takes over, as it must; the frozen services on n1 do n
 and both run a service, n1 has `STOP_WITHIN_S` to read n2's poison pill and to stop. After n1's next beat its
 lease is accurate again, and nothing is excused any more.
 
-A node must not obey a pill that is older than the start of its service. One pill is exempt: a pill that was
-not in its sender's slot when the node took over. Neither node can tell which of the two takeovers came last.
+A node must not obey a pill that is older than the start of its service. Two pills are exempt, because the
+node cannot tell which of the two takeovers came last. One was not in its sender's slot when the node took
+over. The other is the first word of the peer to a new daemon, and already acknowledges that daemon: a peer
+that took over while this daemon was suspended would send the same beat.
 
 Called by `checker`.
 """
@@ -15,8 +17,10 @@ from __future__ import annotations
 import math
 from typing import Callable
 
+from opensvc_hb.core.lease.poison_pill import DID_NOT_NOTICE
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.guardian_schedule import POLL_MAX_S
+from opensvc_hb.core.model.journal_entry import HEARD
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.turn import FOLLOWER_FACTOR
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
@@ -48,8 +52,9 @@ class SuspendChecker:
         # Nodes that were reverted to an older incarnation than their peers have heard.
         self._reverted_nodes: set[str] = set()
         self._up_since: dict[tuple[str, str], float] = {}
-        # The nodes for which a pill was still unwritten at their last takeover, each with the time when it
-        # obeyed that pill; infinite until then.
+        self._takeover_run_ids: dict[str, int] = {}  # by node, the daemon that made its last takeover
+        self._heard_at: dict[str, float] = {}  # by node, when it began to hear a peer's daemon
+        # By node with an exempt pill, when it obeyed that pill; infinite until then.
         self._missed_pill_obeyed_at: dict[str, float] = {}
         world.on_resumed = self._on_resumed
 
@@ -90,9 +95,14 @@ class SuspendChecker:
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             peer = entry.text.split()[3]
             self._lease_lost_at[peer] = now
+            self._takeover_run_ids[node] = self._world.hosts[node].run_id
             self._missed_pill_obeyed_at.pop(node, None)
             if self._has_unwritten_pill(peer, node):
                 self._missed_pill_obeyed_at[node] = math.inf
+        elif entry.kind == "peer" and entry.facts.after == HEARD:
+            self._heard_at[node] = now
+        elif entry.text.endswith(DID_NOT_NOTICE) and self._is_first_word_to_new_daemon(node):
+            self._missed_pill_obeyed_at[node] = math.inf
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # checked for two nodes only
             if self._obeys_missed_pill(node, service):
                 return
@@ -114,6 +124,14 @@ class SuspendChecker:
         obeyed_at = min(self._missed_pill_obeyed_at[node], self._world.now)
         self._missed_pill_obeyed_at[node] = obeyed_at
         return self._up_since.get((node, service), 0.0) <= obeyed_at
+
+    def _is_first_word_to_new_daemon(self, node: str) -> bool:
+        """Tell whether a daemon that began after a takeover is acknowledged by the first beat it hears."""
+        host = self._world.hosts[node]
+        is_new_daemon = self._takeover_run_ids.get(node, host.run_id) != host.run_id
+        if host.core is None or not is_new_daemon or self._heard_at.get(node) != self._world.now:
+            return False
+        return all(peer.ack.sequence > 0 for peer in host.core.peers.values())
 
     def _has_unwritten_pill(self, sender: str, node: str) -> bool:
         """Tell whether `sender` has acquired the lease of `node`, and its slot does not show that yet."""
