@@ -25,7 +25,7 @@ from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer, running_here
+from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.file_check import ConfigFileChecker
 from opensvc_hb.daemon.configuration.files import ClusterFiles
@@ -53,7 +53,7 @@ from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
-from opensvc_hb.daemon.watchers.interfaces import InterfaceWatch
+from opensvc_hb.daemon.watchers.interfaces import InterfaceWatch, plan_rechecks
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.daemon.watchers.node_health import NodeHealth, unwritable_dir_error
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
@@ -385,13 +385,9 @@ class Components:
         return problem or self._health.processes or self._agent.failure_text(self._status_cache.common_error)
 
     def _on_interface_changed(self, svcnames: list[str]) -> None:
-        """Check these services again, the stopped ones first: each running one waits a while for its link."""
-        state = self.board.state
-        running = frozenset(() if state is None else running_here(state))
-        for svcname in sorted(svcnames, key=lambda svcname: svcname in running):
-            # A running service keeps its current check, or a busy bridge could silence its monitor.
-            self._status_cache.probe_next(svcname, invalidate=svcname not in running)
-            self._comparisons.recheck_start_error(svcname)
+        for recheck in plan_rechecks(svcnames, self.board.state):
+            self._status_cache.probe_next(recheck.svcname, invalidate=recheck.discards_running_check)
+            self._comparisons.recheck_start_error(recheck.svcname)
 
     def _reset_node(self, reason: str, should_crash: bool) -> str:
         """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""

@@ -11,6 +11,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.network.addresses import Address, Interface, NetState
+from opensvc_hb.linux.network.bridges import is_uplink
 
 # systemd-networkd's state file for each interface, named by the interface's index.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")
@@ -36,7 +37,7 @@ def has_uplink(interface: Interface) -> bool:
     if not interface.is_up:
         return False
     bridge_ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
-    uplinks = [port for port in bridge_ports if (port / "device").exists() or any(port.glob("lower_*"))]
+    uplinks = [port for port in bridge_ports if is_uplink(port)]
     if not uplinks:
         return interface.has_carrier or bool(bridge_ports) or (SYS_NET / interface.name / "bridge").exists()
     return any(text_of(port / "carrier") == "1" for port in uplinks)

@@ -14,15 +14,28 @@ import select
 import socket
 import threading
 from pathlib import Path
-from typing import AbstractSet, Callable, Mapping, Optional, Sequence
+from typing import AbstractSet, Callable, Mapping, NamedTuple, Optional, Sequence
 
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import UP
 from opensvc_hb.linux.network import netlink
+from opensvc_hb.linux.network.bridges import is_uplink
 from opensvc_hb.linux.wakeup import PollableWakeup
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 log = logging.getLogger("daemon")
 
+SYS_NET = Path("/sys/class/net")
+NOT_WATCHED = "a lost link is noticed only at the next status of a service: %s"
+
 HoldingsByService = Mapping[str, Sequence[Holding]]
+
+
+class Recheck(NamedTuple):
+    """A service that is checked again after a change of its interface."""
+
+    svcname: str
+    discards_running_check: bool
 
 
 def services_on(interfaces: Optional[AbstractSet[str]], holdings: HoldingsByService) -> list[str]:
@@ -35,9 +48,23 @@ def services_on(interfaces: Optional[AbstractSet[str]], holdings: HoldingsByServ
     return svcnames
 
 
-def _with_bridges(interfaces: AbstractSet[str]) -> AbstractSet[str]:
-    """Add the bridges of these interfaces: a bridge with guests keeps its own link without its cable."""
-    return interfaces | {Path(f"/sys/class/net/{name}/master").resolve().name for name in interfaces}
+def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[Recheck]:
+    """Return the checks in their order: stopped services first, as a running one waits a while for a link."""
+    running = set()
+    if state is not None:
+        services = state.config.services
+        up_names = [name for name, instance in state.instances.items() if instance.state in UP]
+        running = {services[name].svcname for name in up_names if name in services}
+    # A running service keeps its current check, or a flapping link could silence its monitor.
+    stopped_checks = [Recheck(svcname, True) for svcname in svcnames if svcname not in running]
+    running_checks = [Recheck(svcname, False) for svcname in svcnames if svcname in running]
+    return stopped_checks + running_checks
+
+
+def with_bridges(interfaces: AbstractSet[str], sys_net: Path = SYS_NET) -> AbstractSet[str]:
+    """Add each bridge that has one of these interfaces as its uplink; the ports of guests do not count."""
+    uplinks = [sys_net / name for name in interfaces if is_uplink(sys_net / name)]
+    return interfaces | {(port / "master").resolve().name for port in uplinks if (port / "master").exists()}
 
 
 class InterfaceWatch:
@@ -55,7 +82,7 @@ class InterfaceWatch:
         try:
             events = netlink.open_link_events()
         except OSError as error:
-            log.warning("a lost link is noticed only at the next status of a service: %s", error)
+            log.warning(NOT_WATCHED, error)
             return
         threading.Thread(target=self._watch_loop, args=(events,), name="interfaces", daemon=True).start()
 
@@ -69,13 +96,20 @@ class InterfaceWatch:
         with events:
             while self._closing.fileno() not in dict(poller.poll()):
                 try:
-                    self._report(netlink.changed_links(events))
-                except Exception:  # an unexpected error must not end this thread
-                    log.exception("a change of an interface was not handled")
+                    changed = netlink.changed_links(events)
+                except OSError as error:
+                    # A broken socket stays readable, so this thread would take a processor for ever.
+                    log.warning(NOT_WATCHED, error)
+                    poller.unregister(events)
+                else:
+                    self._report(changed)
         self._closing.close()
 
     def _report(self, changed: Optional[AbstractSet[str]]) -> None:
-        interfaces = None if changed is None else _with_bridges(changed)
-        svcnames = services_on(interfaces, self._holdings())
-        if svcnames:
-            self._on_change(svcnames)
+        try:
+            interfaces = None if changed is None else with_bridges(changed)
+            svcnames = services_on(interfaces, self._holdings())
+            if svcnames:
+                self._on_change(svcnames)
+        except Exception:  # an unexpected error must not end this thread
+            log.exception("a change of an interface was not handled")

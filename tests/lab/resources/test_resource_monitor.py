@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from lab_config import ProbeService
 
+from opensvc_hb.errors import ExitCode
+
 pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 10.0
@@ -129,13 +131,18 @@ def test_address_without_link_uses_up_its_restart_although_the_wait_outlasts_a_l
     assert not lab.overlaps()
 
 
-@pytest.mark.nightly
-def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
-    """The error of its last check must not outlast its cause. Until then, the refusal names the node."""
+def start_with_rare_checks(lab):
+    """Start `web` with an address on eth1; no periodic check comes before the test ends."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
     lab.start_daemons()
     lab.hand_over("web")
+
+
+@pytest.mark.nightly
+def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
+    """The error of its last check must not outlast its cause. Until then, the refusal names the node."""
+    start_with_rare_checks(lab)
     n2 = lab.node("n2")
     lab.cut("n2", "eth1")
     lab.wait(lambda: "n2 cannot start it" in n2.hbmgr("status").out, "n2 has noticed the cut")
@@ -148,10 +155,7 @@ def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
 @pytest.mark.nightly
 def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_briefly(lab):
     """A check sees the link while it is back. That result must not outlast the next cut."""
-    address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    start_with_rare_checks(lab)
     n1, n2 = lab.nodes
 
     def knows_of_the_cut():
@@ -160,7 +164,9 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
     for _ in range(3):
         lab.cut("n2", "eth1")
         lab.wait(knows_of_the_cut, "n1 knows of the cut")
-        assert "interface eth1 has no link" in n1.hbmgr("switch", "web").err
+        refused = n1.hbmgr("switch", "web")
+        assert "interface eth1 has no link" in refused.err
+        assert refused.status == ExitCode.REFUSED
         lab.heal("n2", "eth1")
         n2.hbmgr("check")
         lab.wait(lambda: not knows_of_the_cut(), "n1 knows that the link is back")

@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
+import dataclasses
 import errno
+import socket
 import struct
+import threading
 
-from opensvc_hb.daemon.watchers.interfaces import services_on
+from core_builders import make_config, make_instance, make_node, make_peer
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.watchers.interfaces import (
+    InterfaceWatch,
+    Recheck,
+    plan_rechecks,
+    services_on,
+    with_bridges,
+)
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
@@ -52,3 +65,58 @@ def test_dropped_events_concern_each_service_with_an_address():
     """If the socket's buffer ran over, any interface may have lost its link."""
     events = Events(OSError(errno.ENOBUFS, "No buffer space available"), link_event("eth0"))
     assert services_on(netlink.changed_links(events), HOLDINGS) == ["web", "mail"]
+
+
+def test_stopped_services_are_checked_first_and_running_ones_keep_their_check():
+    """A service with one node is monitored like any other, so it counts as running, too."""
+    services = {
+        "alone": Service("alone", "alone.prd", ("deb1",)),
+        "shared": Service("shared", "shared.prd", ("deb1", "deb2")),
+        "spare": Service("spare", "spare.prd", ("deb2", "deb1")),
+    }
+    config = dataclasses.replace(make_config(), services=services)
+    states = {"alone": State.STARTED, "shared": State.FROZEN_START, "spare": State.STOPPED}
+    instances = [make_instance(state, service=name) for name, state in states.items()]
+    node = make_node(config, instances, make_peer(config, []))
+    assert plan_rechecks(["alone.prd", "shared.prd", "spare.prd"], node) == [
+        Recheck("spare.prd", discards_running_check=True),
+        Recheck("alone.prd", discards_running_check=False),
+        Recheck("shared.prd", discards_running_check=False),
+    ]
+
+
+def test_only_the_uplink_of_a_bridge_concerns_the_bridge(tmp_path):
+    """Guests come and go, and do not change whether clients reach the bridge."""
+    for folder in ("br0", "eth0/device", "bond0/lower_eth1", "vnet7", "eth2/device"):
+        (tmp_path / folder).mkdir(parents=True)
+    for port in ("eth0", "bond0", "vnet7"):
+        (tmp_path / port / "master").symlink_to("../br0")
+    assert with_bridges({"eth0"}, tmp_path) == {"eth0", "br0"}
+    assert with_bridges({"bond0"}, tmp_path) == {"bond0", "br0"}
+    assert with_bridges({"vnet7", "eth2", "gone0"}, tmp_path) == {"vnet7", "eth2", "gone0"}
+
+
+def test_broken_socket_is_reported_once_and_not_read_again(monkeypatch, caplog):
+    """The socket stays readable, so a thread that tried again would never rest."""
+    events, kernel = socket.socketpair()
+    was_read = threading.Event()
+
+    def fail(_events):
+        was_read.set()
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(netlink, "open_link_events", lambda: events)
+    monkeypatch.setattr(netlink, "changed_links", fail)
+    watch = InterfaceWatch(lambda: HOLDINGS, lambda _svcnames: None)
+    threads_before = set(threading.enumerate())
+    watch.start()
+    (thread,) = set(threading.enumerate()) - threads_before
+    with kernel:
+        kernel.send(b"event")
+        assert was_read.wait(30)
+        watch.close()
+        thread.join(30)
+    assert not thread.is_alive()
+    assert caplog.messages == [
+        "a lost link is noticed only at the next status of a service: [Errno 5] Input/output error"
+    ]
