@@ -269,7 +269,7 @@ def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     name = instance.service
     peer = remote_switch.running_peer(turn, instance.service)
     if peer is None:
-        reason = "it is STARTED on no node that is heard: see hbmgr status"
+        reason = remote_switch.why_not_running(turn, name)
     elif not event.to:
         reason = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
     elif event.to == peer.node:

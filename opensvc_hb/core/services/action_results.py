@@ -49,7 +49,6 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     if instance is None or instance.action is None or instance.action.action_id != event.action_id:
         return
     action = instance.action
-    took_s = turn.now - action.started_at
     was_cancelled = _was_cancelled(instance, event)
     # a probe after a failure must not replace the failure's reason
     is_reprobe = action.purpose is Purpose.PROBE and instance.state in FAILED
@@ -58,11 +57,7 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     instance = turn.put(replace(pending_stop.mark_restart_cancel(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
     if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
-        ending = "was cancelled after" if was_cancelled else f"{event.outcome.value} in"
-        message = f"{action.verb.value} {ending} {took_s:.1f} s"
-        journal_inputs = (("exit status", str(event.exit_status)), ("resources", event.avail.value))
-        entry_facts = Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3))
-        turn.journal(event.service, "action", message, event.detail, inputs=journal_inputs, facts=entry_facts)
+        _journal_result(turn, action, event, was_cancelled)
     if action.purpose is Purpose.REPAIR:
         if not _stop_on_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
             partial_restart.on_repair_finished(turn, instance, action, event, was_cancelled)
@@ -85,6 +80,15 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     elif instance.pending_stop.final_state is not None and event.avail is Avail.DOWN:
         stop = replace(action, purpose=Purpose.LEASE, success_state=instance.pending_stop.final_state)
         _on_stop_finished(turn, instance, stop, event)
+
+
+def _journal_result(turn: Turn, action: RunningAction, event: ActionFinished, was_cancelled: bool) -> None:
+    took_s = turn.now - action.started_at
+    ending = "was cancelled after" if was_cancelled else f"{event.outcome.value} in"
+    message = f"{action.verb.value} {ending} {took_s:.1f} s"
+    inputs = (("exit status", str(event.exit_status)), ("resources", event.avail.value))
+    facts = Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3))
+    turn.journal(event.service, "action", message, event.detail, inputs=inputs, facts=facts)
 
 
 def _was_cancelled(instance: Instance, event: ActionFinished) -> bool:

@@ -67,9 +67,14 @@ def on_repair_finished(
         reports = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, detail),)
     elif event.avail is Avail.UP:
         reports = instance_health.addresses_without_link(instance)  # this probe counts them as up
+    instance = instance_health.note_failures(instance, reports, instance.health.all_up)
+    _answer_operators(turn, instance, has_started=action.verb is ActionVerb.START)
+
+
+def _answer_operators(turn: Turn, instance: Instance, has_started: bool) -> None:
+    """End the repair, and tell those who wait for it what is still down."""
     others = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
     start_waiters = [waiter for waiter in instance.pending if waiter not in others]
-    instance = instance_health.note_failures(instance, reports, instance.health.all_up)
     instance = turn.put(replace(next_start.request_retry(instance, False), pending=others))
     turn.send()
     failure_text = failed_resources_text(instance)
@@ -79,7 +84,7 @@ def on_repair_finished(
         reply_text = waiter.note
         if failure_text:
             reply_text += f"; but {failure_text}"
-        elif action.verb is ActionVerb.START and exit_code is ExitCode.DONE:
+        elif has_started and exit_code is ExitCode.DONE:
             reply_text += "; what was down of it was started"
         turn.reply(waiter.command_id, exit_code, f"{instance.service}: {reply_text}")
 

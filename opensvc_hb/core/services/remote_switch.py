@@ -33,6 +33,14 @@ def running_peer(turn: Turn, name: str) -> Optional[Peer]:
     return peers[0] if len(peers) == 1 else None
 
 
+def why_not_running(turn: Turn, name: str) -> str:
+    """Return why a service that has no `running_peer` cannot be switched, and what to do."""
+    for node, state in _peer_states(turn, name).items():
+        if state in (State.START_READY, State.STARTING, State.STOPPING):
+            return f"it is {state.name} on {node}: wait for that, and type the command again"
+    return "it is STARTED on no node that is heard: see hbmgr status"
+
+
 def choose_for_switch(
     state: NodeState, group: Group, owner: str, to_node: str, force: bool = False
 ) -> Choice:

@@ -6,7 +6,7 @@ import argparse
 import contextlib
 import os
 import sys
-from typing import Container, ContextManager, Optional
+from typing import Container, Iterator, Optional
 
 from opensvc_hb.cli.hbmgr.asking import (
     DaemonRefused,
@@ -50,15 +50,20 @@ def _warn_of_differences(status: NodeStatus, names: Container[str]) -> None:
         print(f"warning: {line}", file=sys.stderr)
 
 
-def order_progress(
-    options: argparse.Namespace, root: Root, services: Optional[list[str]]
-) -> ContextManager[None]:
-    """Show what a slow order is waiting for, unless the output is JSON."""
-    if options.format == "json":
-        return contextlib.nullcontext()
-    from opensvc_hb.cli.hbmgr.status.waiting import show_progress
+@contextlib.contextmanager
+def order_progress(options: argparse.Namespace, root: Root, services: Optional[list[str]]) -> Iterator[None]:
+    """Show what a slow order is waiting for, unless the output is JSON. Ctrl-C ends only the waiting."""
+    try:
+        with contextlib.ExitStack() as stack:
+            if options.format != "json":
+                from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
-    return show_progress(lambda: query_status(root), services, os.environ)
+                stack.enter_context(show_progress(lambda: query_status(root), services, os.environ))
+            yield
+    except KeyboardInterrupt:
+        notice = "interrupted; an order that the daemon has got goes on: see hbmgr status"
+        print(f"hbmgr: {notice}", file=sys.stderr)
+        raise
 
 
 def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:

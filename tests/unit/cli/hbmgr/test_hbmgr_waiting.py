@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 import pty
 import sys
@@ -10,7 +11,9 @@ import threading
 import pytest
 from waiting import LIMIT_S
 
+from opensvc_hb.cli.hbmgr.commands.orders import order_progress
 from opensvc_hb.cli.hbmgr.status import waiting
+from opensvc_hb.node.paths import Root
 
 ACTION = {"verb": "start", "running_for_s": 12.0, "awaits": "app#1", "awaits_for_s": 48.0}
 WORDS = "start 12 s: app#1 is not up yet, and has another 48 s"
@@ -122,3 +125,15 @@ def test_short_wait_prints_no_progress_without_terminal(capfd):
     with waiting.show_progress(lambda: 1 / 0, None, {"TERM": "xterm"}):
         pass
     assert capfd.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize("output_format", ["text", "json"])
+def test_ctrl_c_says_that_the_order_goes_on(output_format, tmp_path, capfd):
+    """The operator must not believe that the move was cancelled."""
+    options = argparse.Namespace(format=output_format)
+    with pytest.raises(KeyboardInterrupt), order_progress(options, Root(tmp_path), ["web"]):
+        raise KeyboardInterrupt
+    assert capfd.readouterr() == (
+        "",
+        "hbmgr: interrupted; an order that the daemon has got goes on: see hbmgr status\n",
+    )

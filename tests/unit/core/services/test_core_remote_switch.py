@@ -56,6 +56,8 @@ def stops(effects):
         (State.STOPPED, State.STARTED, "deb9", ExitCode.REFUSED, "deb9 is no other node of it"),
         (State.FROZEN_STOP, State.STARTED, "deb1", ExitCode.REFUSED, "unfreeze it first"),
         (State.FROZEN_STOP, State.FROZEN_STOP, "deb1", ExitCode.REFUSED, "STARTED on no node"),
+        (State.STOPPED, State.STARTING, "deb1", ExitCode.REFUSED, "STARTING on deb2: wait for that"),
+        (State.FROZEN_STOP, State.STOPPING, "deb1", ExitCode.REFUSED, "STOPPING on deb2: wait for that"),
     ],
 )
 def test_switch_requested_on_passive_node_is_answered_at_once_when_peer_is_not_needed(
