@@ -186,19 +186,23 @@ def _dump_request(message_type: int, payload: bytes, limit_s: float) -> list[byt
 
 def _send_request(kind: int, flags: int, payload: bytes, limit_s: float = REPLY_LIMIT_S) -> list[bytes]:
     """Return the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
-    reply_payloads: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as sock:
         sock.settimeout(limit_s)
         sock.bind((0, 0))
-        sock.send(_NLMSGHDR.pack(_NLMSGHDR.size + len(payload), kind, flags, 1, 0) + payload)
-        while True:
-            for reply_type, reply in _split_messages(sock.recv(_RECEIVE_BYTES)):
-                if reply_type in (ERROR, DONE):
-                    error_number = -_ERROR_CODE.unpack_from(reply)[0] if len(reply) >= _ERROR_CODE.size else 0
-                    if error_number:
-                        raise NetlinkError(error_number, os.strerror(error_number))
-                    return reply_payloads
-                reply_payloads.append(reply)
+        return list(replies(sock, kind, flags, payload))
+
+
+def replies(sock: socket.socket, kind: int, flags: int, payload: bytes) -> Iterator[bytes]:
+    """Send a request of any netlink protocol, and yield the body of each reply; raises NetlinkError."""
+    sock.send(_NLMSGHDR.pack(_NLMSGHDR.size + len(payload), kind, flags, 1, 0) + payload)
+    while True:
+        for reply_type, reply in _split_messages(sock.recv(_RECEIVE_BYTES)):
+            if reply_type in (ERROR, DONE):
+                error_number = -_ERROR_CODE.unpack_from(reply)[0] if len(reply) >= _ERROR_CODE.size else 0
+                if error_number:
+                    raise NetlinkError(error_number, os.strerror(error_number))
+                return
+            yield reply
 
 
 def _split_messages(raw_bytes: bytes) -> Iterator[tuple[int, bytes]]:

@@ -1,0 +1,129 @@
+"""Which TCP sockets does a network namespace have? The kernel lists them; no packet is sent.
+
+A list of listeners is cheap. For any other state the kernel walks its whole table of connections.
+
+Source: sock_diag(7), linux/inet_diag.h, `struct tcp_info` in linux/tcp.h.
+"""
+
+from __future__ import annotations
+
+import enum
+import socket
+import struct
+from pathlib import Path
+from typing import Iterable, Iterator, NamedTuple
+
+from opensvc_hb.linux.libc import last_error, libc
+from opensvc_hb.linux.network import netlink
+
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_CLONE_NEWNET = 0x40000000
+_INFO_ATTRIBUTE = 2
+_MEMORY_ATTRIBUTE = 7
+_COUNTER_EXTENSIONS = 1 << (_INFO_ATTRIBUTE - 1) | 1 << (_MEMORY_ATTRIBUTE - 1)
+# struct inet_diag_req_v2: family, protocol, extensions, states, local port
+_REQUEST = struct.Struct("=BBBxIH46x")
+# struct inet_diag_msg: family, state, two ports, two addresses, cookie, two queues, inode
+_REPLY = struct.Struct("=BB2xHH16s16s4xQ4xII4xI")
+_BYTE_COUNTERS = struct.Struct("=120xQQ")  # of struct tcp_info: acknowledged, received
+_DROP_COUNTER = struct.Struct("=32xI")  # SK_MEMINFO_DROPS
+_MAPPED_IPV4_PREFIX = bytes(10) + b"\xff\xff"
+
+
+class TcpState(enum.IntEnum):
+    """The kernel's numbers for the states of a socket."""
+
+    ESTABLISHED = 1
+    SYN_SENT = 2
+    SYN_RECEIVED = 3
+    FIN_WAIT_1 = 4
+    FIN_WAIT_2 = 5
+    TIME_WAIT = 6
+    CLOSED = 7
+    CLOSE_WAIT = 8
+    LAST_ACK = 9
+    LISTEN = 10
+    CLOSING = 11
+
+
+class TcpSocket(NamedTuple):
+    """A listener or a connection. Addresses are packed; an IPv4 address has 4 bytes in either family."""
+
+    family: int
+    state: TcpState
+    address: bytes
+    port: int
+    peer_address: bytes
+    peer_port: int
+    cookie: int  # the kernel's number for the socket, which is not used again
+    inode: int  # 0 if no process has the socket: it is not accepted yet, or is closed
+    queued: int  # a listener's connections that are not accepted yet; a connection's unread bytes
+    handled_bytes: int = 0  # the bytes that the program has read and written; needs `with_counters`
+    dropped: int = 0  # the packets that were dropped, as by a full listener; needs `with_counters`
+
+
+def tcp_sockets(
+    states: Iterable[TcpState], port: int = 0, namespace: str = "", with_counters: bool = False
+) -> Iterator[TcpSocket]:
+    """Yield the IPv4 and IPv6 sockets in these states, as the kernel sends them; raises OSError.
+
+    Args:
+        port: the local port; 0 for all.
+        namespace: a path such as /proc/PID/ns/net; "" for that of this thread.
+    """
+    state_mask = sum(1 << state for state in set(states))
+    extensions = _COUNTER_EXTENSIONS if with_counters else 0
+    flags = netlink.REQUEST | netlink.DUMP
+    with _open_in(namespace) if namespace else _open() as sock:
+        sock.settimeout(netlink.REPLY_LIMIT_S)
+        for family in (socket.AF_INET, socket.AF_INET6):
+            request = _REQUEST.pack(family, socket.IPPROTO_TCP, extensions, state_mask, socket.htons(port))
+            yield from map(_decode, netlink.replies(sock, _SOCK_DIAG_BY_FAMILY, flags, request))
+
+
+def _open() -> socket.socket:
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG)
+
+
+def _open_in(namespace: str) -> socket.socket:
+    """Open the socket in another namespace, where it stays; only this thread enters, and returns at once."""
+    with Path("/proc/thread-self/ns/net").open("rb", 0) as own, Path(namespace).open("rb", 0) as other:
+        _enter(other.fileno())
+        try:
+            return _open()
+        finally:
+            _enter(own.fileno())
+
+
+def _enter(namespace_fd: int) -> None:
+    if libc().setns(namespace_fd, _CLONE_NEWNET) != 0:
+        raise last_error()
+
+
+def _decode(reply: bytes) -> TcpSocket:
+    family, state, port, peer_port, address, peer, cookie, queued, unsent, inode = _REPLY.unpack_from(reply)
+    attributes = netlink.attributes(reply[_REPLY.size :])
+    info = attributes.get(_INFO_ATTRIBUTE, b"")
+    memory = attributes.get(_MEMORY_ATTRIBUTE, b"")
+    handled_bytes = 0
+    if state != TcpState.LISTEN and len(info) >= _BYTE_COUNTERS.size:
+        acknowledged, received = _BYTE_COUNTERS.unpack_from(info)
+        handled_bytes = (received - queued) + (acknowledged + unsent)
+    return TcpSocket(
+        family=family,
+        state=TcpState(state),
+        address=_packed_address(family, address),
+        port=socket.ntohs(port),
+        peer_address=_packed_address(family, peer),
+        peer_port=socket.ntohs(peer_port),
+        cookie=cookie,
+        inode=inode,
+        queued=queued,
+        handled_bytes=handled_bytes,
+        dropped=_DROP_COUNTER.unpack_from(memory)[0] if len(memory) >= _DROP_COUNTER.size else 0,
+    )
+
+
+def _packed_address(family: int, field: bytes) -> bytes:
+    return field[:4] if family == socket.AF_INET else field.removeprefix(_MAPPED_IPV4_PREFIX)
