@@ -15,11 +15,15 @@ LATER = "7873d9f8"
 """A later one, whose clusters have two nodes."""
 PREVIOUS = "66a4db5f"
 """The last one that reports no version to its peers, and has no `hbmgr install`."""
-LAST = "916c2b40"
+BEFORE_LAST = "916c2b40"
+LAST = "7b56ebec"
 """The newest one, from which most clusters are upgraded."""
-RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, LAST)
+RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, BEFORE_LAST, LAST)
 """What each of them promised holds."""
 OLDEST_AND_NEWEST = (COMMIT[:7], LAST)
+LAST_TWO = (BEFORE_LAST, LAST)
+REPORTED_VERSIONS = {"916c2b40": "0.3.0", "7b56ebec": "0.4.0"}
+"""The releases that report a version to their peers."""
 INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}
 """Folders of the release's source tree that its installation has below the package, and their names there."""
 
@@ -30,7 +34,7 @@ class NoHistory(Exception):
 
 def shown_version(commit: str) -> str:
     """Return how today's `hbmgr status` names the version of a node that runs a release."""
-    return "0.3.0" if commit == LAST else "0.2.0 or older"
+    return REPORTED_VERSIONS.get(commit, "0.2.0 or older")
 
 
 def unpack(folder: Path, commit: str = COMMIT) -> Path:

@@ -25,7 +25,7 @@ STATES = f"{HBMGR} status | grep ^web | tr -s ' '"
 DAEMON_PID = "systemctl show --value --property MainPID opensvc-hb"
 
 
-@pytest.fixture(params=[released.PREVIOUS, released.LAST])
+@pytest.fixture(params=[released.PREVIOUS, *released.LAST_TWO])
 def systems(workdir, needs_root, source_of, request):
     """Two systems with a release, installed as its own page said; today's wheel lies ready."""
     first = CleanSystem(workdir / "n1")
@@ -37,7 +37,7 @@ def systems(workdir, needs_root, source_of, request):
         subprocess.run([*build, "--wheel-dir", first.root / name, workdir / name], check=True)
     page = (source_of(request.param) / "docs/install.md").read_text()
     by_hand = page.partition("pip install '.[fencing]'\n")[2].partition("systemctl daemon-reload")[0]
-    if request.param == released.LAST:
+    if request.param != released.PREVIOUS:
         by_hand = by_hand.partition("\n")[0]  # hbmgr install
     for name, text in {
         "by-hand": by_hand,

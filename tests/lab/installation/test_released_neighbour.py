@@ -74,6 +74,7 @@ def frozen_idle(node):
         pytest.param(FIRST, "n1", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(LAST, "n1", "native", marks=pytest.mark.nightly),
+        pytest.param(released.BEFORE_LAST, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(released.PREVIOUS, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n1", "both", marks=pytest.mark.nightly),
     ],
@@ -97,7 +98,7 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
         f"the versions differ: {today.name} runs {__version__}, {old} runs {released.shown_version(release)}"
     )
     lab.wait(lambda: any(text.startswith(note) for text in today.status()["notes"]), note)
-    if release != LAST:
+    if release not in released.REPORTED_VERSIONS:
         refused = today.hbmgr("drill", "web", "--yes")
         assert (refused.status, f"{old} runs 0.2.0 or older" in refused.err) == (5, True), refused
     n1.hbmgr("switch", "web").check()
@@ -140,6 +141,7 @@ def test_guardian_process_of_previous_release_kills_unstoppable_services_when_no
         pytest.param(FIRST, signal.SIGTERM, marks=pytest.mark.nightly),
         pytest.param(FIRST, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(released.PREVIOUS, signal.SIGKILL, marks=pytest.mark.nightly),
+        pytest.param(released.BEFORE_LAST, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(LAST, signal.SIGTERM, marks=pytest.mark.nightly),
     ],
 )
@@ -164,7 +166,7 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
 
     released.install(released.TOP, lab.workdir / "n1-installed")
     page = " ".join(n1.hbmgr("status").out.split())
-    running = released.shown_version(release) if release == LAST else "an older version"
+    running = released.REPORTED_VERSIONS.get(release, "an older version")
     assert f"the daemon runs {running}" in page
     assert "all is well" not in page
     refused = n1.hbmgr("switch", "web")

@@ -20,7 +20,7 @@ from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ExitCode
 
 
-@pytest.fixture(params=[*released.OLDEST_AND_NEWEST, released.PREVIOUS])
+@pytest.fixture(params=[*released.OLDEST_AND_NEWEST, released.PREVIOUS, released.BEFORE_LAST])
 def files(request):
     """The folder with the files of one release."""
     return Path(__file__).resolve().parents[2] / f"data/released/node-{request.param}"
