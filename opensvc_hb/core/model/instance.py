@@ -147,6 +147,7 @@ class PendingStop:
     retry_until: Optional[float] = None  # until when the failed stop of a planned move is retried
     why_stayed: str = ""  # the reason why a planned move was given up; set only in STARTED
     stops_children: bool = False  # whether the children on all nodes stop first; set only in STOPPING
+    loser_has_run: bool = True  # whether the last stop after a double start met more than a mere attempt
 
 
 @dataclass(frozen=True)

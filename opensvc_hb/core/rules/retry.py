@@ -11,9 +11,9 @@ The table then decides as for a stopped service. A new daemon begins with the fi
 from __future__ import annotations
 
 from opensvc_hb.core.model.instance import Instance, StartFailure, obstacle
-from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, NodeState
+from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.states import UP, Avail, State
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.rules.situation import RetryTiming
 from opensvc_hb.core.writers.next_start import with_failure, with_last_error
@@ -48,10 +48,23 @@ def retry_state(state: NodeState, instance: Instance, now: float) -> RetryTiming
     may_retry = nothing_active and allows_running(instance.target)
     if instance.state is not State.START_FAILED or failure is None or not may_retry:
         return RetryTiming.NEVER
+    if _has_owner_run_throughout(state, instance):
+        return RetryTiming.NEEDLESS
     context_changed = now >= failure.at + BACKOFF_S[0] and failure.context != _retry_context(state, instance)
     if failure.retry_at is None:
         return RetryTiming.DUE if context_changed else RetryTiming.NEVER
     return RetryTiming.DUE if context_changed or now >= failure.retry_at else RetryTiming.LATER
+
+
+def _has_owner_run_throughout(state: NodeState, instance: Instance) -> bool:
+    """Tell whether a peer still runs the service from a start that is older than the failed one."""
+    for peer in state.peers.values():
+        entry = peer.table.get(instance.service)
+        if entry is None or peer.liveness is not Liveness.ALIVE or not peer.table_current:
+            continue
+        if entry.state in UP and entry.resources_up and entry.epoch < instance.epoch:
+            return True
+    return False
 
 
 def retry_sooner(instance: Instance, now: float) -> Instance:

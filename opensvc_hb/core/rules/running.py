@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.states import ACTIVE, RUNS_OR_CHANGES, State
+from opensvc_hb.core.model.states import ACTIVE, RUNS_OR_CHANGES, UP, State
 from opensvc_hb.core.rules.situation import (
     Condition,
     DuplicateNode,
@@ -62,7 +62,7 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
         Verdict.YIELD,
         "both nodes run it and the other side has the higher claim (resources up, then epoch, then "
         "primary): this side stops",
-        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.LOWER),
+        Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.LOWER),
         alarm=True,
     ),
     Rule(
@@ -70,7 +70,7 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
         Verdict.HOLD,
         "both nodes run it and this side has the higher claim: it stays, the other side stops when it "
         "hears us",
-        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.HIGHER),
+        Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.HIGHER),
         alarm=True,
     ),
     Rule(
@@ -78,7 +78,21 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
         Verdict.HOLD,
         "both nodes run it, and the peer runs OpenHA's C program, which never stops it: stop one "
         "of them by hand",
-        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
+        Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
+        alarm=True,
+    ),
+    Rule(
+        "H4",
+        Verdict.HOLD,
+        "it runs here, and the peer tries to start it: it stays here during that attempt",
+        Condition(own=UP, peer=states(State.STARTING), liveness=HEARD_ANY_WAY, precedence=Precedence.HIGHER),
+        alarm=True,
+    ),
+    Rule(
+        "H5",
+        Verdict.YIELD,
+        "a start has met another node's instance, and the peer has the higher claim: this side stops",
+        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.LOWER),
         alarm=True,
     ),
 )
@@ -146,6 +160,12 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         "its start failed here some time ago, and part of it is down on the node that runs it: "
         "this node would try again",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.DEGRADED_ON_PEER, stopping=False),
+    ),
+    Rule(
+        "O18",
+        Verdict.LIFT,
+        "its start failed here while another node still ran it: this node is a spare again",
+        Condition(own=states(State.START_FAILED), retry=RetryTiming.NEEDLESS, stopping=False),
     ),
     Rule(
         RETRY_LATER_ID,

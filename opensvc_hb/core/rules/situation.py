@@ -76,6 +76,7 @@ class RetryTiming(enum.Enum):
     # The retry is due, and the service runs on a peer with a resource down, so this node may have to take the
     # service over.
     DEGRADED_ON_PEER = "ails there"
+    NEEDLESS = "needless"  # the start was a takeover from a peer that has never stopped the service
 
 
 class DuplicateNode(enum.Enum):

@@ -212,7 +212,7 @@ def _stop_on_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
     elif instance.pending_stop.cancelled_for is Purpose.TARGET:
         stop_for_target(turn, instance, reason, "D1")
     else:
-        stop_as_loser(turn, instance, reason, "H1")
+        stop_as_loser(turn, instance, reason, "H1" if instance.state in UP else "H5")
     return True
 
 

@@ -42,7 +42,13 @@ from opensvc_hb.core.rules.situation import (
 from opensvc_hb.core.rules.state_groups import IDLE
 from opensvc_hb.core.rules.table import decide, strictest_rule
 from opensvc_hb.core.services import start_order, target_sync
-from opensvc_hb.core.services.split_brain import goes_first, precedence, reannounce_addresses, stop_as_loser
+from opensvc_hb.core.services.split_brain import (
+    goes_first,
+    note_launch,
+    precedence,
+    reannounce_addresses,
+    stop_as_loser,
+)
 from opensvc_hb.core.services.switchover import is_clean_on_peer, is_up_on_peer
 from opensvc_hb.core.storage import reservations
 from opensvc_hb.core.turn import Turn, cancel_restart, change_state, decision_inputs
@@ -91,11 +97,7 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
         peer=peer_state,
         settled=offer is not None and is_start_acked(offer, state.incarnation, peer, now),
         offer_matured=openha_peer.is_offer_mature(peer, instance, now),
-        precedence=(
-            Precedence.NONE
-            if peer_entry is None or not peer.table_current  # an old table may date from before a partition
-            else precedence(service, config.node, instance, peer.node, peer_entry, same_order, peer.is_openha)
-        ),
+        precedence=_precedence_over(state, instance, peer, same_order),
         maintenance=fencing.is_pinned_to_peer(state, peer, instance.service),
         manual=config.policies.takeover is TakeoverPolicy.ASK and not may_take_over,
         switching_over=peer.node == switchover.to and switchover.until is not None and now < switchover.until,
@@ -114,6 +116,16 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
     if situation.retry is RetryTiming.LATER and peer_degraded and is_retry_due:
         return replace(situation, retry=RetryTiming.DEGRADED_ON_PEER)
     return situation
+
+
+def _precedence_over(state: NodeState, instance: Instance, peer: Peer, same_order: bool) -> Precedence:
+    entry = peer.table.get(instance.service)
+    if entry is None or not peer.table_current:  # an old table may date from before a partition
+        return Precedence.NONE
+    config = state.config
+    service = config.services[instance.service]
+    has_lease = renewal.uses_lease(state)
+    return precedence(service, config.node, instance, peer.node, entry, same_order, peer.is_openha, has_lease)
 
 
 def _is_up_only_on_peer(instance: Instance, peer: Peer) -> bool:
@@ -248,6 +260,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
     rule = matching_rule(turn.current(), instance, turn.now)
     if turn.state.phase is Phase.VERIFYING and rule.verdict not in (Verdict.END, Verdict.YIELD):
         return  # other verdicts wait until all services are probed
+    if rule.verdict is Verdict.YIELD:
+        instance = note_launch(instance)
     if rule.verdict in _STOPS_BY_VERDICT:
         self_fencing.cancel_and_stop(turn, instance, rule.sentence, rule.id, *_STOPS_BY_VERDICT[rule.verdict])
         return
@@ -309,7 +323,7 @@ def _claim_or_fence(turn: Turn, instance: Instance) -> None:
 
 def _note_block(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
-    if rule.id == "H2" and not instance.contested:
+    if rule.when.precedence is Precedence.HIGHER and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
     is_relation = rule.id in ("R1", "R2", "R3", "R4", "R15")
     if is_relation and rule.id not in dict(instance.next_start.waits_for):

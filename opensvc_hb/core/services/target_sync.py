@@ -14,7 +14,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, FROZEN, UP, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.queries.groups import newest_target
-from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.rules.situation import RetryTiming, Rule
 from opensvc_hb.core.storage.reservations import keep_frozen
 from opensvc_hb.core.turn import Turn, begin_stop, change_state
 from opensvc_hb.core.writers import next_start, pending_stop
@@ -79,6 +79,8 @@ def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
     new_state = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
     if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
         new_state = State.UNKNOWN
+    if rule.when.retry is RetryTiming.NEEDLESS:  # that failure says nothing about this node
+        instance = next_start.with_last_error(next_start.with_failure(instance, None), None)
     change_state(turn, instance, new_state, rule.sentence, rule.id)
 
 

@@ -32,6 +32,10 @@ def stop_children_first(instance: Instance, is_needed: bool = True) -> Instance:
     return replace(instance, pending_stop=replace(instance.pending_stop, stops_children=is_needed))
 
 
+def note_loser(instance: Instance, has_run: bool) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, loser_has_run=has_run))
+
+
 def freeze_after(instance: Instance, freeze: Optional[Freeze]) -> Instance:
     return set_outcome(instance, instance.pending_stop.final_state, freeze)
 

@@ -28,7 +28,8 @@ _CONFIRM_DEAD_ADVICE = (
 )
 
 ADVICE_BY_RULE: Mapping[str, tuple[str, str]] = {
-    **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2"), _EVENTS_ADVICE),
+    **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2", "H5"), _EVENTS_ADVICE),
+    "H4": _LINKS_ADVICE,
     "H3": ("stop one of them, here:", "hbmgr freeze-stop {name}"),
     "D3": ("to let it stop:", "hbmgr unfreeze {name}"),
     "D6": _STATUS_ADVICE,

@@ -19,7 +19,16 @@ from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.standby import Stage, order_for
-from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import (
+    CANCELLABLE,
+    FROZEN,
+    RUNNING,
+    UP,
+    ActionVerb,
+    Avail,
+    ProbeStatus,
+    State,
+)
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.errors import ExitCode
@@ -462,6 +471,8 @@ class Checker:
         """Check that the right node yields in a split brain: by resources, then epoch, then node order."""
         # With more than two nodes, node names break a tie, because the lists of nodes may differ for a while.
         name = instance.service
+        _, last_state = self._last_states[node]
+        old = instance if last_state is None else last_state.instances.get(name, instance)
         has_two_nodes = len(core.config.nodes) <= 2
         nodes = core.config.services[name].nodes if has_two_nodes else tuple(sorted(core.config.nodes))
         own_rank = (instance.resources is not Avail.DOWN, instance.epoch, -nodes.index(node))
@@ -471,6 +482,12 @@ class Checker:
             if peer_entry is not None and peer_entry.state in RUNNING_STATES:
                 if peer.config_digest != core.config.digest:
                     return
+                if not core.config.lease_links and peer_entry.resources_up:
+                    if old.state is State.STARTING and peer_entry.state in UP:
+                        return  # a start gives way to the owner
+                    is_healthy = old.state in UP and old.action is None and own_rank[0]
+                    yields_early = is_healthy and has_two_nodes and peer_entry.state is State.STARTING
+                    self.must(not yields_early, f"{node} yields {name} to a mere start", "wrong side yields")
                 peer_ranks[peer.node] = (peer_entry.resources_up, peer_entry.epoch, -nodes.index(peer.node))
         ranks_lower = not peer_ranks or own_rank < max(peer_ranks.values())
         self.must(ranks_lower, f"{node} yields {name} {own_rank} to {peer_ranks}", "wrong side yields")

@@ -390,6 +390,7 @@ STARTED_WHERE_OPENHA_DOES_NOTHING = {
 
 STOPPED_WHERE_OPENHA_DOES_NOTHING = {
     "H1": "OpenHA leaves two STARTED for ever",
+    "H5": "OpenHA lets a second start go on",
     "L1": "OpenHA has no lease: a node that is cut off runs on while the other takes over",
     "L2": "OpenHA does not notice that it stood still",
     "P1": "OpenHA does not notice that it stood still",

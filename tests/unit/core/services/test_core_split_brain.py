@@ -70,7 +70,8 @@ CLAIMS = list(
 )
 
 
-def test_exactly_one_node_has_precedence_in_every_double_start():
+@pytest.mark.parametrize("has_lease", [False, True])
+def test_exactly_one_node_has_precedence_in_every_double_start(has_lease):
     """The order is total, and both sides compute it alike from what they announce."""
     service = make_config().services["svc1"]
     for here, there in itertools.product(CLAIMS, CLAIMS):
@@ -82,7 +83,8 @@ def test_exactly_one_node_has_precedence_in_every_double_start():
             own = make_instance(state, epoch=epoch, resources=avail)
             peer = make_instance(other, epoch=other_epoch, resources=other_avail)
             entry = make_entry(other, other_epoch, resources_up=resources_up(peer))
-            sides.append(precedence(service, me, own, them, entry))
+            entry = replace(entry, highest_epoch=max(epoch, other_epoch))
+            sides.append(precedence(service, me, own, them, entry, has_lease=has_lease))
         assert set(sides) == {Precedence.HIGHER, Precedence.LOWER}, (here, there)
 
 
@@ -140,6 +142,40 @@ def test_resources_reported_down_are_announced_to_peer():
     assert own_state(after) is State.STARTED
     _, effects = step(after, ResourcesReported("svc1", Avail.UNKNOWN), NOW)
     assert only(effects, fx.SendNow) == []
+
+
+# -- a start against a healthy owner ---------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("highest_epoch", "reserves", "expected"),
+    [(5, False, Precedence.LOWER), (3, False, Precedence.HIGHER), (5, True, Precedence.HIGHER)],
+    ids=["the owner stays", "the owner may still yield", "the owner may have lost its disks"],
+)
+def test_start_gives_way_only_to_an_owner_that_is_known_to_stay(highest_epoch, reserves, expected):
+    service = replace(make_config().services["svc1"], reserves=reserves)
+    entry = replace(make_entry(State.STARTED, 3), highest_epoch=highest_epoch)
+    assert precedence(service, "deb1", make_instance(State.STARTING, epoch=5), "deb2", entry) is expected
+
+
+def test_owner_yields_at_once_to_a_start_under_a_lease():
+    service = make_config().services["svc1"]
+    own = make_instance(State.STARTED, epoch=3)
+    entry = make_entry(State.STARTING, 5)
+    assert precedence(service, "deb1", own, "deb2", entry, has_lease=True) is Precedence.LOWER
+
+
+def test_owner_with_dead_resources_yields_to_a_start_and_is_not_frozen():
+    state, effects = look(node(peer_state=State.STARTING, resources=Avail.DOWN))
+    assert "H5" in [entry.rule for entry in only(effects, fx.Journal)]
+    assert own_state(end(state, effects)[0]) is State.STOPPED
+
+
+@pytest.mark.parametrize(("unready", "expected"), [("", State.STOPPED), ("app#1", State.FROZEN_STOP)])
+def test_cancelled_start_is_frozen_only_if_it_had_launched_the_application(unready, expected):
+    state, _ = look(node(State.STARTING, action=replace(START, unready=unready), resources=Avail.DOWN))
+    cancelled = ActionFinished("svc1", 5, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
+    assert own_state(end(*step(state, cancelled, NOW))[0]) is expected
 
 
 # -- a table from before the partition -------------------------------------------------------
