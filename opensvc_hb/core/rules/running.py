@@ -76,9 +76,9 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
     Rule(
         "H3",
         Verdict.HOLD,
-        "both nodes run it, and the peer runs OpenHA's C program, which never stops it: stop one "
-        "of them by hand",
-        Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
+        "it runs or starts on both nodes, and the peer runs OpenHA's C program, which never stops it: stop "
+        "one of them by hand",
+        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
         alarm=True,
     ),
     Rule(
