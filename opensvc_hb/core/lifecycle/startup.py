@@ -29,7 +29,7 @@ from opensvc_hb.core.queries.owners import uninformed_peers
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.turn import Turn, order_stop, stop_verb
 from opensvc_hb.core.writers import instance_health, pending_stop
-from opensvc_hb.core.writers.next_start import with_last_error
+from opensvc_hb.core.writers.next_start import postpone_undo, with_last_error
 
 VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
 
@@ -213,6 +213,9 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     )
     if start_failed:
         instance = retry.note_failure(turn.current(), instance, turn.now)
+        if avail is Avail.MIXED:
+            limit_s = turn.config.services[instance.service].start_limit_s
+            instance = postpone_undo(instance, turn.now + limit_s)
     elif avail is Avail.UP and new_state in UP:
         instance = with_last_error(instance, None)
     after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)

@@ -38,6 +38,7 @@ class StartFailure:
     at: float  # the time of the last failed start
     retry_at: Optional[float]  # the time of the next retry; None if an operator has to fix something
     context: tuple[str, ...] = ()  # the circumstances of the failure; a change allows an early retry
+    undo_at: Optional[float] = None  # when a start that may only be slow is stopped; see `failed_start`
 
 
 @dataclass(frozen=True)

@@ -2,8 +2,8 @@
 
 Its cause may pass: an address that still answered, a mount that timed out. So it is tried again after a few
 seconds, then after growing pauses, and soon after a change that matters: another node has died, the file was
-fixed, something missing is back. It waits for `retry` if something is still active here, or if its driver
-reports that a person has to repair it.
+fixed, something missing is back. It is not tried while something is still active here. It waits for `retry`
+if its driver reports that a person has to repair it.
 
 The table then decides as for a stopped service. A new daemon begins with the first pause. Pure.
 """
@@ -34,6 +34,14 @@ def note_failure(state: NodeState, instance: Instance, now: float, exit_status: 
     if new_error or instance.next_start.last_error is None:
         instance = with_last_error(instance, instance.health.detail)
     return with_failure(instance, StartFailure(failures, now, retry_at, _retry_context(state, instance)))
+
+
+def begin_pause(instance: Instance, now: float) -> Instance:
+    """Count the pause before the next try from now."""
+    failure = instance.next_start.failure
+    assert failure is not None, "its start has failed"
+    retry_at = None if failure.retry_at is None else now + (failure.retry_at - failure.at)
+    return with_failure(instance, replace(failure, at=now, retry_at=retry_at))
 
 
 def failed_lately(start_failure: StartFailure, now: float) -> bool:
@@ -77,12 +85,12 @@ def retry_sooner(instance: Instance, now: float) -> Instance:
 
 
 def retry_times(instance: Instance) -> tuple[float, ...]:
-    """Return the times at which the retry of a failed start may become due."""
+    """Return the times at which the retry or the stop of a failed start may become due."""
     start_failure = instance.next_start.failure
     if start_failure is None or instance.state is not State.START_FAILED:
         return ()
-    first_retry_at = start_failure.at + BACKOFF_S[0]
-    return (first_retry_at,) if start_failure.retry_at is None else (first_retry_at, start_failure.retry_at)
+    times = (start_failure.at + BACKOFF_S[0], start_failure.retry_at, start_failure.undo_at)
+    return tuple(at for at in times if at is not None)
 
 
 def _retry_context(state: NodeState, instance: Instance) -> tuple[str, ...]:

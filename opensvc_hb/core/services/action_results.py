@@ -26,7 +26,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import CANCELLABLE, FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.rules import retry
-from opensvc_hb.core.services import partial_restart
+from opensvc_hb.core.services import failed_start, partial_restart
 from opensvc_hb.core.services.failed_move import recover_failed_stop
 from opensvc_hb.core.services.resource_monitor import is_monitored, on_attempt_finished, on_resource_report
 from opensvc_hb.core.services.split_brain import note_resources, settle_loser, stop_as_loser
@@ -62,7 +62,7 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
         if not _stop_on_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
             partial_restart.on_repair_finished(turn, instance, action, event, was_cancelled)
     elif action.verb is ActionVerb.START:
-        _on_start_finished(turn, instance, event)
+        _on_start_finished(turn, instance, action, event)
     elif action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE):
         if not _stop_on_cancel(turn, instance, f"the {action.verb.value} was cancelled; the service stops"):
             on_attempt_finished(turn, instance, action, event)
@@ -171,6 +171,8 @@ def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
         instance = turn.put(instance_health.note_missing_prerequisite(instance, event.missing))
         turn.send()
     if event.failed is not None and _reports_change(instance, event):
+        if event.failed and not instance.health.failed_resources:
+            turn.send()  # a quick restart may be over before the next regular heartbeat
         instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
     if previous is not instance.resources and instance.state is State.STARTED:
         turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
@@ -216,7 +218,7 @@ def _stop_on_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
     return True
 
 
-def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) -> None:
+def _on_start_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     if _stop_on_cancel(turn, instance, "the start was cancelled; what it began is stopped"):
         return
     requested_state = instance.pending_stop.requested_state
@@ -239,17 +241,8 @@ def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) ->
         # This start began while the guardian was still killing the previous instance, and may have been hit.
         stop_for_lease(turn, instance, f"the guardian may have ended this start, too{_detail_of(event)}", "")
         return
-    if (event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN) or _was_killed(event):
-        # The start was killed halfway, and nothing has rolled it back.
-        instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
-        begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
-        turn.put(next_start.with_failure(turn.instances[instance.service], instance.next_start.failure))
-        return
     if problem is not None:
-        if event.avail is Avail.UNKNOWN:  # assume that the failed start left resources active
-            instance = replace(instance, resources=event.avail)
-        instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
-        change_state(turn, instance, State.START_FAILED, problem, kind="alarm")
+        failed_start.on_start_failed(turn, instance, action, event, problem)
         return
     freeze = instance.pending_stop.freeze
     if freeze is None:
@@ -296,7 +289,7 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
         return
     if problem is not None:
         # An unknown status counts as a failed stop too, because resources may still be active.
-        if action.success_state is State.START_FAILED:  # this stop cleaned up after a timed-out start
+        if action.success_state is State.START_FAILED:  # this stop cleaned up after a failed start
             instance = pending_stop.set_outcome(instance, action.success_state, instance.pending_stop.freeze)
         change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
         return
@@ -305,9 +298,7 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     if event.outcome is not ActionResult.DONE or action.verb is not ActionVerb.STOP:
         reason = f"the stop action did not end well, but nothing of it is held here{_detail_of(event)}"
     if action.success_state is State.START_FAILED:
-        if instance.next_start.failure is None:
-            instance = retry.note_failure(turn.current(), instance, turn.now)
-        change_state(turn, instance, State.START_FAILED, instance.health.detail, kind="alarm")
+        failed_start.on_undone(turn, instance)
     elif action.purpose is Purpose.SPLIT_BRAIN:
         settle_loser(turn, instance)
     elif action.success_state is State.FROZEN_STOP:

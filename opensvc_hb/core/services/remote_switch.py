@@ -210,7 +210,7 @@ def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Op
     if states.get(request.to) is State.STARTED:
         return ExitCode.DONE, f"STARTED on {request.to}"
     for node, state in states.items():
-        has_failed = (node, state) in ((request.to, State.START_FAILED), (request.node, State.STOP_FAILED))
+        has_failed = (node, state) == (request.to, State.START_FAILED) or state is State.STOP_FAILED
         if has_failed or state in (State.STARTED, State.FROZEN_START):
             wrong_node_text = "" if node == request.to else f", but it was to go to {request.to}"
             return ExitCode.FAILED, f"{state.name} on {node}{wrong_node_text}: see hbmgr events there"

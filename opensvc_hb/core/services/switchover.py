@@ -184,10 +184,13 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         else:
             reply_text += "; something of it may still be up there, so that it does not come back by itself"
         _end_move(turn, instance, ExitCode.FAILED, reply_text)
+    elif state is State.STOP_FAILED:
+        reply_text = f"it is STOP_FAILED on {target_peer.node}, so it cannot come back: see hbmgr status"
+        _end_move(turn, instance, ExitCode.FAILED, reply_text)
     elif state in PERMISSIVE and not could_take(turn.current(), name, target_peer.node, even_unfit=True):
         refusal_text = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
         _end_move(turn, instance, ExitCode.FAILED, f"{refusal_text}; it comes back here")
-    elif has_timed_out(instance, turn.now) and state is not State.STARTING:
+    elif has_timed_out(instance, turn.now) and state not in (State.STARTING, State.STOPPING):
         what_happened = "did not start it in time"
         if has_begun_and_ended:
             what_happened = "took it, and has it stopped again: see hbmgr events there"

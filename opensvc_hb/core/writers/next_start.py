@@ -20,6 +20,13 @@ def with_failure(instance: Instance, start_failure: Optional[StartFailure]) -> I
     return replace(instance, next_start=replace(instance.next_start, failure=start_failure))
 
 
+def postpone_undo(instance: Instance, until: Optional[float]) -> Instance:
+    """Set when the active resources of a failed start are stopped; None if no such stop is to come."""
+    failure = instance.next_start.failure
+    assert failure is not None, "its start has failed"
+    return with_failure(instance, replace(failure, undo_at=until))
+
+
 def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, last_error=message))
 

@@ -165,6 +165,7 @@ def test_resource_down_after_ready_timeout_fails_start_and_appears_in_alarm():
     """The service has failed to start, and the alarm says because of what."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.MIXED, "app#1 is down (exit 1)")
+    state, _ = end(state, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     assert own(state).state is State.START_FAILED
     assert "(app#1 is down (exit 1))" in alarms(state)[0]
 
@@ -183,12 +184,21 @@ def test_service_with_interrupted_start_counts_as_needing_lease_until_its_status
     """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, status=1)
-    assert own(state).state is State.START_FAILED
+    assert own(state).state is State.STOPPING
     assert needs_lease(state, own(state))
 
 
-@pytest.mark.parametrize("how", [(ActionResult.TIMED_OUT, Avail.MIXED), (ActionResult.FAILED, Avail.UNKNOWN)])
-def test_start_that_timed_out_or_lost_its_worker_is_rolled_back_and_retried(how):
+@pytest.mark.parametrize(
+    "how",
+    [
+        (ActionResult.TIMED_OUT, Avail.MIXED),
+        (ActionResult.FAILED, Avail.UNKNOWN),
+        (ActionResult.FAILED, Avail.MIXED),
+        (ActionResult.FAILED, Avail.UP),
+        (ActionResult.DONE, Avail.MIXED),
+    ],
+)
+def test_failed_start_that_may_have_left_something_is_stopped_and_retried(how):
     """Nobody has taken it back: it would wait for a person, and the other node could not have it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, effects = end(state, ActionVerb.START, *how, "it hangs")
@@ -202,8 +212,8 @@ def test_start_that_timed_out_or_lost_its_worker_is_rolled_back_and_retried(how)
 @pytest.mark.parametrize("left", ["", "process 12 is left"])
 def test_status_probe_after_killed_start_keeps_failure_reason(left):
     """The alarm goes on to say what has ended it."""
-    state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
-    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, "it was killed by SIGKILL", 1)
+    health = InstanceHealth(detail="it was killed by SIGKILL")
+    state = node(State.START_FAILED, resources=Avail.UNKNOWN, health=health)
     state, effects = told(state, Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     state, _ = end(state, ActionVerb.VERIFY, ActionResult.DONE, Avail.MIXED if left else Avail.DOWN, left)

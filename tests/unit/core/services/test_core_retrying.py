@@ -80,7 +80,8 @@ def test_start_retry_backoff_is_reset_after_success():
 def test_failed_start_is_not_retried_if_resources_remain_or_operator_is_needed(avail, exit_status, wish):
     """Something of it is there, e2fsck wants somebody to look, or an operator has it left as it is."""
     given = None if wish is None else TargetOrder(wish, 1, "deb1")
-    state = fails(starting(target=given), avail=avail, exit_status=exit_status)
+    state = fails(starting(target=given), exit_status=exit_status)
+    state = replace(state, instances={"svc1": replace(state.instances["svc1"], resources=avail)})
     assert state.instances["svc1"].state is State.START_FAILED
     assert not is_tried(state, NOW + 10_000.0)
 
