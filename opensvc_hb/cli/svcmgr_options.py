@@ -116,7 +116,7 @@ OPTIONS: tuple[OptionSpec, ...] = (
     OptionSpec(("-h", "--help"), "", "show this help and exit"),
     OptionSpec(("--version",), "", "show the version and exit"),
 )
-REPEATABLE_OPTIONS = ("param", "value", "kw")
+_SELECTING_OPTIONS = ("service", "rid", "tags")  # a second value would drop a service or a resource
 
 
 class UsageError(Exception):
@@ -191,7 +191,7 @@ def read_command_line(arguments: Sequence[str], option_specs: Sequence[OptionSpe
                 raise UsageError(f"{spelling} option requires an argument")
             value = remaining_args.pop(0)
         first = options.get(spec.name, value)
-        if first != value and spec.name not in REPEATABLE_OPTIONS:
+        if first != value and spec.name in _SELECTING_OPTIONS:
             raise UsageError(f"{spelling} is given twice, as '{first}' and as '{value}': give one of them")
         options[spec.name] = value
         option_values.append((spec.name, value))

@@ -132,7 +132,6 @@ def make_parser(only: Optional[Collection[str]] = None) -> HbmgrParser:
         description = entry.summary[0].upper() + entry.summary[1:] + "."
         subparser = subparsers.add_parser(name, description=description)
         if only is None or name in only:
-            subparser.register("action", None, _SingleValue)
             subparser.add_argument("--format", choices=("text", "json"), default="text", help="default text")
             load_command(name).add_options(subparser)
     return parser
@@ -146,6 +145,11 @@ def add_value(
     parser: argparse.ArgumentParser, name: str, metavar: str, text: Optional[str] = None, **more: Any
 ) -> None:
     parser.add_argument(name, metavar=metavar, help=text, **more)
+
+
+def add_single(parser: argparse.ArgumentParser, option: str, metavar: str, help_text: str) -> None:
+    """Add an option that names a disk, an application or the like, which a repetition must not drop."""
+    add_value(parser, option, metavar, help_text, action=_SingleValue)
 
 
 def add_file(parser: argparse.ArgumentParser, name: str, text: Optional[str] = None, **more: Any) -> None:

@@ -24,7 +24,7 @@ from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
-from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_value, as_list
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value, as_list
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, run_ok, state_file
@@ -390,16 +390,16 @@ def _sync_to_peers(service: str) -> None:
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
     add_repeated(parser, "--unit", "UNIT", "a systemd unit; several start in this order")
-    add_value(parser, "--container", "NAME", "a container that podman or docker has here")
-    add_value(parser, "--image", "IMAGE", "for a new container of podman's")
-    add_value(parser, "--compose", "FILE", "a compose file")
-    add_value(parser, "--script", "FILE", "called with start, stop or status")
-    add_value(parser, "--vm", "NAME", "a virtual machine of libvirt's")
-    add_value(parser, "--disk", "DEVICE", "with its data; all nodes see it")
+    add_single(parser, "--container", "NAME", "a container that podman or docker has here")
+    add_single(parser, "--image", "IMAGE", "for a new container of podman's")
+    add_single(parser, "--compose", "FILE", "a compose file")
+    add_single(parser, "--script", "FILE", "called with start, stop or status")
+    add_single(parser, "--vm", "NAME", "a virtual machine of libvirt's")
+    add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")
     add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; the first is its mount point")
     add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
     add_flag(parser, "--move-data", "move its volumes and other data there, too")
-    add_value(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
     add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
     add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
     add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")

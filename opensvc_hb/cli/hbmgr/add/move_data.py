@@ -20,7 +20,7 @@ from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance, run_maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
-from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_single, add_value
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, measure, state_file
@@ -226,7 +226,7 @@ def move_data(options: argparse.Namespace, root: Root) -> ExitCode:
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
     add_value(parser, "directories", "DIRECTORY", nargs="+")
-    add_value(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
     add_flag(parser, "--dry-run", "show the steps; write nothing")
 
 

@@ -15,7 +15,15 @@ from functools import partial
 from typing import Any, Callable, Mapping, Sequence
 
 from opensvc_hb.agent.config.names import cluster_nodes
-from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_repeated, add_value, as_seconds
+from opensvc_hb.cli.hbmgr.arguments import (
+    Command,
+    add_file,
+    add_flag,
+    add_repeated,
+    add_single,
+    add_value,
+    as_seconds,
+)
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query_status
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
@@ -370,9 +378,9 @@ class Setup:
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "node", "NODE", "the other node, as ssh reaches it", nargs="?")
-    add_value(parser, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
-    add_value(parser, "--disk", "DEVICE", "an empty disk that all nodes see")
-    add_value(parser, "--etcd", "URL[,URL]", "an etcd on a third machine")
+    add_single(parser, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
+    add_single(parser, "--disk", "DEVICE", "an empty disk that all nodes see")
+    add_single(parser, "--etcd", "URL[,URL]", "an etcd on a third machine")
     add_value(parser, "--etcd-prefix", "KEY", "its keys begin so (%(default)s)", default="/web/")
     add_file(parser, "--etcd-ca", "certificate that its own is signed by")
     add_value(parser, "--etcd-user", "USER")

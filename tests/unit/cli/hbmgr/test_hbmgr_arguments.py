@@ -12,6 +12,7 @@ from queue import SimpleQueue
 
 import pytest
 
+from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.status.command import mount_notes
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
@@ -230,6 +231,20 @@ def test_option_with_two_different_values_is_refused_in_one_line(root):
     result = hbmgr(root, "add", "files", "--disk", "/a", "--disk", "/b")
     assert result.returncode == 2
     assert result.stderr == "hbmgr add: --disk is given twice, as '/a' and as '/b': give one of them\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "option", "value"),
+    [
+        ("status --format json --format text", "format", "text"),
+        ("events --last 5 --last 9", "last", 9),
+        ("on web --reason wrapper --reason person", "reason", "person"),
+        ("switch web --to n2 --to n3", "to", "n3"),
+    ],
+)
+def test_last_value_counts_if_a_repetition_drops_nothing(line, option, value):
+    words = line.split()
+    assert getattr(make_parser(words[:1]).parse_args(words), option) == value
 
 
 def test_status_names_the_node_that_has_disks_for_maintenance(root):
