@@ -427,9 +427,8 @@ def _check_finding(node: str, found: CheckFinding) -> Finding:
     if found.severity == "error":
         return finding_of(Alarm("cannot-start", cause, found.fix, subject=found.subject), node)
     if found.severity == "warning":
-        return finding_of(
-            Alarm("needs-repair", cause, found.fix, subject=found.subject, severity=WARNING), node
-        )
+        alarm = Alarm("needs-repair", cause, found.fix, subject=found.subject, severity=WARNING)
+        return replace(finding_of(alarm, node), is_advisory=found.is_advisory)
     return Finding("not-checked", Severity.UNKNOWN, cause, found.fix, subject=found.subject, node=node)
 
 

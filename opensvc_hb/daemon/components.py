@@ -412,6 +412,7 @@ class Components:
             self._comparisons.evidence(state),
             reports=self._reports.reports(state, boottime()),
             accepted=self.board.loaded.files.settings.accept_unprotected,
+            health_warns_of=self.board.loaded.files.settings.health_warns_of,
         )
 
     def _recheck_faults(self) -> None:

@@ -82,6 +82,7 @@ class CheckFinding:
     subject: str
     cause: str
     fix: str
+    is_advisory: bool = False  # True for a warning that fails no command; 0.4.0 does not send it
 
     @property
     def short_text(self) -> str:
@@ -253,8 +254,15 @@ def _decode_differences(encoded: Any) -> Differences:
 
 
 def _encode_findings(findings: Sequence[CheckFinding]) -> object:
-    return [asdict(finding) for finding in findings]
+    rows = [asdict(finding) for finding in findings]
+    for row in rows:
+        if not row["is_advisory"]:  # a heartbeat has little room
+            del row["is_advisory"]
+    return rows
 
 
 def _decode_findings(encoded: Any) -> Sequence[CheckFinding]:
-    return [CheckFinding(row["severity"], row["subject"], row["cause"], row["fix"]) for row in encoded]
+    return [
+        CheckFinding(row["severity"], row["subject"], row["cause"], row["fix"], bool(row.get("is_advisory")))
+        for row in encoded
+    ]

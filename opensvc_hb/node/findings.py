@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import re
 from typing import Container, Iterable, NamedTuple
 
@@ -14,6 +15,13 @@ LEVELS = (*FAULTS, "unknown", "chosen", WELL)  # the worst first
 _SERVICE_MARK = "\0"
 # Matches a command that accepts several services, as SVC,SVC.
 _LIST_COMMAND = re.compile(rf"(?:hbmgr (?!events)\S+|svcmgr -s) {_SERVICE_MARK}")
+
+
+class HealthScope(enum.Enum):
+    """Which findings make `hbmgr health` warn: `health_warns_of` in hb.conf."""
+
+    ALL = "all"
+    FAULTS = "faults"
 
 
 class FindingGroup(NamedTuple):
@@ -43,6 +51,7 @@ def findings_of(document: NodeStatus) -> list[FindingStatus]:
             text=alarm["text"],
             command=alarm.get("command", ""),
             node=document["node"],
+            advisory=False,
         )
         for alarm in document["alarms"]
     ]
@@ -59,8 +68,13 @@ def verdict_of(document: NodeStatus) -> VerdictStatus:
 
 
 def is_alarm(finding: FindingStatus) -> bool:
-    """Tell whether a finding is a fault that a node has found, and not a conclusion, a doubt or a choice."""
+    """Tell whether a finding is a node's error or warning, and not a conclusion, a doubt or a choice."""
     return bool(finding["node"]) and finding["severity"] in FAULTS
+
+
+def is_fault(finding: FindingStatus) -> bool:
+    """Tell whether a finding may fail a command. Advice, a doubt and a person's choice never do."""
+    return finding["severity"] in FAULTS and not finding.get("advisory")
 
 
 def finding_lines(document: NodeStatus, findings: Iterable[FindingStatus]) -> list[str]:

@@ -27,6 +27,7 @@ NotifyStatus = TypedDict(
 
 class FindingStatus(AlarmStatus):
     node: str  # the node that has found it, where the command is to be typed; "" for a conclusion
+    advisory: bool  # True for a warning that fails no command; a daemon of 0.4.0 omits it
 
 
 class VerdictStatus(TypedDict):
@@ -132,6 +133,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     peers: dict[str, PeerStatus]
     links: list[LinkStatus]
     services: dict[str, ServiceStatus]
+    health_warns_of: str  # a value of `findings.HealthScope`
     verdict: VerdictStatus
     findings: list[FindingStatus]  # the findings of all nodes
     alarms: list[AlarmStatus]  # the alarms of this node

@@ -68,7 +68,8 @@ def container_findings(
         if engine_state.find_image(spec.image) is None:
             cause = f"image {spec.image} is not on this node"
             severity = Severity.ERROR if container is None else Severity.WARNING
-            yield Finding(cause, f"{client} pull {spec.image}", severity, "run_image")
+            fix = f"{client} pull {spec.image}"
+            yield Finding(cause, fix, severity, "run_image", is_advisory=container is not None)
         if container is not None and container.is_alive:
             return  # skip the port check: the running container itself holds the ports
         if container is not None and spec.is_unlike(container):

@@ -15,11 +15,12 @@ from typing import Optional, Sequence
 
 from opensvc_hb.agent.actions import sequences
 from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceStep
-from opensvc_hb.agent.actions.sequences import START, START_ORDER, STOP, STOP_ORDER, Options
+from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
+from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, group_order
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import run_forked
@@ -169,7 +170,7 @@ class ActionExecutor:
         activated: list[ServiceResource] = []
         if self._run_groups(action, START, groups, activated):
             return True
-        if is_repair and early_processes.partial_stop_error(activated, self.service):
+        if is_repair and early_processes.is_storage_in_use(activated, self.service):
             self.log.info("the storage is not rolled back: a part of the service runs on it")
             activated = [member for member in activated if member.group not in early_processes.DATA_GROUPS]
         is_rolled_back = self._roll_back(activated)
@@ -286,7 +287,7 @@ class ActionExecutor:
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
-        return [group for group in sequences.group_order(groups, self._kinds) if group in self._kinds]
+        return [group for group in group_order(groups, self._kinds) if group in self._kinds]
 
     def _members_of(self, action: str, verb: str, group_name: str) -> list[ServiceResource]:
         members = [

@@ -7,22 +7,14 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Container, Mapping, Sequence
+from typing import Mapping
 
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, ServiceResource
+from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S
 
 START = "start"
 STOP = "stop"
-
-# SCSI reservations start first and stop last: no resource is active unless this node has reserved all disks.
-START_ORDER = (SCSIRESERV_TYPE, "ip", "disk", "fs", "share", "container", "app", "hb")
-STOP_ORDER = ("hb", "app", "container", "share", "fs", "disk", "ip", SCSIRESERV_TYPE)
-
-# A service with an NFS share uses these orders: its address is up only while the share is exported.
-_START_NFS = (SCSIRESERV_TYPE, "disk", "fs", "share", "ip", "container", "app", "hb")
-_STOP_NFS = ("hb", "app", "container", "ip", "share", "fs", "disk", SCSIRESERV_TYPE)
-_NFS_ORDERS: Mapping[Sequence[str], Sequence[str]] = {START_ORDER: _START_NFS, STOP_ORDER: _STOP_NFS}
 
 # For each action: its verbs, each with the resource groups or types that it applies to, in order.
 ACTION_SEQUENCES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
@@ -80,11 +72,3 @@ class Options:
         matches_rid = not self.rids or any(map(resource.is_named, self.rids))
         matches_tag = not self.tags or any(tag in resource.tags for tag in self.tags)
         return matches_rid and matches_tag and not resource.disable and "noaction" not in resource.tags
-
-
-def group_order(groups: Sequence[str], resource_kinds: Container[str]) -> Sequence[str]:
-    """Return the families of a step in the order that a service needs.
-
-    With shares, the address is up only while they are exported; otherwise clients would be denied access.
-    """
-    return _NFS_ORDERS.get(groups, groups) if "share" in resource_kinds else groups

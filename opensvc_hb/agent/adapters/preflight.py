@@ -65,6 +65,7 @@ class NodeFinding:
     cause: str  # one line that begins with the file and the line, if there are any
     fix: str = ""
     is_hint: bool = False  # True for a note that `hbmgr check` shows even without --all
+    is_advisory: bool = False  # True for a warning that fails no command
 
     @property
     def text(self) -> str:
@@ -99,7 +100,11 @@ def round_document(loader: Loader, svcname: str) -> list[CheckFinding]:
     """Return `round_findings` as a worker sends them to the daemon."""
     return [
         CheckFinding(
-            finding.severity.value, finding.subject, printable(finding.cause, CAUSE_CHARS_MAX), finding.fix
+            finding.severity.value,
+            finding.subject,
+            printable(finding.cause, CAUSE_CHARS_MAX),
+            finding.fix,
+            finding.is_advisory,
         )
         for finding in round_findings(loader, svcname)
     ]
@@ -350,9 +355,10 @@ class _ServiceChecker:
             cause = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}"
             remedy = KINDS[fact.kind].fix.format(name=fact.name, owner="a node that has it")
             if fact.kind in ("user", "group"):
-                yield Finding(cause, remedy, keyword="unit")
+                finding = Finding(cause, remedy, keyword="unit")
             else:
-                yield Finding(f"{cause}: {remedy}", keyword="unit")
+                finding = Finding(f"{cause}: {remedy}", keyword="unit")
+            yield self._prerequisites.qualify(member, finding, fact.name)
 
     def _of_fence_commands(self) -> Iterator[NodeFinding]:
         keyword = STONITH_SECTION.by_name["cmd"]
@@ -367,7 +373,8 @@ class _ServiceChecker:
     def _of_check_lines(self) -> Iterator[NodeFinding]:
         for check in filter(finds_own_shell, self._service.checks):
             cause = f"pgrep -f in {check.rid} always finds the shell of this line: write '[n]ame' for name"
-            yield _located(self._config, check.rid, Finding(cause, "", Severity.WARNING, "check"))
+            finding = Finding(cause, "", Severity.WARNING, "check", is_advisory=True)
+            yield _located(self._config, check.rid, finding)
 
     def _check_results(self) -> Iterator[NodeFinding]:
         for rid, status, detail in run_checks(self._service.checks):
@@ -415,4 +422,6 @@ def _located(config: ResolvedConfig, rid: str, finding: Finding) -> NodeFinding:
     is_general = finding.severity is Severity.ADVICE and not finding.keyword
     place = config.svcname if is_general else _place(config, rid, finding.keyword)
     cause = f"{place}: {subject}: {finding.cause}"
-    return NodeFinding(config.svcname, subject, finding.severity, cause, finding.fix)
+    return NodeFinding(
+        config.svcname, subject, finding.severity, cause, finding.fix, is_advisory=finding.is_advisory
+    )

@@ -22,6 +22,7 @@ class Named(NamedTuple):
     keyword: str
     is_needed: bool = True  # True if a start fails without the object
     engine: str = "docker"  # the program that stores an image
+    is_run_by_shell: bool = False  # True if a shell calls the program, which then needs no #! line
 
 
 def named_in(keyword: Keyword, value: Any) -> Iterator[Named]:
@@ -36,9 +37,11 @@ def named_in(keyword: Keyword, value: Any) -> Iterator[Named]:
         yield from (Named(kind, str(word), keyword.name, keyword.is_needed) for word in words)
 
 
-def _named_in_command(keyword: Keyword, argv: Sequence[str]) -> Iterator[Named]:
+def _named_in_command(
+    keyword: Keyword, argv: Sequence[str], is_run_by_shell: bool = False
+) -> Iterator[Named]:
     """Yield the program and, if that is an interpreter, what it runs."""
-    yield Named(Names.PROGRAM, argv[0], keyword.name, keyword.is_needed)
+    yield Named(Names.PROGRAM, argv[0], keyword.name, keyword.is_needed, is_run_by_shell=is_run_by_shell)
     if len(argv) < 2 or not re.fullmatch(_INTERPRETER, argv[0]):
         return
     if re.fullmatch(_PLAIN_PATH, argv[1]):
@@ -49,7 +52,9 @@ def _named_in_command(keyword: Keyword, argv: Sequence[str]) -> Iterator[Named]:
         is_needed = keyword.is_needed and len(commands) == 1 and "||" not in argv[2]
         for words in commands:
             if words and (re.fullmatch(_PLAIN_PATH, words[0]) or re.fullmatch(_INTERPRETER, words[0])):
-                yield from _named_in_command(keyword._replace(is_needed=is_needed), words)
+                yield from _named_in_command(
+                    keyword._replace(is_needed=is_needed), words, is_run_by_shell=True
+                )
 
 
 def _shell_commands(line: str) -> list[list[str]]:

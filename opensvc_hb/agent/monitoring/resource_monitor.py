@@ -13,10 +13,11 @@ import time
 from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import START_ORDER, Options, group_order
+from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.order import START_ORDER, group_order
 from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.evaluate import evaluate

@@ -30,7 +30,7 @@ def unmonitored_disks(config: ResolvedConfig) -> Iterator[tuple[str, Finding]]:
                 f"write  monitor = true  into [{section}], on each node"
             )
             fix = f"svcmgr -s {config.svcname} set --param {section}.monitor --value true"
-            yield section, Finding(cause, fix, Severity.WARNING, "monitor")
+            yield section, Finding(cause, fix, Severity.WARNING, "monitor", is_advisory=True)
 
 
 def _is_true(config: ResolvedConfig, section: str, keyword: str) -> bool:

@@ -15,7 +15,7 @@ import os
 from pathlib import Path
 from typing import Optional, Sequence
 
-from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, is_builtin
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
 from opensvc_hb.agent.support.tagging import set_resource_tag
@@ -107,19 +107,45 @@ def remount_error(resources: Sequence[ServiceResource], service: Service) -> str
 
 
 def partial_stop_error(resources: Sequence[ServiceResource], service: Service) -> str:
-    """Return why these resources must not stop alone; "" if nothing else runs on their storage."""
-    storage = [member.rid for member in resources if member.group in DATA_GROUPS and not member.standby]
-    if not storage:
+    """Return why these resources must not stop alone; "" if nothing that runs would lose a file system."""
+    storage = [member.rid for member in resources if _carries_mount(member, service)]
+    user = _other_running_user(resources, service) if storage else None
+    if user is None:
         return ""
-    stopped_rids = {member.rid for member in resources}
+    return (
+        f"{user.rid} still runs, and would write to the node's own disk without {storage[0]}: "
+        f"nothing was stopped; stop {user.rid} first, or add --force"
+    )
+
+
+def is_storage_in_use(resources: Sequence[ServiceResource], service: Service) -> bool:
+    """Tell whether another part of the service may run on the disks or file systems among these resources."""
+    has_data = any(member.group in DATA_GROUPS and not member.standby for member in resources)
+    return has_data and _other_running_user(resources, service) is not None
+
+
+def _other_running_user(resources: Sequence[ServiceResource], service: Service) -> Optional[ServiceResource]:
+    own_rids = {member.rid for member in resources}
     for member in service.enabled:
         is_user = member.group in (*WORKLOAD_GROUPS, "share") and not member.standby
-        if is_user and member.rid not in stopped_rids and _may_run(member):
-            return (
-                f"{member.rid} still runs, and would write to the node's own disk without {storage[0]}: "
-                f"nothing was stopped; stop {member.rid} first, or add --force"
-            )
-    return ""
+        if is_user and member.rid not in own_rids and _may_run(member):
+            return member
+    return None
+
+
+def _carries_mount(member: ServiceResource, service: Service) -> bool:
+    """Tell whether the stop of a resource may take one of the service's file systems away."""
+    if not _is_storage(member):
+        return False
+    if member.group == "disk" and not is_builtin(member.resource):
+        # The stop of our own disks fails while one of these file systems is on them. A site's may not.
+        return any(map(_mounts, filter(_is_storage, service.enabled)))
+    return _mounts(member)
+
+
+def _mounts(member: ServiceResource) -> bool:
+    kinds = {holding.kind for holding in member.resource.holds()}
+    return bool(kinds & {HoldingKind.MOUNT_POINT, HoldingKind.POOL} or member.resource.options.get("mnt"))
 
 
 def _is_failed_mount(member: ServiceResource) -> bool:

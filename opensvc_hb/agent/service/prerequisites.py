@@ -15,9 +15,10 @@ from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault, is_builtin
 from opensvc_hb.agent.resource import Finding, HoldingKind, Occasion, Resource, Severity
+from opensvc_hb.agent.service.earlier_steps import qualified
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
-from opensvc_hb.agent.service.presence import Presence, Provided
+from opensvc_hb.agent.service.presence import Presence, Provided, Qualify, as_found
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.ownership import names_of
 
@@ -45,10 +46,16 @@ def provided_by(resources: Sequence[Resource]) -> Provided:
     )
 
 
-def resource_findings(resource: Resource, presence: Presence, occasion: Occasion) -> Iterator[Finding]:
+def resource_findings(
+    resource: Resource, presence: Presence, occasion: Occasion, qualify: Qualify = as_found
+) -> Iterator[Finding]:
     for keyword in resource.keywords:
-        yield from presence.findings(resource.named_by(keyword), occasion)
-    yield from resource.findings(occasion)
+        yield from presence.findings(resource.named_by(keyword), occasion, qualify)
+    # A site's driver knows the site's triggers, and no trigger plugs in the cable of an address.
+    is_certain = resource.group == "ip" or not is_builtin(resource)
+    for finding in resource.findings(occasion):
+        is_prediction = finding.severity is Severity.ERROR and not is_certain
+        yield qualify(finding, "") if is_prediction else finding
 
 
 class Prerequisites:
@@ -60,8 +67,8 @@ class Prerequisites:
         self.presence = Presence(loader.run, lambda: self.provided)
 
     @functools.cached_property
-    def provided(self) -> Provided:
-        """What the service brings along; so do the services that are started on its node before it."""
+    def _with_leaders(self) -> Sequence[Service]:
+        """The service, and then the services that are started on its node before it."""
         _, at_sign, namespace = self._service.name.partition("@")
         services = [self._service]
         for service in services:  # the list grows during the loop
@@ -69,19 +76,31 @@ class Prerequisites:
             for name in leaders - {known.name for known in services}:
                 with contextlib.suppress(HbError):  # the daemon reports a relation that it cannot obey
                     services.append(self._loader.service(name))
+        return services
+
+    @functools.cached_property
+    def provided(self) -> Provided:
+        """What the service and its leaders bring along."""
         resources = []
-        for service in services:
+        for service in self._with_leaders:
             for member in service.enabled:
                 resources.append(member.resource)
         return provided_by(resources)
 
+    def qualify(self, member: ServiceResource, finding: Finding, name: str) -> Finding:
+        """Turn a fault into an unknown if the start may repair the object `name` before it is needed."""
+        if finding.is_advisory or finding.severity is Severity.UNKNOWN:
+            return finding
+        return qualified(finding, name, member, self._with_leaders, self.provided)
+
     def findings(self, member: ServiceResource, occasion: Occasion) -> list[Finding]:
         """Return each finding of a resource once; if its driver fails, the rest is unknown."""
         findings: list[Finding] = []
+        qualify = functools.partial(self.qualify, member)
         try:
             for name, argv in member.triggers.items():
-                findings += self.presence.findings(named_in(KEYWORD_BY_NAME[name], argv), occasion)
-            findings += resource_findings(member.resource, self.presence, occasion)
+                findings += self.presence.findings(named_in(KEYWORD_BY_NAME[name], argv), occasion, qualify)
+            findings += resource_findings(member.resource, self.presence, occasion, qualify)
         except HbError as error:
             findings.append(Finding(f"it was not checked: {error}", severity=Severity.UNKNOWN))
         except DRIVER_ERRORS as error:  # a driver may raise anything

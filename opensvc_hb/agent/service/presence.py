@@ -27,6 +27,14 @@ from opensvc_hb.linux.tracking.data_paths import is_below
 QUERY_LIMIT_S = 10.0
 _SLOW_KINDS = (Names.IMAGE, Names.HOST, Names.USER, Names.GROUP)  # these ask a program, or perhaps a server
 _HARDWARE_DISK = re.compile(r"/dev/((sd|vd|xvd)[a-z]+\d*|nvme\d\w+|disk/by-id/(wwn|scsi|ata|nvme|virtio)-.*)")
+# Without the program of one of these keywords, a stop fails or the application counts as down.
+NEEDED_AFTER_START = ("check", "stop", "blocking_pre_stop", "blocking_post_stop")
+
+Qualify = Callable[[Finding, str], Finding]  # weighs a finding about the object with that name
+
+
+def as_found(finding: Finding, _name: str) -> Finding:
+    return finding
 
 
 class Provided(NamedTuple):
@@ -93,7 +101,9 @@ class Presence:
             Names.UNIT: _unit,
         }
 
-    def findings(self, objects: Iterable[Named], occasion: Occasion) -> Iterator[Finding]:
+    def findings(
+        self, objects: Iterable[Named], occasion: Occasion, qualify: Qualify = as_found
+    ) -> Iterator[Finding]:
         for named in objects:
             is_urgent = named.is_needed and named.kind not in _SLOW_KINDS
             if named.kind not in self._checks or not (is_urgent or occasion.is_thorough):
@@ -103,8 +113,10 @@ class Presence:
                 continue
             if named.name.startswith("/") and self._check(named) is None:
                 continue  # a start has mounted its file system meanwhile
-            severity = finding.severity if named.is_needed else Severity.WARNING
-            yield finding._replace(severity=severity, keyword=named.keyword)
+            if not named.is_needed:
+                is_advisory = named.keyword not in NEEDED_AFTER_START
+                finding = finding._replace(severity=Severity.WARNING, is_advisory=is_advisory)
+            yield qualify(finding._replace(keyword=named.keyword), named.name)
 
     def _check(self, named: Named) -> Optional[Finding]:
         try:
@@ -116,20 +128,23 @@ class Presence:
         return Finding(f"{named.kind.value} {named.name} was not checked: {reason}", "", Severity.UNKNOWN)
 
     def _program(self, named: Named) -> Optional[Finding]:
-        finding = program_finding(named.name) or self._interpreter(str(find_program(named.name)))
+        finding = program_finding(named.name) or self._interpreter(named)
         if finding is None or named.keyword != "script":
             return finding
         advice = "" if Path(named.name).exists() else ": copy it here, or correct 'script'"
         return finding._replace(cause=f"script {finding.cause}{advice}")
 
-    def _interpreter(self, path: str) -> Optional[Finding]:
-        """Return why the kernel would refuse an executable file."""
+    def _interpreter(self, named: Named) -> Optional[Finding]:
+        """Return why an executable file would not run."""
+        path = str(find_program(named.name))
         with Path(path).open("rb") as file:
             line = file.readline(256).rstrip(b"\n")
         if line.startswith(b"\x7fELF"):
             return None
         words = os.fsdecode(line[2:]).split()
         if not line.startswith(b"#!") or not words:
+            if named.is_run_by_shell:
+                return None
             return Finding(f"{path} lacks a #! line: write #!/bin/sh, or its like, at its top")
         if line.endswith(b"\r"):
             return Finding(

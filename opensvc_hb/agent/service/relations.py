@@ -41,6 +41,8 @@ def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[Configur
         yield error
         return
     for finding in relation_findings(config):
+        if finding.is_advisory and finding in _findings_on_disk(loader, svcname):
+            continue  # the service works with this line, so only a new one is refused
         line = _line_of(config, finding.keyword)
         yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
     if relations[svcname]:
@@ -52,15 +54,23 @@ def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[Configur
             yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
 
+def _findings_on_disk(loader: Loader, svcname: str) -> list[Finding]:
+    try:
+        return list(relation_findings(loader.read_config(svcname)))
+    except HbError:  # the service is new, or its file is being repaired
+        return []
+
+
 def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:
     """Yield the relations that can never hold, whatever other files say; raises ConfigurationError."""
     for kind, other, node in read_relations(config):
         if other == config.svcname and kind in (RelationKind.PARENT, RelationKind.CHILD):
-            yield Finding(f"{other} is this service itself: remove it", "", Severity.WARNING, kind.value)
+            cause = f"{other} is this service itself: remove it"
+            yield Finding(cause, "", Severity.WARNING, kind.value, is_advisory=True)
         elif node and config.cluster_nodes and node not in config.cluster_nodes:
             cause = f"{node} is no node of the cluster: write one of {', '.join(config.cluster_nodes)}"
             severity = Severity.ERROR if kind is RelationKind.PARENT else Severity.WARNING
-            yield Finding(cause, "", severity, kind.value)
+            yield Finding(cause, "", severity, kind.value, is_advisory=severity is Severity.WARNING)
 
 
 def unknown_service_notices(loader: Loader, config: ResolvedConfig) -> Iterator[Notice]:
@@ -103,5 +113,9 @@ def validate_with_relations(loader: Loader, svcname: str) -> tuple[list[Configur
     if not errors:
         errors = list(relation_errors(loader, loader.read_config(svcname)))
     if not errors:
-        notices += unknown_service_notices(loader, loader.read_config(svcname))
+        config = loader.read_config(svcname)
+        for finding in relation_findings(config):
+            line = _line_of(config, finding.keyword)
+            notices.append(Notice(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause))
+        notices += unknown_service_notices(loader, config)
     return errors, notices

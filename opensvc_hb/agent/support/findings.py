@@ -48,6 +48,7 @@ class Finding(NamedTuple):
     fix: str = ""  # a command that repairs it when it is typed on this node; "" if there is none
     severity: Severity = Severity.ERROR
     keyword: str = ""  # the keyword whose line is cited; "" for the whole section
+    is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
 
     @property
     def text(self) -> str:

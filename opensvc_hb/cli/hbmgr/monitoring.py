@@ -14,9 +14,17 @@ from opensvc_hb.daemon.journal.format import format_wall_time
 from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
 from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.node.findings import LEVELS, WELL, finding_lines, findings_of, verdict_of
+from opensvc_hb.node.findings import (
+    LEVELS,
+    WELL,
+    HealthScope,
+    finding_lines,
+    findings_of,
+    is_fault,
+    verdict_of,
+)
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 from opensvc_hb.parsing.printable import printable
 from opensvc_hb.runner.protocol.messages import Request
 from opensvc_hb.runner.worker.notifications import run_notify_command
@@ -48,7 +56,26 @@ def _health_of(status: NodeStatus) -> tuple[str, list[str]]:
     reasons = finding_lines(status, findings)
     # A monitoring system shows only the first line in its overview, so that line also has the worst reason.
     first_line = ": ".join([verdict["text"], *reasons[:1]])
-    return {WELL: "OK", "error": "CRITICAL"}.get(verdict["level"], "WARNING"), [first_line, *reasons[1:]]
+    return _plugin_state(status), [first_line, *reasons[1:]]
+
+
+def _plugin_state(status: NodeStatus) -> str:
+    level = verdict_of(status)["level"]
+    if level == "error":
+        return "CRITICAL"
+    if status.get("health_warns_of") != HealthScope.FAULTS.value:
+        return "OK" if level == WELL else "WARNING"
+    # A service that starts or moves has no fault, but a script may wait for OK until the service runs.
+    if any(_is_wanted(service) and not runs_on(service) for service in status["services"].values()):
+        return "CRITICAL"
+    return "WARNING" if any(map(is_fault, findings_of(status))) else "OK"
+
+
+def _is_wanted(service: ServiceStatus) -> bool:
+    target = service["wish"]
+    if target:
+        return target["word"] == "on"
+    return set(states_of(service).values()) != {"FROZEN_STOP"}
 
 
 def send_test(options: argparse.Namespace, root: Root) -> ExitCode:

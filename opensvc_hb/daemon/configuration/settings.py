@@ -26,6 +26,7 @@ from opensvc_hb.fencing.device import Device, is_device_section, read_device, re
 from opensvc_hb.links.etcd import credentials
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access, read_access
 from opensvc_hb.linux.user_lookup import LookupTimedOutError, gid_of, uid_of
+from opensvc_hb.node.findings import HealthScope
 from opensvc_hb.node.installed_agent import AUTO, Driver
 from opensvc_hb.parsing.ini import Keywords, read
 from opensvc_hb.parsing.text_file import non_ascii_hint
@@ -56,6 +57,7 @@ class Settings:
     notify: Optional[Path] = None  # the site's notification command, None for none
     notify_user: str = ""  # the user that runs the `notify` command, "" for root
     accept_unprotected: frozenset[str] = frozenset()  # the services that need no ready spare node
+    health_warns_of: HealthScope = HealthScope.ALL
     metrics_directory: Optional[Path] = None  # the directory of the metrics file, None for none
     agent: str = AUTO  # which OpenSVC agent starts and stops the services
     fences: tuple[Device, ...] = ()  # the devices that power other nodes off
@@ -297,6 +299,12 @@ OPTIONS: tuple[Option, ...] = (
         _parse_names,
         "",
         "Services that need no ready spare node: the verdict stays green without one.",
+    ),
+    Option(
+        "health_warns_of",
+        _enum_parser(HealthScope),
+        "all",
+        "Which findings make hbmgr health warn: all, or only faults.",
     ),
 )
 

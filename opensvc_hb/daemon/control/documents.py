@@ -66,7 +66,8 @@ def status_document(
     evidence: Optional[Evidence] = None,
 ) -> st.NodeStatus:
     alarm_input = AlarmInput(state, now, problems, link_counters)
-    verdict = judge_cluster(alarm_input, evidence or Evidence())
+    evidence = evidence or Evidence()
+    verdict = judge_cluster(alarm_input, evidence)
     doubts = [
         finding for finding in verdict.findings if finding.node and finding.service and not finding.is_alarm
     ]
@@ -100,6 +101,7 @@ def status_document(
             for name, instance in sorted(state.instances.items())
         },
         "verdict": {"level": verdict.level, "text": verdict.text},
+        "health_warns_of": evidence.health_warns_of.value,
         "findings": [finding.as_json() for finding in verdict.findings],
         "alarms": [alarm_document(alarm) for alarm in verdict.own_alarms],
         "notes": [
@@ -121,7 +123,8 @@ def status_document(
 
 def alarm_document(alarm: Finding) -> st.AlarmStatus:
     """Return an alarm as programs read it; its text ends with its command."""
-    return cast(st.AlarmStatus, {key: value for key, value in alarm.as_json().items() if key != "node"})
+    fields = {key: value for key, value in alarm.as_json().items() if key not in ("node", "advisory")}
+    return cast(st.AlarmStatus, fields)
 
 
 def _age_s(event_at: Optional[float], now: float) -> Optional[float]:

@@ -9,6 +9,7 @@ from typing import Any, Mapping, Optional, Sequence
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.takeover_forecast import Answer, Readiness
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, Severity
+from opensvc_hb.node.findings import HealthScope
 from opensvc_hb.node.status_types import FindingStatus
 
 
@@ -23,6 +24,7 @@ class Finding:
     service: str = ""
     subject: str = ""  # the node, link, resource or file concerned
     node: str = ""  # the node that has found it; "" for a conclusion that each node draws
+    is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
 
     @property
     def is_alarm(self) -> bool:
@@ -37,6 +39,7 @@ class Finding:
             "text": f"{self.cause} {self.fix}" if self.fix else self.cause,
             "command": self.fix,
             "node": self.node,
+            "advisory": self.is_advisory,
         }
 
 
@@ -74,6 +77,7 @@ class Evidence:
     compared: Mapping[tuple[str, str], Sequence[Finding]] = field(default_factory=dict)
     is_overdue: bool = False  # whether this node's checks are too old
     accepted: frozenset[str] = frozenset()  # `accept_unprotected` of hb.conf
+    health_warns_of: HealthScope = HealthScope.ALL  # that setting of hb.conf
 
 
 class Protection(enum.Enum):
@@ -123,7 +127,8 @@ def decode_report(node: str, document: Any) -> Optional[NodeReport]:
 
 def _decode_finding(node: str, fields: Any) -> Finding:
     texts = {key: str(fields[key]) for key in ("id", "cause", "fix", "service", "subject")}
-    return Finding(severity=Severity(fields["severity"]), node=node, **texts)
+    is_advisory = bool(fields.get("is_advisory"))
+    return Finding(severity=Severity(fields["severity"]), node=node, is_advisory=is_advisory, **texts)
 
 
 def _decode_service(fields: Any) -> ServiceReport:

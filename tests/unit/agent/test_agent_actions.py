@@ -463,11 +463,21 @@ def test_start_command_defined_only_for_another_node_gives_clear_error(tmp_path,
 @pytest.mark.parametrize(("action", "rids"), [("stopfs", ()), ("stopdisk", ()), ("restart", ("fs#1",))])
 def test_storage_does_not_stop_under_its_running_application_unless_forced(site, action, rids):
     """The application would go on, and write to the node's own disk."""
+    driver = site.root.etc / "drivers/resource/fs/fake.py"
+    mount_keyword = f"keywords = (Keyword('mnt', 'Its place.', default='{site.top}/mounted'),"
+    driver.write_text(driver.read_text().replace("keywords = (", mount_keyword))
     site.service("svc", FAMILIES)
     assert (do(site, "svc", "start"), len(site.journal)) == (0, 5)
     assert (do(site, "svc", action, rids=rids), site.journal) == (1, [])
     assert "container#1 still runs" in site.log[-1]
     assert do(site, "svc", action, rids=rids, force=True) == 0
+
+
+@pytest.mark.parametrize("rid", ["fs#1", "disk#1"])
+def test_resource_that_mounts_nothing_stops_while_the_application_runs(site, rid):
+    site.service("svc", FAMILIES)
+    assert (do(site, "svc", "start"), len(site.journal)) == (0, 5)
+    assert (do(site, "svc", "stop", rids=(rid,)), site.journal) == (0, [f"stop {rid}"])
 
 
 def test_failed_repair_keeps_the_service_started_and_its_storage_up(site):

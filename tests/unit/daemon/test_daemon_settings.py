@@ -42,6 +42,7 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
         "notify = /usr/local/bin/tell\nnotify_user = nobody\n"
         "metrics_directory = /var/lib/prometheus/node-exporter\n"
         "accept_unprotected = web, Mail db  # one node each\n"
+        "health_warns_of = faults\n"
     )
     (tmp_path / "hb.conf").write_text(text)
     settings = read_settings(tmp_path)
@@ -62,6 +63,7 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
     assert (settings.notify, settings.notify_user) == (Path("/usr/local/bin/tell"), "nobody")
     assert settings.metrics_directory == Path("/var/lib/prometheus/node-exporter")
     assert settings.accept_unprotected == {"web", "Mail", "db"}
+    assert settings.health_warns_of.value == "faults"
     assert {o.name for o in OPTIONS} == {line.split(" =")[0] for line in text.splitlines()[1:]}
 
 

@@ -20,7 +20,7 @@ from opensvc_hb.cli.hbmgr.asking import (
 from opensvc_hb.cli.hbmgr.text import use_colours, wrap_lines
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.tracking import mount_flag
-from opensvc_hb.node.findings import FAULTS, findings_of
+from opensvc_hb.node.findings import findings_of, is_fault
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
 
@@ -50,7 +50,7 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
         print(_service_page(status, root), end="")
     if options.format != "json":
         print(mount_notes(root, status), end="")
-    has_fault = any(finding["severity"] in FAULTS for finding in findings_of(status))
+    has_fault = any(map(is_fault, findings_of(status)))
     return ExitCode.FAILED if options.exit_code and has_fault else ExitCode.DONE
 
 

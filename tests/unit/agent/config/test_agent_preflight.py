@@ -14,11 +14,13 @@ from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import comparison
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.agent.adapters.preflight import boot_findings, round_findings
+from opensvc_hb.agent.adapters.preflight import boot_findings, round_document, round_findings
 from opensvc_hb.agent.config.keywords import names_of
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import CommandResult, Fact, Resource
+from opensvc_hb.agent.service.change import RefusedTextError, require_valid_config
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.service.relations import validate_with_relations
 from opensvc_hb.cli.keywords_text import all_tables
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
@@ -26,6 +28,8 @@ from opensvc_hb.node.paths import Root
 
 HEARTBEAT = "[hb#0]\ntype = openha\n"
 MEMORY = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = FILE:data\n"
+NO_DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /mnt\n"
+APPLICATION = "[app#1]\nscript = /bin/true\nstart = 1\ncheck = 1\n"
 
 
 @pytest.fixture
@@ -72,6 +76,62 @@ def test_trigger_is_an_error_only_if_it_certainly_fails(site, command, expected)
     """A program on the service's own file system comes with the start."""
     findings = found(site, f"{MEMORY}blocking_post_start = {command}")
     assert findings == ([f"{expected} fs#1.blocking_post_start"] if expected else [])
+
+
+def test_script_without_first_line_runs_only_in_a_shell(site):
+    (site.top / "bare").write_text("exit 0\n")
+    (site.top / "bare").chmod(0o755)
+    assert found(site, f"{MEMORY}blocking_pre_start = FILE:bare >/dev/null") == []
+    assert found(site, f"{MEMORY}blocking_pre_start = FILE:bare") == ["error fs#1.blocking_pre_start"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            f"{MEMORY}pre_start = /bin/true\nblocking_post_start = /nowhere",
+            "unknown fs#1.blocking_post_start",
+        ),
+        (f"{MEMORY}post_start = /bin/true\nblocking_pre_start = /nowhere", "error fs#1.blocking_pre_start"),
+        (f"{MEMORY}post_start = /bin/true\nblocking_pre_stop = /nowhere", "unknown fs#1.blocking_pre_stop"),
+        (f"{NO_DISK}pre_start = /bin/true", "unknown fs#1.dev"),
+        (f"{NO_DISK}pre_start = /nowhere", "error fs#1.dev"),
+        (f"{NO_DISK}pre_stop = /bin/true", "error fs#1.dev"),
+        (f"{NO_DISK}{APPLICATION}pre_start = /bin/true", "error fs#1.dev"),
+        (f"{MEMORY}post_start = /bin/true\n[app#1]\nstart = /nowhere", "unknown app#1.start"),
+        (f"{APPLICATION}blocking_post_start = /run/nowhere", "unknown app#1.blocking_post_start"),
+        (f"{APPLICATION}blocking_post_start = /nowhere", "error app#1.blocking_post_start"),
+    ],
+)
+def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site, text, expected):
+    assert found(site, text)[-1] == expected
+    is_error = expected.startswith("error")
+    assert bool(Prerequisites(site.loader, site.loader.service("svc")).first_obstacle()) == is_error
+    assert bool(found(site, f"accept_differences = *\n{text}")) == is_error
+
+
+@pytest.mark.parametrize(
+    ("text", "is_advisory"),
+    [
+        (f"{MEMORY}post_start = /nowhere", True),
+        (f"{NO_DISK.replace('sdzz', 'null')}{APPLICATION}monitor = true", True),
+        ("parents = svc", True),
+        (f"{MEMORY}blocking_pre_stop = /nowhere", False),
+    ],
+)
+def test_warning_is_advisory_unless_something_would_fail(site, text, is_advisory):
+    found(site, text)
+    (finding,) = round_document(site.loader, "svc")
+    assert (finding.severity, finding.is_advisory) == ("warning", is_advisory)
+
+
+def test_useless_relation_is_refused_only_when_it_is_written(site):
+    text = f"{BASE}parents = svc\n{HEARTBEAT}"
+    path = site.root.etc / "svc.env"
+    with pytest.raises(RefusedTextError, match="this service itself"):
+        require_valid_config(site.loader, "svc", path, text)
+    site.service("svc", text)
+    require_valid_config(site.loader, "svc", path, text + APPLICATION)
 
 
 def test_what_an_earlier_resource_or_a_followed_service_brings_is_not_missing(site):
@@ -190,7 +250,7 @@ def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):
     ("line", "error", "notice", "of_daemon"),
     [
         ("parents = db@n2", "", "", []),
-        ("parents = svc", "this service itself", "", ["warning DEFAULT.parents"]),
+        ("parents = svc", "", "this service itself", ["warning DEFAULT.parents"]),
         ("parents = db@n3", "no node of the cluster", "", ["error DEFAULT.parents"]),
         ("children = db", "is a circle", "", []),
         ("parents = DB", "", "did you mean db?", []),
@@ -211,6 +271,7 @@ def test_svcmgr_refuses_an_option_with_two_values():
     """Otherwise `-s web -s db stop` would silently stop only one of them."""
     with pytest.raises(UsageError, match="--service is given twice, as 'web' and as 'db'"):
         read_command_line(["-s", "web", "--service=db", "stop"])
+    assert read_command_line(["--waitlock", "5", "--waitlock=9", "stop"]).options["waitlock"] == "9"
     assert read_command_line(["-s", "a", "-s", "a", "set", "--kw", "b", "--kw", "c"]).values("kw") == (
         "b",
         "c",

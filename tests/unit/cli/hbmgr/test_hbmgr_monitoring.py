@@ -48,6 +48,33 @@ def test_health_command_shows_the_verdict_and_the_worst_finding_first(
     assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
 
 
+@pytest.mark.parametrize(
+    ("level", "is_advisory", "target", "state", "code"),
+    [
+        ("chosen", False, "held", "FROZEN_STOP", 0),
+        ("unknown", False, "on", "STARTED", 0),
+        ("warning", True, "on", "STARTED", 0),
+        ("warning", False, "on", "STARTED", 1),
+        ("unknown", False, "on", "STARTING", 2),
+        ("error", False, "on", "STARTED", 2),
+    ],
+)
+def test_health_can_be_set_to_warn_only_of_faults(level, is_advisory, target, state, code, monkeypatch):
+    document = {**status(level, level), "health_warns_of": "faults"}
+    document["findings"][0]["advisory"] = is_advisory
+    document["services"]["web"] = {"wish": {"word": target}, "instances": {"n1": {"state": state}}}
+    monkeypatch.setattr(monitoring, "query_status", lambda *_: document)
+    assert run(["health"]) == code
+
+
+@pytest.mark.parametrize(("fields", "code"), [({"advisory": True}, 0), ({"advisory": False}, 1), ({}, 1)])
+def test_advice_does_not_fail_the_status(fields, code, monkeypatch):
+    document = status("warning", "warning")
+    document["findings"][0].update(fields)
+    monkeypatch.setattr("opensvc_hb.cli.hbmgr.status.command.query_status", lambda *_: document)
+    assert run(["status", "--exit-code", "--format", "json"]) == code
+
+
 def test_health_command_prints_one_line_in_checkmk_local_check_format(hb):
     """The line has the state, the name, no figures, and the text."""
     (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; echo b; exit 2\n")
