@@ -50,6 +50,7 @@ nav:
       - disks.md
       - docker-engine.md
       - restarts.md
+      - hangs.md
       - placement.md
   - "Recipes: operate":
       - troubleshooting.md

@@ -7,7 +7,6 @@ A driver says which `ExternallyManaged` its section means, and what to do before
 from __future__ import annotations
 
 import contextlib
-import os
 from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Resource, Status
@@ -16,7 +15,8 @@ from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
 from opensvc_hb.linux.managers.unit_stop import UnprovenStopError
 
-CHECK_LIMIT_S = 10.0
+from ._app_check import CHECK_LIMIT_S, check_programs, checked_status
+
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
 _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, ReportedState.UNKNOWN: Status.WARN}
 
@@ -72,24 +72,10 @@ class ExternallyManagedResource(Resource):
         return self._run_check_command(_STATUSES[self._state_before_start])
 
     def _run_check_command(self, status: Status) -> Status:
-        """Return the status; a resource that is up but fails its check counts as down."""
-        check_argv = self.options.get("check")
-        if check_argv is None or status is not Status.UP or self.is_elsewhere:
-            return status
-        if not os.access(check_argv[0], os.X_OK):
-            return self.report(Status.WARN, f"check: {check_argv[0]} cannot be run")
-        try:
-            result = self.context.run(check_argv, CHECK_LIMIT_S)
-        except ActionError as error:
-            return self.report(Status.DOWN, f"it runs, and does not answer: {error}")
-        if result.status != 0:
-            out_tail = " ".join((result.stderr or result.stdout).split())[-160:]
-            self.say(f"it runs, and its check ends with {result.status}{f': {out_tail}' if out_tail else ''}")
-        return Status.UP if result.status == 0 else Status.DOWN
+        return checked_status(self, status)
 
     def programs(self) -> tuple[tuple[str, str], ...]:
-        check_argv = self.options.get("check")
-        return () if check_argv is None else (("check", check_argv[0]),)
+        return check_programs(self)
 
     def start(self) -> None:
         self.activated = False

@@ -52,6 +52,7 @@ from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
+from opensvc_hb.daemon.watchers.hangs import HangWatch
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 from opensvc_hb.daemon.watchers.interfaces import InterfaceWatch, plan_rechecks
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
@@ -166,6 +167,14 @@ class Components:
             self._on_stray_holdings,
             lambda svcname: mounting_node(root, svcname) == node,
         )
+        self._hangs = HangWatch(
+            root,
+            lambda: self.board.state,
+            lambda: self.board.loaded.holdings,
+            action_env,
+            self._reports.wake,
+            self._status_cache.probe_next,
+        )
 
     def _create_actors(self, loaded: Loaded, action_env: Mapping[str, str]) -> None:
         """Create the components that act, and the executor, which gives them the core's decisions."""
@@ -267,6 +276,7 @@ class Components:
         self._reservations.start()
         self._drop_in_watch.start()
         self._strays.start()
+        self._hangs.start()
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
             WriteWatch(self._root, lambda: self.configuration.loaded.holdings).start()
         self._comparisons.start()
@@ -302,6 +312,7 @@ class Components:
         self._health.close()
         self._interfaces.close()
         self._strays.close()
+        self._hangs.close()
         self._file_check.closing.set()
         self._inherited_state.supervisor.close()
         self._watch.close()
@@ -462,6 +473,7 @@ class Components:
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),
             strays=self._strays.found,
+            stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,
             peer_versions=self._journal_exchange.peer_versions,
             conf_services=frozenset(path.stem for path in self._root.etc.glob("*.conf")),

@@ -13,16 +13,19 @@ import contextlib
 import fcntl
 import os
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any, Callable, Iterator, Sequence
 
 from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.installed_hangs import installed_rids_to_restart
 from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import QUERY_TIMEOUT_S, AgentGone, InstalledServices
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
+from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, restart_until_up
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
@@ -39,6 +42,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
+from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
@@ -297,7 +301,12 @@ class InstalledAdapter(InstalledServices):
             checks, _ = loader.checks(loader.read_config(svcname))
             if checks:
                 status_doc["checks"] = status_checks(loader, svcname, checks)
-        return self._augment(svcname, status_doc, self.look_up(svcname))
+        status_doc = self._augment(svcname, status_doc, self.look_up(svcname))
+        mark_hung_resources(status_doc, self._root, svcname, partial(self._rids_to_restart, svcname))
+        return status_doc
+
+    def _rids_to_restart(self, svcname: str, server: Process) -> list[str]:
+        return installed_rids_to_restart(self._read_config(svcname), self.app_belongings(svcname), server)
 
     def _augment(self, svcname: str, status_doc: dict[str, Any], external_use: ExternalUse) -> dict[str, Any]:
         """Add what the daemon watches, and note what a running service holds: its file may lose a section."""

@@ -84,6 +84,10 @@ def holdings_of(
         yield from reader.of_section(section)
 
 
+def section_holdings(config: ResolvedConfig, section: str) -> tuple[Holding, ...]:
+    return tuple(_HoldingReader(config, None, config.svcname).of_section(section))
+
+
 def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume:
     """Return the volume of a [volume#N] whose keyword `name` has this value."""
     base_name, at_sign, namespace = config.svcname.partition("@")

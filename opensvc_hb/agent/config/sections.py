@@ -297,7 +297,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     ),
     scoped(
         "tags",
-        "Words for the option --tags. With the word noaction, no action starts or stops the resource.",
+        "Words for the option --tags. With the word noaction, no action starts or stops the resource. "
+        "With restart_on_hang, a monitored application that hangs is down: docs/hangs.md.",
         words,
         default=(),
         kind=Kind.WORDS,

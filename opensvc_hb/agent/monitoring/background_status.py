@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import time
+from functools import partial
 from typing import Any
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
+from opensvc_hb.agent.monitoring.hung_resources import embedded_rids_to_restart, mark_hung_resources
 from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
@@ -44,6 +46,7 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
         document["lacks"] = Prerequisites(loader, service).first_obstacle()
     elif not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
+    mark_hung_resources(document, root, svcname, partial(embedded_rids_to_restart, service))
     if service.checks:
         document["checks"] = status_checks(loader, svcname, service.checks)
     return document

@@ -10,7 +10,16 @@ from __future__ import annotations
 
 from typing import Callable, Iterable, Sequence
 
-from opensvc_hb.daemon.alarms import daemon_itself, guards, node, peers, replicas, service_files, services
+from opensvc_hb.daemon.alarms import (
+    daemon_itself,
+    guards,
+    hangs,
+    node,
+    peers,
+    replicas,
+    service_files,
+    services,
+)
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 # The functions that find alarms, the most urgent first.
@@ -21,6 +30,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     node.local_openha_alarms,
     peers.takeovers,
     services.rule_alarms,
+    hangs.waiting_client_alarms,
     services.earlier_failure_alarms,
     services.unknown_status_alarms,
     services.stopped_but_up_alarms,

@@ -15,6 +15,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.linux.hangs.finder import Stall
 from opensvc_hb.node.status_types import NotifyStatus
 
 
@@ -98,6 +99,7 @@ class DaemonProblems:
     # the alarms that resource drivers report, whether the resource is up or down
     resources: Sequence[Alarm] = ()
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
+    stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none
     conf_services: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 

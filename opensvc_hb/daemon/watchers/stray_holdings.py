@@ -104,7 +104,7 @@ class StrayWatch:
     def _watched(self) -> list[_Watched]:
         """Return the holdings of the stopped services, except those that another service may have here."""
         state = self.state()
-        if state is None:
+        if state is None or not any(instance.state in PERMISSIVE for instance in state.instances.values()):
             return []
         holdings_by_svcname = self.holdings()
         watched: list[_Watched] = []

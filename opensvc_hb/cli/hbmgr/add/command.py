@@ -18,7 +18,7 @@ from typing import Container, Mapping, Sequence
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.agent.support.lock import service_lock
-from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
+from opensvc_hb.cli.hbmgr.add import app_check, data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
@@ -222,6 +222,8 @@ class AddCommand:
             plan.text = request.render()
             plan.directories = [*plan.directories, *request.extra_dirs]
         self._run.report(f"--- {self._svc}, on {' and '.join(self._clients)}\n{plan.text}")
+        for line in app_check.restart_notes(plan.text):
+            self._run.report(line)
         restarts = self._validate_nodes(is_final_check=True)
         former = request.own_facts.former
         if former and not plan.device:
@@ -403,6 +405,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
     add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
     add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
+    add_value(parser, "--app-check", "URL|COMMAND", "succeeds while the application answers")
     add_value(parser, "--failback", "SECONDS", "after which it returns to its first node")
     add_value(
         parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]

@@ -11,7 +11,7 @@ from typing import Iterable, Mapping, Sequence
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.change import split_parameter
-from opensvc_hb.cli.hbmgr.add import dialogue
+from opensvc_hb.cli.hbmgr.add import app_check, dialogue
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, places_text
 from opensvc_hb.cli.hbmgr.add.node_calls import query_node
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
@@ -52,6 +52,9 @@ class AddRequest:
         for text in (*vars(options).values(), *options.ip, *options.unit):
             if isinstance(text, str) and not text.isprintable():
                 raise WrongInvocation(f"add: {text!r} is no name: it has more than one line")
+        for url in filter(app_check.is_url, options.check):
+            raise WrongInvocation(f"add --check tests each node; for the application write --app-check {url}")
+        self._app_check = "" if options.app_check is None else app_check.command_line(options.app_check)
         kinds = [kind for kind in PROGRAM_KINDS if getattr(options, kind)]
         if len(kinds) > 1:
             raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind in kinds)} is enough")
@@ -154,6 +157,8 @@ class AddRequest:
         if not (self.kind or self._options.kw or self.disk or self.addresses):
             kind_options = ", ".join(f"--{kind}" for kind in PROGRAM_KINDS)
             raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
+        if self._app_check and self.own_facts.dialect:
+            raise SetupRefused("add: an installed agent runs no --app-check: leave it out; see docs/hangs.md")
         if self.extra_dirs and self.own_facts.dialect:
             raise SetupRefused("add: beside an installed agent a disk takes one directory: give one --mount")
 
@@ -283,4 +288,4 @@ class AddRequest:
                 raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
             if not (lacks_disk and section.startswith("fs#")):
                 config_text = set_value(config_text, section, key, value, may_add_section=True)
-        return config_text
+        return app_check.with_check(config_text, self._app_check) if self._app_check else config_text

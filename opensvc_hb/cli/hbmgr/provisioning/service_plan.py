@@ -15,6 +15,7 @@ from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     NodeFacts,
 )
+from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.managers.systemd_unit import unit_name
 from opensvc_hb.linux.tracking.data_paths import contains, is_node_folder
 from opensvc_hb.parsing.ini import parse
@@ -98,6 +99,8 @@ def _application_section(spec: ServiceSpec, number: int, name: str) -> str:
     elif spec.dialect == "1.8" and spec.kind == "image":
         keywords = {"type": "docker", "run_image": name}
     keywords = {**keywords, **spec.keywords, **_MONITOR_KEYWORDS}
+    if spec.kind != "vm":  # the kernel of the node does not see the sockets of a guest
+        keywords["tags"] = RESTART_TAG
     if "container_name" in keywords:  # docker only; agent 2.1 calls this keyword `name`
         del keywords["container_name" if spec.dialect == "2.1" else "name"]
     return "\n".join([f"[{kind.family}#{number}]", *map(" = ".join, keywords.items())])

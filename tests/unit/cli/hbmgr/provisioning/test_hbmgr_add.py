@@ -5,7 +5,8 @@ import json
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.add import command
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.cli.hbmgr.add import app_check, command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
@@ -45,6 +46,7 @@ stop = 10
 check = 10
 monitor = true
 restart = 2
+tags = restart_on_hang
 """
 
 
@@ -161,6 +163,22 @@ def test_check_and_failback_options_are_written_to_service_file_and_check_may_be
     assert cluster.add(*words)[1].startswith("web exists on all nodes: nothing to do")
 
 
+@pytest.mark.parametrize("url", ["http://localhost/", "http://[::1]:81/up?a=1&b=%20;c#d"])
+def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster, monkeypatch, url):
+    monkeypatch.setattr(app_check.shutil, "which", lambda *_, **__: "/bin/false")
+    words = ("--script", cluster.script, "--app-check", url)
+    cluster.add(*words)
+    (application,) = Loader(cluster.roots["n2"], "n2").service("web").of_group("app")
+    assert application.resource.options["check"] == ("/bin/false", "-fsSm", "8", "-o", "/dev/null", url)
+    assert "nothing to do" in cluster.add(*words)[1]
+
+
+def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cluster):
+    words = ("--script", cluster.script, "--dry-run")
+    assert "it is restarted; for only an alarm: --kw app#1.tags=\n" in cluster.add(*words)[1]
+    assert "restart_on_hang" not in cluster.add(*words, "--kw", "app#1.tags=")[1]
+
+
 @pytest.mark.parametrize("failing", NODES)
 def test_add_writes_service_file_on_all_nodes_or_none(cluster, failing):
     """Whichever node fails, the other one is as before."""
@@ -248,6 +266,11 @@ class Terminal(io.StringIO):
         (("--ip", "10.0.0.5", "--data-from", "n7"), {}, "write n1, n2 or disk"),
         (("--ip", "10.0.0.5", "--failback", "soon"), {}, "hb#0.failback"),
         (("--ip", "10.0.0.5", "--check", ""), {}, "check must be set"),
+        (("--ip", "10.0.0.5", "--check", "http://localhost/"), {}, "write --app-check http://localhost/"),
+        (("--ip", "10.0.0.5", "--app-check", "/bin/true"), {}, "needs an application"),
+        (("--unit", "a", "--app-check", ""), {}, "is empty"),
+        (("--unit", "a", "--app-check", "tcp://localhost:1"), {}, "write http://HOST/"),
+        (("--unit", "a", "--app-check", "localhost:80/up"), {}, "has no program localhost:80/up"),
         (("--kw", "app"), {}, "write SECTION.KEYWORD=TEXT"),
         (("--unit", "a\nrestart = 99"), {}, "more than one line"),
         (("--container", "nosuch"), {}, "neither podman nor docker has a container nosuch"),

@@ -1,0 +1,141 @@
+"""Do clients wait in vain for a service that runs here?
+
+The kernel answers (`linux/hangs/finder`), so the agent does not matter. It has no event for a queue, so this
+polls. Each stall is an alarm. A hang is also recorded for the service's status, which knows what the file
+wants. Nothing is restarted here. Runs in: a thread of its own.
+"""
+
+from __future__ import annotations
+
+import logging
+import subprocess
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import UP
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.hangs.finder import RunningService, Stall, StallFinder
+from opensvc_hb.linux.hangs.namespaces import OtherNamespaces
+from opensvc_hb.linux.hangs.port_history import LOOK_INTERVAL_S
+from opensvc_hb.linux.hangs.record import Hang, write_hangs
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.programs import Program
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
+from opensvc_hb.node.paths import Root
+
+log = logging.getLogger("daemon")
+
+
+@dataclass(eq=False)
+class HangWatch:
+    """The thread that looks at the queues of listening ports."""
+
+    root: Root
+    state: Callable[[], Optional[NodeState]]
+    holdings: Callable[[], Mapping[str, Sequence[Holding]]]  # by svcname
+    environment: Mapping[str, str]  # of podman, which is asked for a container's ID
+    on_change: Callable[[], None]  # called when `stalls` has changed
+    probe_next: Callable[[str], None]  # gets the svcname of a service whose hang has begun or ended
+
+    def __post_init__(self) -> None:
+        self.stalls: Sequence[Stall] = []  # any thread may read it
+        self._is_whole_machine = self.root.top == Path("/")
+        self._namespaces = OtherNamespaces()
+        self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
+        self._last_warning = ""
+        self._stop_event = threading.Event()
+
+    def start(self) -> None:
+        threading.Thread(target=self._look_loop, name="hangs", daemon=True).start()
+
+    def close(self) -> None:
+        self._stop_event.set()
+
+    def _look_loop(self) -> None:
+        while not self._stop_event.wait(LOOK_INTERVAL_S):
+            try:
+                self._publish(self._find_stalls())
+            except Exception:  # an unexpected error must not end this thread
+                log.exception("it is unknown whether a server hangs")
+
+    def _find_stalls(self) -> list[Stall]:
+        if not self._services_here():
+            self._finders = {}
+            return []
+        paths = {"": ""}
+        if self._is_whole_machine:
+            paths.update(self._namespaces.paths())
+        self._finders = {name: self._finders.get(name) or StallFinder(self._find_services) for name in paths}
+        stalls = []
+        for name, path in paths.items():
+            try:
+                stalls += self._finders[name].look(path)
+            except FileNotFoundError:
+                continue  # a container has just ended
+            except OSError as error:
+                self._warn(f"the kernel does not list its sockets: {error}")
+        return stalls
+
+    def _publish(self, stalls: Sequence[Stall]) -> None:
+        former = self.stalls
+        self.stalls = stalls
+        if stalls != former:
+            self.on_change()
+        hangs: dict[str, list[Hang]] = {}
+        for stall in stalls:
+            if stall.is_hung:
+                hangs.setdefault(stall.svcname, []).append(Hang(stall.server, stall.port, boottime()))
+        formerly_hung = {stall.svcname for stall in former if stall.is_hung}
+        for svcname in hangs.keys() | formerly_hung:
+            write_hangs(str(self.root.run), svcname, hangs.get(svcname, ()))
+        for svcname in hangs.keys() ^ formerly_hung:
+            self.probe_next(svcname)
+
+    def _services_here(self) -> dict[str, Service]:
+        state = self.state()
+        if state is None:
+            return {}
+        names = {name for name, instance in state.instances.items() if instance.state in UP}
+        return {service.svcname: service for name, service in state.config.services.items() if name in names}
+
+    def _find_services(self, only_svcname: Optional[str]) -> list[RunningService]:
+        services = self._services_here()
+        svcnames = frozenset(svcname for svcname in services if only_svcname in (None, svcname))
+        holdings = self.holdings()
+        container_ids = {}
+        for svcname in svcnames:
+            for holding in holdings.get(svcname, ()):
+                if holding.kind in CONTAINER_KINDS:
+                    container_ids[holding] = self._container_ids(holding)
+        root = self.root
+        search = ServiceProcesses(
+            str(root.top), str(root.locks), self._is_whole_machine, runtime=str(root.run)
+        )
+        search.track(holdings, container_ids)
+        return [
+            RunningService(svcname, services[svcname].start_limit_s, [member.process for member in members])
+            for svcname, members in search.find(svcnames).items()
+        ]
+
+    def _container_ids(self, holding: Holding) -> list[str]:
+        from opensvc_hb.linux.containers.declared import Containers  # imported late to save memory
+
+        try:
+            return [container.id for container in Containers([holding], self._run).existing()]
+        except (ActionError, OSError, subprocess.TimeoutExpired) as error:
+            self._warn(f"{holding}: {error}")
+            return []
+
+    def _run(self, argv: Sequence[str], limit_s: float) -> CommandResult:
+        return Program(argv, self.environment, folder="/").run(limit_s)
+
+    def _warn(self, problem: str) -> None:
+        if problem != self._last_warning:
+            self._last_warning = problem
+            log.warning("it is unknown whether a server hangs: %s", problem)

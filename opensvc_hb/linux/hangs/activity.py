@@ -1,0 +1,52 @@
+"""What are a service's processes doing? Only /proc is read.
+
+Source: proc_pid_stat(5).
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Mapping, Sequence
+
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.hangs.port_history import Activity
+from opensvc_hb.linux.kernel_files import names_in, open_files, text_of
+from opensvc_hb.linux.process.table import Process
+
+_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+_TIME_FIELDS = slice(11, 15)  # user and system time, of the process and of its ended children
+_SOCKET_PREFIX = "socket:["
+
+
+def socket_inodes(process: Process) -> set[int]:
+    names = (name for _link, name in open_files(process.pid) if name.startswith(_SOCKET_PREFIX))
+    return {int(name.removeprefix(_SOCKET_PREFIX).removesuffix("]")) for name in names}
+
+
+def read_activity(
+    processes: Sequence[Process], holders: Sequence[Process], start_limit_s: float, traffic: Mapping[int, int]
+) -> Activity:
+    """Look at the processes of a service; `holders` are those that have the listener."""
+    processor_s = {}
+    state_by_thread = {}
+    for process in processes:
+        ticks = _stat_fields(f"/proc/{process.pid}")[_TIME_FIELDS]
+        if ticks:
+            processor_s[process.pid] = sum(map(int, ticks)) / _TICKS_PER_S
+        for thread in names_in(f"/proc/{process.pid}/task"):
+            state_by_thread[int(thread)] = _stat_fields(f"/proc/{process.pid}/task/{thread}")[0]
+    server = min(holders, key=lambda holder: (holder.started_ticks, holder.pid))
+    return Activity(
+        server=server,
+        is_stopped=all(state_by_thread.get(holder.pid) == "T" for holder in holders),
+        is_young=boottime() < server.started_ticks / _TICKS_PER_S + start_limit_s,
+        processor_s=processor_s,
+        runnable_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "R"),
+        blocked_threads=frozenset(thread for thread, state in state_by_thread.items() if state == "D"),
+        traffic=traffic,
+    )
+
+
+def _stat_fields(folder: str) -> list[str]:
+    """Return the fields after the name, beginning with the state; one empty field if the task has ended."""
+    return text_of(f"{folder}/stat").rpartition(") ")[2].split(" ")

@@ -1,0 +1,162 @@
+"""Which ports of the services have clients that nobody accepts?
+
+A look costs more only as the suspicion grows. It lists the listeners. If a queue has not shrunk since the
+last look, it lists that port's connections. If none of those was accepted, it searches for the processes.
+Runs in: the daemon's hangs thread.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Iterable, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.hangs.activity import read_activity, socket_inodes
+from opensvc_hb.linux.hangs.port_history import PortHistory, Queue, Reason, traffic_of
+from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, tcp_sockets
+from opensvc_hb.linux.process.table import Process
+
+REST_LOOKS = 12  # a stalled port that concerns no service's client is left alone for so long
+_CONNECTION_STATES = frozenset(TcpState) - {
+    TcpState.LISTEN,
+    TcpState.SYN_SENT,
+    TcpState.SYN_RECEIVED,
+    TcpState.CLOSED,
+}
+
+
+class RunningService(NamedTuple):
+    """A service with its processes on this node."""
+
+    svcname: str
+    start_limit_s: float
+    processes: Sequence[Process]
+
+
+class Stall(NamedTuple):
+    """A port whose clients are not accepted."""
+
+    svcname: str
+    port: int
+    server: Process
+    reason: Reason
+    is_hung: bool  # nothing has explained the stall for long enough to justify a restart
+
+
+class _Endpoint(NamedTuple):
+    """Where a server listens; several listeners may share that."""
+
+    family: int
+    address: bytes
+    port: int
+
+
+@dataclass
+class _Port:
+    """The finder's record of an endpoint."""
+
+    inodes: frozenset[int]  # those of its listeners
+    history: PortHistory
+    queued: int = 0
+    svcname: Optional[str] = None  # None until a service is found to have it
+    resting_looks: int = 0
+
+
+# Returns the service with this name, or all services for None.
+FindServices = Callable[[Optional[str]], Iterable[RunningService]]
+
+
+class StallFinder:
+    """Watches the ports of one network namespace."""
+
+    def __init__(self, find_services: FindServices) -> None:
+        self._find_services = find_services
+        self._ports: dict[_Endpoint, _Port] = {}
+        self._namespace = ""
+
+    def look(self, namespace: str = "") -> list[Stall]:
+        """Call this once per interval, with a present path to the namespace; raises OSError."""
+        self._namespace = namespace
+        listeners: dict[_Endpoint, list[TcpSocket]] = {}
+        for listener in tcp_sockets([TcpState.LISTEN], namespace=namespace):
+            listeners.setdefault(_endpoint_of(listener), []).append(listener)
+        self._ports = {endpoint: self._port_at(endpoint, group) for endpoint, group in listeners.items()}
+        stalls = []
+        for endpoint, port in self._ports.items():
+            if not _note_length(port, sum(listener.queued for listener in listeners[endpoint])):
+                continue
+            port.history.note_queue(self._queue_at(endpoint, port.queued))
+            stall = self._examine(endpoint, port) if port.history.stalled_looks else None
+            if stall is not None:
+                stalls.append(stall)
+        return stalls
+
+    def _port_at(self, endpoint: _Endpoint, listeners: Sequence[TcpSocket]) -> _Port:
+        inodes = frozenset(listener.inode for listener in listeners)
+        known = self._ports.get(endpoint)
+        if known is not None and known.inodes == inodes:
+            return known
+        return _Port(inodes, PortHistory(self._connections_at(endpoint)))
+
+    def _connections_at(self, endpoint: _Endpoint) -> list[TcpSocket]:
+        is_wildcard = not any(endpoint.address)
+        return [
+            found
+            for found in tcp_sockets(_CONNECTION_STATES, endpoint.port, self._namespace, with_counters=True)
+            if found.family == endpoint.family and (is_wildcard or found.address == endpoint.address)
+        ]
+
+    def _queue_at(self, endpoint: _Endpoint, length: int) -> Queue:
+        connections = self._connections_at(endpoint)
+        at_port = tcp_sockets([TcpState.LISTEN], endpoint.port, self._namespace, with_counters=True)
+        listeners = [listener for listener in at_port if _endpoint_of(listener) == endpoint]
+        return Queue(
+            length_before=length,
+            connections=connections,
+            length_after=sum(listener.queued for listener in listeners),
+            dropped=sum(listener.dropped for listener in listeners),
+        )
+
+    def _examine(self, endpoint: _Endpoint, port: _Port) -> Optional[Stall]:
+        for service in self._find_services(port.svcname):
+            holders = [process for process in service.processes if socket_inodes(process) & port.inodes]
+            if holders:
+                break
+        else:
+            port.svcname = None
+            port.resting_looks = REST_LOOKS
+            return None
+        port.svcname = service.svcname
+        activity = read_activity(service.processes, holders, service.start_limit_s, self._traffic(holders))
+        history = port.history
+        history.note_activity(activity)
+        if history.reason is Reason.PROBED:
+            port.resting_looks = REST_LOOKS
+        elif history.is_stalled:
+            return Stall(service.svcname, endpoint.port, activity.server, history.reason, history.is_hung)
+        return None
+
+    def _traffic(self, holders: Sequence[Process]) -> dict[int, int]:
+        """Return the traffic on all ports of these processes."""
+        inodes = set().union(*map(socket_inodes, holders))
+        traffic = {}
+        for endpoint, port in self._ports.items():
+            if port.inodes & inodes:
+                traffic.update(traffic_of(self._connections_at(endpoint)))
+        return traffic
+
+
+def _endpoint_of(listener: TcpSocket) -> _Endpoint:
+    return _Endpoint(listener.family, listener.address, listener.port)
+
+
+def _note_length(port: _Port, queued: int) -> bool:
+    """Record the length of a port's queue; tell whether the port needs a closer look."""
+    former_queued = port.queued
+    port.queued = queued
+    if queued < former_queued:
+        port.history.note_accept()
+        port.resting_looks = 0
+        return False
+    has_new_client = queued > former_queued and port.svcname is not None
+    port.resting_looks = 0 if has_new_client else max(0, port.resting_looks - 1)
+    return former_queued > 0 and not port.resting_looks

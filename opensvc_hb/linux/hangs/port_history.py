@@ -1,0 +1,165 @@
+"""Does a port accept its clients, and if not, does its server hang?
+
+Time is counted in looks, so a node that was paused does not find that all its servers have stalled.
+Pure. Called by `finder`.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.network.sockets import TcpSocket, TcpState
+from opensvc_hb.linux.process.table import Process
+
+LOOK_INTERVAL_S = 5.0
+STALL_LOOKS = 6  # a port that accepts no waiting client for so long is reported
+HANG_LOOKS = 9  # a server hangs if nothing has explained its stall for so long
+BUSY_SHARE = 0.05  # of one processor; the timers of a program that hangs take less
+
+
+class Reason(enum.Enum):
+    """What the kernel shows of a server that accepts no client."""
+
+    SERVING = enum.auto()  # it reads or writes other connections
+    STOPPED = enum.auto()  # a signal has stopped it
+    PROBED = enum.auto()  # its clients have left without a request, as a port scanner does
+    DESERTED = enum.auto()  # its clients have left, and the port may never accept any
+    BLOCKED = enum.auto()  # the service waits in the kernel, usually for a disk
+    BUSY = enum.auto()
+    STARTING = enum.auto()
+    FULL = enum.auto()  # it has open connections, and has read all that they sent
+    IDLE = enum.auto()
+
+
+class Queue(NamedTuple):
+    """One look at a port. Clients may arrive while its connections are listed, so it has two lengths."""
+
+    length_before: int
+    connections: Sequence[TcpSocket]
+    length_after: int
+    dropped: int  # the attempts that the kernel has refused, since the port was opened
+
+    @property
+    def waiting(self) -> list[TcpSocket]:
+        return [connection for connection in self.connections if is_waiting(connection)]
+
+
+class Activity(NamedTuple):
+    """One look at the processes of a port's service."""
+
+    server: Process  # the oldest process that has the listener
+    is_stopped: bool  # a signal has stopped each process that has the listener
+    is_young: bool  # the server is younger than the service's `start_timeout`
+    processor_s: Mapping[int, float]  # the processor time of each process, with its ended children, by pid
+    runnable_threads: frozenset[int]
+    blocked_threads: frozenset[int]  # those in uninterruptible sleep
+    traffic: Mapping[int, int]  # the result of `traffic_of` for all ports of the server
+
+
+def is_waiting(connection: TcpSocket) -> bool:
+    """Tell whether a connection is not accepted yet; one that the server has closed has another state."""
+    return not connection.inode and connection.state in (TcpState.ESTABLISHED, TcpState.CLOSE_WAIT)
+
+
+def traffic_of(connections: Sequence[TcpSocket]) -> dict[int, int]:
+    """Return the handled bytes of each connection that was accepted, by cookie; 0 once it is closed."""
+    return {
+        connection.cookie: connection.handled_bytes if connection.inode else 0
+        for connection in connections
+        if not is_waiting(connection)
+    }
+
+
+class PortHistory:
+    """The looks at one port; `connections` are those that it had when it was first seen."""
+
+    def __init__(self, connections: Sequence[TcpSocket]) -> None:
+        self._has_accepted = any(connection.inode for connection in connections)
+        # Closed connections that exist already may be those of the port's former server.
+        self._inherited = frozenset(() if self._has_accepted else traffic_of(connections))
+        self._server: Optional[Process] = None
+        self._end_stall()
+
+    def _end_stall(self) -> None:
+        self._queue: Optional[Queue] = None
+        self._activity: Optional[Activity] = None
+        self.reason = Reason.IDLE
+        self.stalled_looks = 0  # since a client was accepted
+        self._unexplained_looks = 0
+        self._deserted_looks = 0  # since a client arrived or was connected
+
+    @property
+    def is_stalled(self) -> bool:
+        return self.stalled_looks >= STALL_LOOKS
+
+    @property
+    def is_hung(self) -> bool:
+        return self._unexplained_looks >= HANG_LOOKS
+
+    def note_accept(self) -> None:
+        self._has_accepted = True
+        self._inherited = frozenset()
+        self._end_stall()
+
+    def note_queue(self, queue: Queue) -> None:
+        former = self._queue
+        if former is None:
+            self._has_accepted |= not self._inherited.issuperset(traffic_of(queue.connections))
+        elif _was_any_accepted(former, queue):
+            self.note_accept()
+        else:
+            self.stalled_looks += 1
+            self._deserted_looks = 0 if _has_clients(former, queue) else self._deserted_looks + 1
+        self._queue = queue
+
+    def note_activity(self, activity: Activity) -> None:
+        """Explain the stall; call it after `note_queue`."""
+        queue = self._queue
+        assert queue is not None, "only a stalled port is examined"
+        if self._server not in (None, activity.server):  # a socket unit keeps its queue over a restart
+            self._has_accepted = False
+            self._inherited = frozenset(traffic_of(queue.connections))
+            self._end_stall()
+        if self._activity is not None:
+            self.reason = self._explain(queue, self._activity, activity)
+            is_unexplained = self.reason in (Reason.STOPPED, Reason.IDLE)
+            self._unexplained_looks = self._unexplained_looks + 1 if is_unexplained else 0
+        self._server = activity.server
+        self._activity = activity
+
+    def _explain(self, queue: Queue, former: Activity, activity: Activity) -> Reason:
+        is_deserted = not self._has_accepted and self._deserted_looks >= STALL_LOOKS
+        has_request = any(connection.queued > 1 for connection in queue.waiting)  # a FIN counts as a byte
+        accepted = [connection for connection in queue.connections if connection.inode]
+        explanations = (
+            (Reason.PROBED, is_deserted and not has_request and not activity.is_stopped),
+            (Reason.SERVING, bool(activity.traffic.items() - former.traffic.items())),
+            (Reason.STOPPED, activity.is_stopped),
+            (Reason.DESERTED, is_deserted),
+            (Reason.BLOCKED, bool(activity.blocked_threads & former.blocked_threads)),
+            (Reason.BUSY, _is_busy(former, activity)),
+            (Reason.STARTING, activity.is_young and not self._has_accepted),
+            (Reason.FULL, bool(accepted) and not any(connection.queued for connection in accepted)),
+        )
+        return next((reason for reason, holds in explanations if holds), Reason.IDLE)
+
+
+def _was_any_accepted(former: Queue, queue: Queue) -> bool:
+    """A connection that has vanished proves nothing: if its client resets it, it keeps its place unlisted."""
+    if traffic_of(queue.connections).keys() - traffic_of(former.connections).keys():
+        return True
+    known = {connection.cookie for connection in former.waiting}
+    arrivals = {connection.cookie for connection in queue.waiting} - known
+    return queue.length_after < former.length_before + len(arrivals)
+
+
+def _has_clients(former: Queue, queue: Queue) -> bool:
+    has_arrivals = queue.length_after > former.length_after or queue.dropped != former.dropped
+    return has_arrivals or any(connection.state is TcpState.ESTABLISHED for connection in queue.waiting)
+
+
+def _is_busy(former: Activity, activity: Activity) -> bool:
+    """Tell whether the service computes, or waits for a processor of an overloaded node."""
+    used_s = sum(time_s - former.processor_s.get(pid, 0.0) for pid, time_s in activity.processor_s.items())
+    return used_s >= BUSY_SHARE * LOOK_INTERVAL_S or bool(activity.runnable_threads & former.runnable_threads)

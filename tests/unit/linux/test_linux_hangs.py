@@ -1,0 +1,152 @@
+"""A server that accepts no client. The sockets are real; time is counted in looks, so no test waits."""
+
+import contextlib
+import os
+import signal
+import socket
+import struct
+import subprocess
+
+import pytest
+
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.hangs.finder import RunningService, StallFinder
+from opensvc_hb.linux.hangs.port_history import HANG_LOOKS, STALL_LOOKS, Activity, PortHistory, Queue, Reason
+from opensvc_hb.linux.hangs.record import VALID_S, Hang, read_hangs, write_hangs
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.table import read_pid
+from tests.waiting import wait_for
+
+LOOKS_TO_HANG = HANG_LOOKS + 3
+
+
+class Server:
+    """A sleeping process that has a listener. The test accepts and answers in its place."""
+
+    def __init__(self, stack):
+        self.keep = stack.enter_context
+        self.listener = self.keep(socket.create_server(("127.0.0.1", 0)))
+        self.process = self.keep(subprocess.Popen(["sleep", "600"], pass_fds=[self.listener.fileno()]))
+        stack.callback(self.process.kill)
+        self.wait_for_state("S")
+        self.service = RunningService("web", 600.0, [read_pid(self.process.pid)])
+        self.finder = StallFinder(lambda _svcname: [self.service])
+        self.finder.look()
+
+    def wait_for_state(self, state):
+        wait_for(lambda: f"(sleep) {state}" in text_of(f"/proc/{self.process.pid}/stat"), state)
+
+    def connect(self, request=b"GET"):
+        client = self.keep(socket.create_connection(self.listener.getsockname()))
+        client.sendall(request)
+        return client
+
+    def accept(self):
+        connection = self.keep(self.listener.accept()[0])
+        connection.recv(99)
+        return connection
+
+    def serve_one(self):
+        self.connect()
+        self.accept().close()
+
+    def verdict(self, looks=LOOKS_TO_HANG, before_each=lambda: None):
+        for _ in range(looks):
+            before_each()
+            stalls = self.finder.look()
+        return [(stall.reason, stall.is_hung) for stall in stalls]
+
+
+@pytest.fixture
+def server():
+    with contextlib.ExitStack() as stack:
+        yield Server(stack)
+
+
+def test_an_idle_server_is_reported_first_then_hangs_and_one_accept_ends_that(server):
+    server.serve_one()
+    server.connect()
+    assert server.verdict(STALL_LOOKS + 1) == []
+    assert server.verdict(1) == [(Reason.IDLE, False)]
+    assert server.verdict(LOOKS_TO_HANG - STALL_LOOKS - 2) == [(Reason.IDLE, True)]
+    server.accept()
+    assert server.verdict(1) == []
+
+
+def test_a_stopped_server_hangs_even_if_it_is_new_and_its_clients_reset_their_connections(server):
+    server.process.send_signal(signal.SIGSTOP)
+    server.wait_for_state("T")
+    clients = [server.connect()]
+
+    def replace_client():
+        clients[-1].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        clients[-1].close()
+        clients.append(server.connect())
+
+    assert server.verdict(before_each=replace_client) == [(Reason.STOPPED, True)]
+
+
+def test_a_slow_server_with_a_growing_queue_is_not_reported(server):
+    def fall_behind():
+        server.connect().close()
+        server.connect().close()
+        server.accept().close()
+
+    assert server.verdict(before_each=fall_behind) == []
+
+
+def test_a_server_that_never_accepted_is_starting_until_its_start_timeout(server):
+    server.serve_one()
+    server.finder = StallFinder(lambda _svcname: [server.service])  # that was the port's former server
+    server.connect()
+    assert server.verdict() == [(Reason.STARTING, False)]
+    server.service = server.service._replace(start_limit_s=0.0)
+    assert server.verdict() == [(Reason.IDLE, True)]
+
+
+def test_a_server_at_its_limit_hangs_only_once_it_neglects_its_connections(server):
+    client = server.connect()
+    connection = server.accept()
+    server.connect()
+    assert server.verdict(before_each=lambda: connection.sendall(b"x")) == [(Reason.SERVING, False)]
+    assert server.verdict() == [(Reason.FULL, False)]
+    assert server.verdict(before_each=lambda: client.sendall(b"x")) == [(Reason.IDLE, True)]
+
+
+@pytest.mark.parametrize(("sent", "verdict"), [(b"", []), (b"GET", [(Reason.DESERTED, False)])])
+def test_a_scan_of_a_port_that_never_accepts_restarts_nothing(server, sent, verdict):
+    server.service = server.service._replace(start_limit_s=0.0)
+    server.connect(sent).close()
+    assert server.verdict() == verdict
+
+
+def test_a_port_of_no_service_is_not_reported(server):
+    server.service = server.service._replace(processes=[])
+    server.connect()
+    assert server.verdict() == []
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda look: {"processor_s": {1: look * 1.0}}, Reason.BUSY),
+        (lambda _look: {"runnable_threads": {1}}, Reason.BUSY),
+        (lambda _look: {"blocked_threads": {1}}, Reason.BLOCKED),
+        (lambda look: {"processor_s": {1: look * 0.02}, "runnable_threads": {look}}, Reason.IDLE),
+    ],
+)
+def test_work_and_a_stalled_disk_spare_a_server_but_its_timers_do_not(change, reason):
+    history = PortHistory([])
+    history.note_accept()
+    idle = Activity(read_pid(os.getpid()), False, False, {}, frozenset(), frozenset(), {})
+    for look in range(LOOKS_TO_HANG):
+        history.note_queue(Queue(1, [], 1, 0))
+        history.note_activity(idle._replace(**change(look)))
+    assert (history.is_stalled, history.reason, history.is_hung) == (True, reason, reason is Reason.IDLE)
+
+
+def test_a_recorded_hang_ends_with_its_process_and_expires(tmp_path):
+    hang = Hang(read_pid(os.getpid()), 80, boottime())
+    replaced = hang._replace(server=hang.server._replace(started_ticks=0))
+    write_hangs(str(tmp_path), "web", [hang, replaced, hang._replace(seen_at=boottime() - VALID_S)])
+    assert read_hangs(str(tmp_path), "web") == [hang]
