@@ -111,6 +111,30 @@ def test_start_stop_and_check_commands_can_be_configured_instead_of_a_script(tmp
     assert sorted([resource.sort_key, app(tmp_path, recorder, script="/x", start="3").sort_key])[0][0] == 3
 
 
+@pytest.mark.parametrize(
+    ("line", "of_application", "of_status_call"),
+    [
+        ("exit 7", Status.DOWN, Status.WARN),
+        ("exit 127", Status.WARN, Status.WARN),
+        ("exec sleep 60", Status.DOWN, Status.WARN),
+    ],
+)
+def test_any_failure_of_a_check_command_is_down_unless_it_asks_for_the_status(
+    tmp_path, launcher, line, of_application, of_status_call
+):
+    probe = script(tmp_path, f"#!/bin/sh\n{line}\n", "probe")
+    written = {"script": str(launcher), "timeout": "0.1" if "sleep" in line else "30"}
+    assert app(tmp_path, Recorder(), check=f"{probe} /status", **written).status() is of_application
+    assert app(tmp_path, Recorder(), check=f"{probe} status", **written).status() is of_status_call
+
+
+def test_a_check_without_an_answer_does_not_prove_a_failed_stop(tmp_path):
+    failing = script(tmp_path, "#!/bin/sh\nexit 1\n")
+    resource = app(tmp_path, Recorder(), script=str(failing), stop="10", check="/bin/sleep 60", timeout="0.1")
+    with pytest.raises(ActionError, match="status timed out"):
+        resource.stop()
+
+
 def test_app_of_type_simple_is_up_while_its_command_runs(tmp_path):
     """`type = simple`: nobody waits for its end, and a stop needs no command."""
     resource = app(tmp_path, Recorder(), type="simple", start="/bin/sleep 1000")
