@@ -25,6 +25,8 @@ from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.daemon.clients.exchange import ClientExchange
+from opensvc_hb.daemon.clients.kernel import Kernel
 from opensvc_hb.daemon.comparison import STATUS_INTERVALS_MAX, NodeComparer
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.configuration.file_check import ConfigFileChecker
@@ -189,6 +191,7 @@ class Components:
             history=fence_log,
         )
         self._reservations = ReservationWatch(self._inbox.put, action_env)
+        self._clients = ClientExchange(self.board, str(self._root.run), Kernel())
         self.guardian = self._inherited_state.make_guardian(loaded)  # the event loop's client
         self._links = self._make_links(loaded.config, loaded.files)
         self.executor = EffectExecutor(
@@ -282,6 +285,7 @@ class Components:
         self._comparisons.start()
         self._reports.start()
         self._journal_exchange.start()
+        self._clients.start()
         self._control_server.start(accept_now=False)
 
     def publish(self, state: NodeState) -> None:
@@ -305,6 +309,7 @@ class Components:
         self._fences.follow(state)
         self._comparisons.follow(state)
         self._reports.follow(state)
+        self._clients.follow(state)
 
     def close(self) -> None:
         """Shut all components down; pending decisions are stored and reported first."""
@@ -342,6 +347,7 @@ class Components:
         self._request_handler.use(rights)
         self._control_server.use(rights)
         self._journal.set_readers(rights.groups)
+        self._clients.wake()
         self._inbox.put(GuardianUpdate(guardian_config(loaded)))
         self._apply_services(loaded)
 
@@ -362,7 +368,9 @@ class Components:
         }
         self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
         put = self._inbox.put
-        documents = (self._comparisons.documents, self._reports.documents, self._journal_exchange.documents)
+        # A link sends the documents in this order, so a long list of clients delays none of the others.
+        exchanges = (self._comparisons, self._reports, self._journal_exchange, self._clients)
+        documents = [exchange.documents for exchange in exchanges]
         return Links(config, keys, incarnations, put, boottime, carriers, None, veto, self._former, documents)
 
     # -- callbacks between the components --------------------------------------------------------

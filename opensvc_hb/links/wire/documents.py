@@ -24,6 +24,7 @@ PIECE_HEADER = struct.Struct("!xBQII")
 COMPARISON_TOPIC = 0
 JOURNAL_TOPIC = 1
 REPORT_TOPIC = 2
+CLIENTS_TOPIC = 3
 
 
 class Documents:
@@ -46,6 +47,14 @@ class Documents:
         fits_limits = len(zipped_doc) <= COMPRESSED_MAX_BYTES and len(plaintext) <= TABLE_MAX_BYTES
         self.own = (self.own[0] + 1, zipped_doc) if fits_limits and zipped_doc != self.own[1] else self.own
         return fits_limits
+
+    def is_sent(self) -> bool:
+        """Tell whether some link has taken all pieces of this node's document, or there is no document."""
+        own_version, compressed_doc = self.own
+        for (_, doc_version), _, due_beat_sequence in self._send_state_by_link.copy().values():
+            if doc_version == own_version and due_beat_sequence:
+                return True
+        return not compressed_doc
 
     def received(self) -> dict[str, tuple[int, Any]]:
         """Return each peer's document, with the incarnation that sent it."""

@@ -133,11 +133,11 @@ def add_address(
     Unless `is_preferred`, it is a source address only for programs that bind it, or if there is no other.
     """
     payload = _IFADDRMSG.pack(family, prefix_length, 0, 0, if_index) + _address_attributes(packed_ip)
-    payload += _pack_attribute(IFA_FLAGS, _ADDRESS_FLAGS.pack(flags))
+    payload += pack_attribute(IFA_FLAGS, _ADDRESS_FLAGS.pack(flags))
     if label:
-        payload += _pack_attribute(IFA_LABEL, label.encode() + b"\0")
+        payload += pack_attribute(IFA_LABEL, label.encode() + b"\0")
     if not is_preferred:
-        payload += _pack_attribute(IFA_LIFETIMES, _ADDRESS_LIFETIMES.pack(0, _INFINITE_LIFETIME, 0, 0))
+        payload += pack_attribute(IFA_LIFETIMES, _ADDRESS_LIFETIMES.pack(0, _INFINITE_LIFETIME, 0, 0))
     _send_request(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, payload)
 
 
@@ -162,10 +162,10 @@ def attributes(raw_bytes: bytes) -> Attributes:
 
 def _address_attributes(packed_ip: bytes) -> bytes:
     """Encode an address as both IFA_LOCAL and IFA_ADDRESS, which differ only on a tunnel."""
-    return _pack_attribute(IFA_LOCAL, packed_ip) + _pack_attribute(IFA_ADDRESS, packed_ip)
+    return pack_attribute(IFA_LOCAL, packed_ip) + pack_attribute(IFA_ADDRESS, packed_ip)
 
 
-def _pack_attribute(attribute_type: int, attribute_value: bytes) -> bytes:
+def pack_attribute(attribute_type: int, attribute_value: bytes) -> bytes:
     length = _ATTRIBUTE_HEADER.size + len(attribute_value)
     padding = bytes(_align_to_4(length) - length)
     return _ATTRIBUTE_HEADER.pack(length, attribute_type) + attribute_value + padding

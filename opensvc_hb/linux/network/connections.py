@@ -1,0 +1,50 @@
+"""Which TCP connections end in a socket of this node, and can they have changed?
+
+A listing makes the kernel walk a large table, even if the table is empty. Its counters are much cheaper.
+
+Source: /proc/net/snmp and /proc/net/snmp6, with the names of RFC 1213 and RFC 2465.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, NamedTuple, Optional
+
+from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
+
+IPV4_BYTES = 4
+# In these states the client has not acknowledged an end of the connection, so it may still wait.
+_OPEN_STATES = (TcpState.ESTABLISHED, TcpState.CLOSE_WAIT, TcpState.FIN_WAIT_1, TcpState.LAST_ACK)
+_COUNTER_NAMES = (b"PassiveOpens", b"CurrEstab", b"ForwDatagrams")
+_IPV6_COUNTER_NAME = b"Ip6OutForwDatagrams"
+
+
+class Connection(NamedTuple):
+    """A TCP connection as its client sees it. The addresses are packed."""
+
+    address: bytes
+    port: int
+    client_address: bytes
+    client_port: int
+
+
+def socket_connections() -> Iterator[Connection]:
+    """Yield the connections on which a client may wait; raises OSError."""
+    for found in tcp_sockets(_OPEN_STATES):
+        yield Connection(found.address, found.port, found.peer_address, found.peer_port)
+
+
+def activity_counters(with_ipv6: bool) -> Optional[tuple[bytes, ...]]:
+    """Return values that change if a connection begins or ends here or is forwarded; None if unknown."""
+    counters = []
+    lines = bytes_of("/proc/net/snmp").splitlines()
+    for names, values in zip(lines[::2], lines[1::2]):
+        if names.startswith((b"Ip:", b"Tcp:")):
+            pairs = zip(names.split(), values.split())
+            counters += [value for name, value in pairs if name in _COUNTER_NAMES]
+    if len(counters) != len(_COUNTER_NAMES):
+        return None
+    if with_ipv6:  # the TCP counters cover both families, but forwarded packets are counted separately
+        lines = bytes_of("/proc/net/snmp6").splitlines()
+        counters += [line for line in lines if line.startswith(_IPV6_COUNTER_NAME)]
+    return tuple(counters)
