@@ -7,7 +7,8 @@ import sys
 
 KEYWORDS = {
     "DEFAULT": """parents children hard_affinity hard_anti_affinity soft_affinity soft_anti_affinity priority
-        start_timeout stop_timeout pre_monitor_action restart_window max_moves move_window""",
+        start_timeout stop_timeout recovery_stop_timeout pre_monitor_action restart_window max_moves
+        move_window""",
     "hb": "failback",
     "check": "check timeout optional disable disable_on comment",
 }

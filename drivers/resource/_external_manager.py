@@ -116,7 +116,13 @@ class ExternallyManagedResource(Resource):
         now = boottime()
         own_limit_s = self._option_timeout_s("stop_timeout")
         deadline = now + external_manager.GRACE_S if self.stop_by is None else self.stop_by
+        if self.kill_at is not None and self.is_killable():
+            deadline = min(deadline, self.kill_at)
         return min(deadline, now + own_limit_s) if own_limit_s else deadline
+
+    def is_killable(self) -> bool:
+        """Tell whether a kill leaves nothing that only the resource's own stop could end."""
+        return True
 
     def held(self) -> tuple[str, ...]:
         return external_manager.active_parts(self.managed)

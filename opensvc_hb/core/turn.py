@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any, Mapping, Optional
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import Config, beat_interval_for
+from opensvc_hb.core.model.config import RECOVERY_GRACE_S, Config, beat_interval_for
 from opensvc_hb.core.model.duplicate_check import make_name_query
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import (
@@ -200,6 +200,8 @@ class Turn:
         action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
         action_fields["gives_notice"] = _gives_notice(self, instance, purpose)
         action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
+        if verb is ActionVerb.STOP:
+            action_fields["grace_s"] = _stop_grace_s(self, instance, ok_state)
         self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields))
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, ok_state, self.now)))
 
@@ -337,7 +339,7 @@ def begin_stop(
     """Begin to stop an instance, which then gets the state `end_state`."""
     verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
-    is_planned = purpose in PLANNED_STOPS and rule != "M15"
+    is_planned = purpose in PLANNED_STOPS and not instance.pending_stop.is_recovery
     order_stop(turn, instance, verb, purpose, end_state, is_planned, checks_first)
 
 
@@ -382,6 +384,16 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
         if any(turn.now >= order.at(ABORT_SHARE) for order in guard_orders)
         else ActionVerb.STOP
     )
+
+
+def _stop_grace_s(turn: Turn, instance: Instance, end_state: State) -> Optional[float]:
+    """Return the time after which a stop kills the programs; None if they have their `stop_timeout`."""
+    stated_s = turn.config.services[instance.service].monitoring.stop_grace_s
+    if instance.health.has_lost_storage:  # the programs have nowhere to save their data
+        return stated_s or min(RECOVERY_GRACE_S, turn.config.longest_timeout_s)
+    if instance.pending_stop.is_recovery or end_state is State.START_FAILED:
+        return stated_s or RECOVERY_GRACE_S
+    return None
 
 
 def _gives_notice(turn: Turn, instance: Instance, purpose: Purpose) -> bool:

@@ -17,10 +17,11 @@ from functools import partial
 from pathlib import Path
 from typing import Callable, Mapping, Optional, cast
 
+from opensvc_hb.agent import run_tool
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.core.model.states import UP
+from opensvc_hb.core.model.states import PERMISSIVE, UP, ProbeStatus
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.daemon.access.rights import AccessRights, rights_of
 from opensvc_hb.daemon.alarms import slow_actions
@@ -53,6 +54,7 @@ from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
+from opensvc_hb.daemon.watchers.failures import FailureWatch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.daemon.watchers.hangs import HangWatch
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
@@ -73,6 +75,7 @@ from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carrie
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
+from opensvc_hb.linux.tracking.main_processes import MainProcesses
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
@@ -128,12 +131,18 @@ class Components:
         """Create the components that watch the node and its services."""
         node = loaded.config.node
         settings = loaded.files.settings
+        self._failures = FailureWatch(
+            MainProcesses(root, run_tool.run),
+            lambda: self.board.loaded.holdings,
+            self._on_sign_of_failure,
+        )
         self._status_cache = StatusCache(
             runner.status,
             self._on_resource_report,
             logging.getLogger("statuses"),
             settings.status_interval_s,
             watch_interval_s=settings.monitor_interval_s,
+            on_action=self._failures.on_action,
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
         )
         self._adapt_commands = partial(reword, root, choose_agent(root).active)
@@ -268,6 +277,7 @@ class Components:
         self._store.start()
         self._journal.start()
         self._interfaces.start()
+        self._failures.start()
         self._status_cache.start()
         self.configuration.start()
         self._file_check.start()
@@ -316,6 +326,7 @@ class Components:
         crash_mark.remove_mark(self._root)
         self._health.close()
         self._interfaces.close()
+        self._failures.close()
         self._strays.close()
         self._hangs.close()
         self._file_check.closing.set()
@@ -384,6 +395,12 @@ class Components:
             event = replace(event, missing=start_error)
         if state is None or needs_processing(state, event):
             self._inbox.put(event)
+        if event.resources and instance is not None and instance.state not in PERMISSIVE:
+            is_up = all(report.status is ProbeStatus.UP for report in event.resources)
+            self._failures.on_status(self.board.svcname_of(event.service), is_up)
+
+    def _on_sign_of_failure(self, svcname: str) -> None:
+        self._status_cache.probe_next(svcname, invalidate=False)
 
     def _on_stray_holdings(self, name: str) -> None:
         self._status_cache.probe_next(self.board.svcname_of(name))

@@ -86,6 +86,14 @@ def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:
     return holdings
 
 
+def is_all_declared(resource: Resource, belongings: Belongings) -> bool:
+    """Tell whether an application is known to have no untracked work."""
+    try:
+        return not belongings.unseen(service_holdings(resource))
+    except ActionError:
+        return False
+
+
 def has_heartbeat(resource: Resource) -> bool:
     return any(sibling.group == "hb" for sibling in resource.context.service_resources())
 

@@ -40,6 +40,7 @@ from ._belongings import (
     container_status,
     dangers_of,
     has_heartbeat,
+    is_all_declared,
     keep_containers_up,
     resume_containers,
     service_holdings,
@@ -154,6 +155,9 @@ class UnitApp(ExternallyManagedResource):
         if is_up and self.stop_by is not None:
             with contextlib.suppress(ActionError):  # `after_stop` asks again, and reports the error
                 self.belongings.unseen(service_holdings(self))
+
+    def is_killable(self) -> bool:
+        return is_all_declared(self, self.belongings)
 
     def after_stop(self) -> None:
         self.belongings.stop(self._stop_deadline(), self.context.info)

@@ -186,6 +186,19 @@ class DeviceFileSystem(FileSystem):
             yield from findings_of(Severity.DANGER, self._danger_texts())
         if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
             yield from findings_of(Severity.ADVICE, [hidden_files_warning(self.mnt)])
+        if occasion is not Occasion.STATUS and self._is_disk_offline():
+            yield Finding(f"this node has lost the disk {self.dev}: see the kernel's log", keyword="dev")
+
+    def _is_disk_offline(self) -> bool:
+        if self._has_disk_resources():  # an array or a replicated disk has no size before its start
+            return False
+        major_minor = device_number(self.device_path())
+        if not major_minor:
+            return False
+        folder = self.sys_path / "dev/block" / major_minor
+        # A trigger may yet attach a virtual device, which has no size until then.
+        is_attached = any((folder / name).exists() for name in ("device", "partition", "loop", "dm"))
+        return is_attached and is_disk_lost(folder)
 
     def named_by(self, keyword: Keyword) -> Iterable[Named]:
         """Name a device by the path that the status has found for its label, which saves a second search."""

@@ -15,6 +15,7 @@ from typing import Callable, ClassVar, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    Cause,
     CommandResult,
     Finding,
     Holding,
@@ -32,7 +33,7 @@ from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage import mounts as mount_table
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
-from opensvc_hb.linux.storage.writable import is_given_up
+from opensvc_hb.linux.storage.writable import is_disk_lost, is_given_up
 
 from .._commands import log_output, os_errors_as, require_ok, run_logged, run_ok, start_command
 from .._installed_programs import is_installed
@@ -181,6 +182,9 @@ class FileSystem(Resource):
         if covering_mount is not None:
             return self.report(Status.WARN, f"{covering_mount.source} is mounted over it")
         status, reason = self.health(top_mount)
+        if status is Status.DOWN:
+            is_lost = is_disk_lost(self.sys_path / "dev/block" / top_mount.device)
+            self.cause = Cause.DISK_LOST if is_lost else Cause.GIVEN_UP
         if not reason and "ro" in top_mount.options and "ro" not in self.mount_options:
             status = Status.WARN
             reason = "fs is not writable"

@@ -9,15 +9,13 @@ from opensvc_hb.agent.resource import (
     Finding,
     ResourceContext,
 )
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network.addresses import Address, Interface, NetState
-from opensvc_hb.linux.network.bridges import is_uplink
+from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
 
 # systemd-networkd's state file for each interface, named by the interface's index.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")
 MANAGER_DEVICES = Path("/run/NetworkManager/devices")  # NetworkManager's state file for each interface
-SYS_NET = Path("/sys/class/net")
-NO_LINK_TEXT = "has no link: look at its cable and its switch port"
 _NETWORKD_FOLDERS = ("/usr/lib", "/lib", "/usr/local/lib", "/run", "/etc")
 _KEEP_CONFIG_VALUES = ("static", "yes", "true", "on", "1")
 _STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
@@ -30,17 +28,6 @@ def link_findings(interface: Interface) -> Iterator[Finding]:
         yield Finding(cause, f"ip link set {name} up", keyword="ipdev")
     elif not has_uplink(interface):
         yield Finding(f"interface {name} {NO_LINK_TEXT}", keyword="ipdev")
-
-
-def has_uplink(interface: Interface) -> bool:
-    """Tell whether an interface is up and has a link; for a bridge, ports to guests do not count."""
-    if not interface.is_up:
-        return False
-    bridge_ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
-    uplinks = [port for port in bridge_ports if is_uplink(port)]
-    if not uplinks:
-        return interface.has_carrier or bool(bridge_ports) or (SYS_NET / interface.name / "bridge").exists()
-    return any(text_of(port / "carrier") == "1" for port in uplinks)
 
 
 def netmask_concerns(

@@ -173,6 +173,8 @@ class ActionExecutor:
         if is_repair and early_processes.is_storage_in_use(activated, self.service):
             self.log.info("the storage is not rolled back: a part of the service runs on it")
             activated = [member for member in activated if member.group not in early_processes.DATA_GROUPS]
+        kill_at = boottime() + float(self.service.defaults["recovery_stop_timeout"])
+        self._resource_step = self._resource_step._replace(kill_at=kill_at)
         is_rolled_back = self._roll_back(activated)
         if is_rolled_back and is_whole and not is_repair:  # after a repair, what ran before still runs
             started_flag.clear_started(root, svcname)
@@ -200,6 +202,8 @@ class ActionExecutor:
             if verb == START and not self.options.dry_run:
                 self._stop_stray_apps()
             self._resource_step = self._resource_step._replace(stop_by=self._stop_deadline(action))
+            if self.options.grace_s is not None:
+                self._resource_step = self._resource_step._replace(kill_at=boottime() + self.options.grace_s)
             for group in self._groups(groups):
                 self._run_group(action, verb, group, activated)
         except ActionAbortedError:
@@ -232,7 +236,7 @@ class ActionExecutor:
         if self.options.at_once:
             return None
         limit = "start_timeout" if action == START else "stop_timeout"
-        return boottime() + min(EXIT_SHARE * float(self.service.defaults[limit]), self.options.stop_within_s)
+        return boottime() + EXIT_SHARE * float(self.service.defaults[limit])
 
     def _run_group(self, action: str, verb: str, group: str, to_roll_back: list[ServiceResource]) -> None:
         """Act on a family, set by set in alphanumeric order, reversed for a stop.

@@ -14,6 +14,9 @@ from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, ServiceResource
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.tagging import set_resource_tag
 from opensvc_hb.errors import plain_text
+from opensvc_hb.linux.clock import boottime
+
+GRACE_MIN_S = 2.0  # each program gets this time in a recovery, even if another one has used up the grace
 
 
 class ActionAbortedError(Exception):
@@ -30,6 +33,7 @@ class ResourceStep(NamedTuple):
     unstopped_rids: set[str]  # IDs of the resources whose stop has failed, optional ones included
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
+    kill_at: Optional[float] = None
 
     def veto(self, member: ServiceResource) -> Optional[str]:
         _tag_processes(member)
@@ -100,6 +104,9 @@ class ResourceStep(NamedTuple):
         try:
             if verb == STOP:
                 resource.stop_by = self.stop_by
+                resource.kill_at = (
+                    None if self.kill_at is None else max(self.kill_at, boottime() + GRACE_MIN_S)
+                )
                 resource.stop()
                 return True
             if resource.before_start is None:

@@ -95,15 +95,18 @@ class EmbeddedAgent:
             for member in service.members:
                 member.resource.clear_up()  # close sockets, or this worker would not be reused for the start
 
-    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int:
         """Stop the service as with --cluster, even if it is frozen; return the exit status.
 
         Args:
             at_once: programs get only moments to exit, instead of their `stop_timeout`.
             gives_notice: wait briefly first, so that the next node can probe the addresses before the stop:
                 only this node may have them now, and no probe is needed after the stop.
+            grace_s: in a recovery, the time after which programs are killed.
         """
-        options = replace(_CLUSTER_OPTIONS, at_once=at_once, ignore_frozen=True)
+        options = replace(_CLUSTER_OPTIONS, at_once=at_once, grace_s=grace_s, ignore_frozen=True)
         self._renew_loader()
         try:
             service = self._loader.running(svcname, cluster=True)

@@ -15,9 +15,9 @@ import os
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Iterator, Sequence
+from typing import Any, Callable, Iterator, Optional, Sequence
 
-from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters import installed_commands, installed_recovery
 from opensvc_hb.agent.adapters.installed_hangs import installed_rids_to_restart
 from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import QUERY_TIMEOUT_S, AgentGone, InstalledServices
@@ -103,13 +103,15 @@ class InstalledAdapter(InstalledServices):
             started_flag.set_started(self._root, svcname)
         return exit_code
 
-    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int:
         """Stop the service as with --cluster, even if the agent has frozen it."""
         if at_once:
             with contextlib.suppress(OSError):  # best effort: self-fencing does not depend on this flag
                 run_file.add(self._urgent_stop_flag(svcname), b"")
         with self._freeze_suspended(svcname):
-            exit_code = self._act(svcname, "stop")
+            exit_code = self._act(svcname, "stop") if grace_s is None else self._stop_within(grace_s, svcname)
         log = ServiceLog(svcname)
         try:
             for app in self.app_belongings(svcname).values():
@@ -123,6 +125,19 @@ class InstalledAdapter(InstalledServices):
         started_flag.clear_started(self._root, svcname)
         run_file.remove(self._urgent_stop_flag(svcname))
         return 0
+
+    def _stop_within(self, grace_s: float, svcname: str, rid: str = "") -> int:
+        """Stop a service or a resource for a recovery."""
+
+        def find_processes() -> list[Process]:
+            service = self.loader(asks_agent=False).service(svcname)
+            use = self.look_up(svcname)
+            return installed_recovery.declared_processes(service, use, str(self._root.run), rid)
+
+        def stop() -> int:
+            return self._act(svcname, "stop", rid)
+
+        return installed_recovery.stop_within(grace_s, stop, find_processes, ServiceLog(svcname))
 
     def _urgent_stop_flag(self, svcname: str) -> str:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
@@ -187,7 +202,12 @@ class InstalledAdapter(InstalledServices):
         """Restart a resource; return 0 only if the agent shows it up in time."""
 
         def run_verb(verb: str) -> int:
-            return 1 if self._agent.is_frozen(svcname) or not may_begin() else self._act(svcname, verb, rid)
+            if self._agent.is_frozen(svcname) or not may_begin():
+                return 1
+            if verb == "start":
+                return self._act(svcname, verb, rid)
+            grace_s = read_setting(self._read_config(svcname), DEFAULT, "recovery_stop_timeout")
+            return self._stop_within(grace_s, svcname, rid)
 
         def is_up() -> bool:
             return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
@@ -297,6 +317,9 @@ class InstalledAdapter(InstalledServices):
         if not status_doc["in_hand"] and not started_flag.is_started(self._root, svcname):
             with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad file or driver
                 status_doc["lacks"] = Prerequisites(loader, loader.service(svcname)).first_obstacle()
+        elif not status_doc["in_hand"]:
+            with contextlib.suppress(*DRIVER_ERRORS):
+                installed_recovery.add_causes(status_doc, loader.service(svcname))
         with contextlib.suppress(HbError):  # `declare` reports an unreadable file
             checks, _ = loader.checks(loader.read_config(svcname))
             if checks:

@@ -14,7 +14,8 @@ from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS, read_setting
-from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.agent.monitoring.settings import read_monitoring
+from opensvc_hb.core.model.config import Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
@@ -203,14 +204,7 @@ def monitoring_of(config: ResolvedConfig) -> Monitoring:
         restart_count = read_setting(config, section, "restart")
         if fails_over or restart_count:
             monitored_resources.append(Monitored(section, restart_count, fails_over))
-    return Monitoring(
-        tuple(monitored_resources),
-        MonitorAction(read_setting(config, DEFAULT, "monitor_action")),
-        float(read_setting(config, DEFAULT, "restart_window")),
-        int(read_setting(config, DEFAULT, "max_moves")),
-        float(read_setting(config, DEFAULT, "move_window")),
-        bool(read_setting(config, DEFAULT, "pre_monitor_action")),
-    )
+    return read_monitoring(config, monitored_resources)
 
 
 def _sections_to_stop(config: ResolvedConfig) -> list[str]:

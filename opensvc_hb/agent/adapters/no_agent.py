@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Sequence
+from typing import Any, Callable, Optional, Sequence
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.support.log import ServiceLog
@@ -40,7 +40,9 @@ class NoAgent:
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         return self._refuse_action(svcname)
 
-    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int:
         return self._refuse_action(svcname)
 
     def restart(

@@ -193,10 +193,12 @@ class NodeAdapter:
         if isinstance(self._agent, EmbeddedAgent) and find_script_service(self._root, svcname) is None:
             self._agent.prefetch(svcname)
 
-    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int:
         line = find_script_service(self._root, svcname)
         if line is None:
-            return self._agent.stop(svcname, at_once, gives_notice)
+            return self._agent.stop(svcname, at_once, gives_notice, grace_s)
         return self._script_service(line).act("stop", at_once=at_once)
 
     def holdings(self, svcname: str) -> Sequence[Holding]:

@@ -202,6 +202,12 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end. "
         "A container of the type docker has 10 s, or the --stop-timeout of its run_args.",
     ),
+    _seconds_keyword(
+        "recovery_stop_timeout",
+        "Seconds that programs have to end after a failure, before they are killed: in a restart or a move "
+        "by the monitor, and after a failed start.",
+        default=10.0,
+    ),
     scoped(
         "monitor_action",
         "What happens to the service if a monitored resource is down and no restart helped: "
@@ -388,6 +394,11 @@ _ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KE
 KEYS = Keywords(known_keys().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)), free_text=PROSE)
 
 KEYWORD_BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
+
+
+def is_stated(config: ResolvedConfig, section: str, name: str) -> bool:
+    """Tell whether the file gives a shared keyword a value for this section on this node."""
+    return config.entry(section, KEYWORD_BY_NAME[name]) is not None
 
 
 def read_setting(config: ResolvedConfig, section: str, name: str) -> Any:

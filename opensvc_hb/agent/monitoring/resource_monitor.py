@@ -14,11 +14,11 @@ from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import START_ORDER, group_order
-from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.daemon_link import ask_daemon
@@ -26,7 +26,7 @@ from opensvc_hb.agent.support.frozen import REFUSAL_TEXT, is_frozen
 from opensvc_hb.agent.support.lock import SYNC_ACTIONS
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.core.model.states import NODE_FAULTS, Avail, ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
@@ -34,7 +34,6 @@ from opensvc_hb.node.paths import Root
 
 RESTART_PAUSE_S = 1.0
 CONTAINER_RESTARTS = 5  # a container's restarts per `restart_window`; replaces its restart policy
-RESTART_STOP_S = 30.0  # how long a failed program may take to exit before it is killed and restarted
 READY_POLL_S = 1.0  # interval between probes of a restarted resource that is not up yet
 PRE_MONITOR_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
 
@@ -50,21 +49,13 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     """Return the monitoring settings; with `query_managers`, also those of `auto_restart_resources`."""
     if service is None:
         return NO_MONITORING
-    defaults = service.defaults
     resources = [Monitored(member.rid, member.restart_count_max) for member in monitored_resources(service)]
     if query_managers:
         for member in auto_restart_resources(service):
             resources.append(
                 Monitored(member.rid, member.restart_count_max or CONTAINER_RESTARTS, moves=False)
             )
-    return Monitoring(
-        resources=tuple(resources),
-        action=MonitorAction(defaults["monitor_action"]),
-        restart_window_s=float(defaults["restart_window"]),
-        moves_max=int(defaults["max_moves"]),
-        move_window_s=float(defaults["move_window"]),
-        prepares=bool(defaults["pre_monitor_action"]),
-    )
+    return read_monitoring(service.config, resources)
 
 
 def monitored_resources(service: Service) -> tuple[ServiceResource, ...]:
@@ -100,13 +91,11 @@ def restart_resource(
     """Restart a resource; return 0 only if it is up within `ready_timeout`. `attempt_text` is like `1/2`."""
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt_text}")
-    options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
+    options = Options(cluster=True, rids=(rid,), grace_s=float(service.defaults["recovery_stop_timeout"]))
     member = next((member for member in service.members if member.rid == rid), None)
     if member is None:
         log.error(f"no resource {rid} in this service")
         return 1
-    if member.group == "ip":  # wait for the link first: a network switch may be rebooting
-        _wait_until(lambda: not Prerequisites(loader, service).obstacle(member), member.ready_limit_s, sleep)
 
     def run_verb(verb: str) -> int:
         if verb == "stop" and member.resource.can_resume():  # a stop would end the database that is awaited
@@ -211,6 +200,11 @@ class ResourceMonitorCommand:
         if not has_heartbeat or service_status.totals.groups["hb"] is not Status.UP:
             return 0
         status_by_rid = {resource.rid: resource for resource in service_status.resources}
+        if any(resource.monitor and resource.cause in NODE_FAULTS for resource in service_status.resources):
+            log.info(
+                "this node has lost a link or a disk: no restart helps, and the heartbeat daemon decides"
+            )
+            return 0
         resource_probes = ((member, status_by_rid[member.rid]) for member in monitored_resources(service))
         failed = next(
             ((member, probe) for member, probe in resource_probes if _status_of(probe) is ProbeStatus.DOWN),
@@ -257,7 +251,7 @@ class ResourceMonitorCommand:
 
 def _status_of(resource: ResourceStatus) -> ProbeStatus:
     status = _PROBE_MAP.get(resource.status, ProbeStatus.UNKNOWN) if resource.known else ProbeStatus.UNKNOWN
-    return down_status("".join(resource.messages[:1])) if status is ProbeStatus.DOWN else status
+    return down_status(resource.cause) if status is ProbeStatus.DOWN else status
 
 
 class ReportFailedError(HbError):

@@ -139,6 +139,7 @@ class ServiceBuilder:
             members=tuple(resources),
             parallel_sets=_sets_in_subsets(resources, subsets),
             defaults=default_values,
+            config=self.config,
             notices=tuple(self.notices),
             fences=tuple(fence_commands),
             checks=tuple(filter(None, checks.values())),

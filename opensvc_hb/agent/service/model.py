@@ -8,6 +8,7 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
 
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.errors import HbError
@@ -77,6 +78,7 @@ class Service(NamedTuple):
     members: tuple[ServiceResource, ...]  # the resources, sorted by set and then by the driver's sort key
     parallel_sets: frozenset[str]
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
+    config: ResolvedConfig  # the file from which the service was built
     notices: tuple[Notice, ...] = ()
     fences: tuple[tuple[str, ...], ...] = ()  # the fence commands, one for each [stonith#N]
     checks: tuple[Check, ...] = ()

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import enum
 import functools
-from typing import Iterable, Mapping, NamedTuple
+from typing import Iterable, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import Status
+from opensvc_hb.core.model.states import Cause
 
 # The resource groups that count for a service's `avail` status, in the order of svcmon's columns.
 AVAIL_GROUPS = ("container", "ip", "disk", "fs", "share", "app")
@@ -103,6 +104,7 @@ class ResourceStatus(NamedTuple):
     known: bool = True  # False if the probe hung or crashed: the status is then a guess
     # True if the resource stays up on this node wherever the service runs; `status` does not always show this
     standby: bool = False
+    cause: Optional[Cause] = None  # why the resource is down, if that is known
 
 
 class StatusTotals(NamedTuple):

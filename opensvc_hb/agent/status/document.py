@@ -56,7 +56,7 @@ def message_level(resource: ResourceStatus) -> str:
 
 def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
     log_level = message_level(resource)
-    return {
+    document = {
         "disable": resource.disable,
         "encap": resource.encap,
         "label": resource.label,
@@ -68,6 +68,9 @@ def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
         "tags": list(resource.tags),
         "type": resource.type,
     }
+    if resource.cause is not None:
+        document["cause"] = resource.cause.value
+    return document
 
 
 def json_status_document(service_status: ServiceStatus) -> dict[str, Any]:

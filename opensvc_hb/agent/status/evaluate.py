@@ -8,10 +8,10 @@ resource. Called by `print status`, `svcmon` and the daemon's adapter.
 from __future__ import annotations
 
 from functools import partial
-from typing import Callable, Iterable, Mapping, Sequence
+from typing import Callable, Iterable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
-from opensvc_hb.agent.resource import UNREACHED, Occasion, Severity, Status
+from opensvc_hb.agent.resource import Cause, Occasion, Severity, Status
 from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.early_processes import has_storage, is_probe_due
 from opensvc_hb.agent.service.loader import Loader
@@ -133,15 +133,11 @@ def _required_status(resources: Iterable[ResourceStatus]) -> Status:
     for resource in resources:
         if resource.optional or resource.group == "hb":
             continue
-        needed.append(resource._replace(status=Status.UP) if _is_unreachable(resource) else resource)
+        needed.append(resource._replace(status=Status.UP) if resource.cause is Cause.NO_LINK else resource)
     if any(resource.status is Status.UP for resource in needed):
         # Beside a resource that is up, a warning counts only if it stands for an unknown status.
         needed = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
     return infra_status(needed)
-
-
-def _is_unreachable(resource: ResourceStatus) -> bool:
-    return any(message.startswith(UNREACHED) for message in resource.messages)
 
 
 def _status_from_apps(loader: Loader, service: Service, statuses: Mapping[str, ResourceStatus]) -> Status:
@@ -192,9 +188,11 @@ def _probe_resources(
             if task_result.problem:
                 status_by_rid[resource.rid] = _unknown_status(resource, task_result.problem)
             else:
-                status, messages, label = task_result.value[index]
+                status, messages, label, cause = task_result.value[index]
                 probed = _status(resource, Status(status), tuple(messages))
-                status_by_rid[resource.rid] = probed._replace(label=label)
+                status_by_rid[resource.rid] = probed._replace(
+                    label=label, cause=Cause(cause) if cause else None
+                )
     return status_by_rid
 
 
@@ -207,12 +205,13 @@ def _probe_batches(resources: Sequence[ServiceResource]) -> list[list[ServiceRes
     return list(batches.values())
 
 
-def _probe_batch(resources: Sequence[ServiceResource]) -> list[tuple[int, list[str], str]]:
-    """Return the status, messages and label of each resource, in a form that a child can send as JSON."""
+def _probe_batch(resources: Sequence[ServiceResource]) -> list[tuple[int, list[str], str, Optional[str]]]:
+    """Return the status, messages, label and cause of each resource, in a form that suits JSON."""
     answers = []
     for member in resources:
         status = _probe_status(member)
-        answers.append((int(status), member.resource.messages, member.resource.label))
+        cause = member.resource.cause.value if member.resource.cause else None
+        answers.append((int(status), member.resource.messages, member.resource.label, cause))
     return answers
 
 
@@ -227,12 +226,13 @@ def _probe_in_process(member: ServiceResource, log: ServiceLog) -> ResourceStatu
 
         log.trace(traceback.format_exc())
         return _unknown_status(member, plain_text(error))
-    return _status(member, status, tuple(member.resource.messages))
+    return _status(member, status, tuple(member.resource.messages))._replace(cause=member.resource.cause)
 
 
 def _probe_status(member: ServiceResource) -> Status:
     resource = member.resource
     resource.messages.clear()  # drop the messages of an earlier action
+    resource.cause = None
     status = resource.status()
     if not member.with_alarms or member.standby:
         return status

@@ -210,7 +210,7 @@ def _handle_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     is_stopping = action is not None and action.verb is ActionVerb.STOP and instance.state is State.STOPPING
     if action is not None and is_stopping and event.force and not frozen:
         turn.effects.append(fx.KillProgram(instance.service, service.svcname, action.action_id))
-        _add_waiter(turn, instance, event)
+        _add_waiter(turn, pending_stop.mark_forced(instance, is_forced=True), event)
         return
     if instance.state not in (State.STARTED, State.UNKNOWN) or instance.action is not None:
         _refuse_for_state(turn, instance, event)

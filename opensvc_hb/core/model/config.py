@@ -6,7 +6,7 @@ import enum
 import math
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Mapping, Sequence
+from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.relations import DEFAULT_PRIORITY, SOFT, Relation, RelationGraph, make_graph
 from opensvc_hb.core.model.states import Role
@@ -133,6 +133,7 @@ class Monitored:
     rid: str  # the resource ID, which is the name of its section in the service's file
     restart_count_max: int = 0  # how often it is restarted before the monitor action
     moves: bool = True  # whether a failure may move the service; False: the resource is only restarted
+    link_wait_s: float = 0.0  # how long an address waits for its link, if the file states that
 
 
 @dataclass(frozen=True)
@@ -146,9 +147,14 @@ class Monitoring:
     moves_max: int = 2  # limit of automatic moves of the service, by all nodes, within `move_window_s`
     move_window_s: float = 3600.0
     prepares: bool = False  # the service has a `pre_monitor_action`
+    # A stated keyword also applies to the faults of a node, which otherwise have their own defaults.
+    is_action_stated: bool = False
+    is_moves_max_stated: bool = False
+    stop_grace_s: Optional[float] = None  # `recovery_stop_timeout`, if the file states it
 
 
 NO_MONITORING = Monitoring()
+RECOVERY_GRACE_S = 10.0  # the default time that programs have to end in a stop for a recovery
 
 
 @dataclass(frozen=True)

@@ -63,6 +63,7 @@ class RunAction:
     checks_first: bool = False  # whether a stop is skipped (`NOT_RUN`) if a resource would stay busy
     # whether a stop is skipped (`NOT_RUN`) if the guardian's time for stops is over when it would begin
     is_guarded: bool = False
+    grace_s: Optional[float] = None  # when a stop for a recovery kills the programs; None for any other stop
 
 
 @dataclass(frozen=True)

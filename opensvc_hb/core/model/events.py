@@ -29,7 +29,7 @@ from opensvc_hb.core.model.link_events import (
 )
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.standby import StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, Verb
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 
 # Names that are defined elsewhere and re-exported here.
@@ -170,6 +170,7 @@ class ResourceReport:
     rid: str
     status: ProbeStatus
     detail: str = ""
+    cause: Optional[Cause] = None  # why the resource is down, if that is known
 
 
 @dataclass(frozen=True)
@@ -186,6 +187,7 @@ class ResourcesReported(Event):
     all_up: bool = False  # every needed resource reports that it is up
     missing: Optional[str] = None  # why a start here would fail; None if not checked
     checks: Optional[tuple[ResourceReport, ...]] = None  # the results of `[check#N]` sections, if known
+    has_lost_storage: bool = False  # the kernel has given up all file systems of the service
 
 
 @dataclass(frozen=True)

@@ -149,6 +149,8 @@ class PendingStop:
     why_stayed: str = ""  # the reason why a planned move was given up; set only in STARTED
     stops_children: bool = False  # whether the children on all nodes stop first; set only in STOPPING
     loser_has_run: bool = True  # whether the last stop after a double start met more than a mere attempt
+    is_recovery: bool = False  # whether programs get only a short grace; set only in STOPPING and STOP_FAILED
+    is_forced: bool = False  # whether an operator has forced the running stop; set only in STOPPING
 
 
 @dataclass(frozen=True)
@@ -229,6 +231,7 @@ class InstanceHealth:
 
     failed_resources: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
     all_up: bool = False  # whether each needed resource is up
+    has_lost_storage: bool = False  # whether the kernel has given up all file systems of the service
     missing_prerequisite: str = ""  # why a start would fail here; this never prevents a takeover
     failed_check: str = ""  # the check that makes this node unfit, beginning with its ID; "" for none
     checks: tuple[ResourceReport, ...] = ()  # the last result of each check

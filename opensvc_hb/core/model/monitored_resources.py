@@ -10,13 +10,11 @@ from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.model.states import Cause, ProbeStatus
 
 RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up
 
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may hang at a prompt
-
-NO_CARRIER = "nobody reaches it"  # text in the status of an IP address whose interface has no carrier
 
 
 @dataclass(frozen=True)
@@ -33,6 +31,8 @@ class WatchedResource:
     restarts_spent: bool = False  # whether the reporter has already restarted the resource without success
     rule_id: str = ""  # the monitor rule that matched last, kept so that only changes are journaled
     upgrading_since: Optional[float] = None  # when the resource was found stopped for a package upgrade
+    cause: Optional[Cause] = None  # why the resource is down, if that is known
+    link_lost_at: Optional[float] = None  # since when the resource has no link; None if it has one
 
     @property
     def status_text(self) -> str:
@@ -50,6 +50,8 @@ class MonitoredResources:
     failbacks: tuple[float, ...] = ()  # the times of the failbacks that this node began, oldest first
     paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
     is_prepared: bool = False  # `pre_monitor_action` has run
+    # since when another node could take the service; set only while a resource has no link here
+    spare_since: Optional[float] = None
 
     @property
     def is_all_up(self) -> bool:
@@ -72,7 +74,11 @@ NO_RECORDS = MonitoredResources()
 
 
 def record_probe(
-    resource: WatchedResource, status: ProbeStatus, detail: str = "", restarts_spent: bool = False
+    resource: WatchedResource,
+    status: ProbeStatus,
+    detail: str = "",
+    restarts_spent: bool = False,
+    cause: Optional[Cause] = None,
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
     # A resource that is down after a package upgrade counts as cleanly stopped. If it is still stopped after
@@ -80,15 +86,22 @@ def record_probe(
     if status is ProbeStatus.DOWN and resource.status is ProbeStatus.UPGRADING:
         status = ProbeStatus.STOPPED
     status = ProbeStatus.DOWN if status is ProbeStatus.STOPPED and resource.downs_count else status
-    # When the interface has a carrier again, forget the restarts that failed without one. If a network
-    # manager has removed the address meanwhile, the address counts as cleanly stopped, not as failed.
-    if NO_CARRIER in resource.detail and NO_CARRIER not in detail and status is not ProbeStatus.UNKNOWN:
-        resource = replace(resource, restarts=())
-        status = ProbeStatus.STOPPED if status is ProbeStatus.DOWN else status
+    # A network manager may remove an address while its link is away. That counts as a clean stop.
+    if resource.link_lost_at is not None and cause is None and status is ProbeStatus.DOWN:
+        status = ProbeStatus.STOPPED
     is_down = status in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
     downs_count = resource.downs_count + 1 if is_down else 0
     is_spent = is_down and (restarts_spent or resource.restarts_spent)
-    return replace(resource, status=status, downs_count=downs_count, detail=detail, restarts_spent=is_spent)
+    return replace(
+        resource, status=status, downs_count=downs_count, detail=detail, restarts_spent=is_spent, cause=cause
+    )
+
+
+def record_link(resource: WatchedResource, now: float) -> WatchedResource:
+    """Note when a probe first finds the link missing; an unknown result does not end that."""
+    if resource.cause is Cause.NO_LINK:
+        return replace(resource, link_lost_at=now) if resource.link_lost_at is None else resource
+    return resource if resource.status is ProbeStatus.UNKNOWN else replace(resource, link_lost_at=None)
 
 
 def within_upgrade_limit(
@@ -125,7 +138,7 @@ def clear_probes(monitored: MonitoredResources) -> MonitoredResources:
         for resource in monitored.resources
         if resource.restarts
     )
-    return replace(monitored, resources=retained, paused_until=None, is_prepared=False)
+    return replace(monitored, resources=retained, paused_until=None, is_prepared=False, spare_since=None)
 
 
 def within_window(event_times: tuple[float, ...], window_s: float, now: float) -> tuple[float, ...]:

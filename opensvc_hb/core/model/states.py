@@ -119,6 +119,21 @@ class ProbeStatus(enum.Enum):
     UPGRADING = "upgrading"  # stopped cleanly while a package manager runs; files may be half installed
 
 
+class Cause(enum.Enum):
+    """Why a resource is down, as the kernel or its manager reports it."""
+
+    NO_LINK = "no link"  # the interface of an address has no link
+    DISK_LOST = "disk lost"  # the kernel has taken the disk of a file system offline
+    GIVEN_UP = "given up"  # the kernel has shut a file system down after an error
+    STOPPED = "stopped"  # somebody has stopped the resource cleanly
+    UPGRADING = "upgrading"  # the resource was stopped cleanly while a package manager runs
+
+
+# No restart repairs these faults, and the kernel shows when they are over.
+NODE_FAULTS = frozenset({Cause.NO_LINK, Cause.DISK_LOST})
+STORAGE_FAULTS = frozenset({Cause.DISK_LOST, Cause.GIVEN_UP})
+
+
 class Avail(enum.Enum):
     """What the agent says of the resources of a service on this node."""
 

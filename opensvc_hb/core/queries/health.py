@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.core.model.states import STORAGE_FAULTS, Avail, Cause, ProbeStatus
 
 
 class AgentStatus(enum.Enum):
@@ -36,6 +36,7 @@ class ResourceProbe:
     needed: bool = True  # the service is not fully up without this resource
     standby: bool = False  # the resource is up on this node even while the service is not
     detail: str = ""  # the resource's own message, one line, or ""
+    cause: Optional[Cause] = None  # why the resource is down, if that is known
 
 
 @dataclass(frozen=True)
@@ -58,7 +59,7 @@ def health_of(probes: Iterable[ResourceProbe], was_started: Optional[bool] = Non
     needed = [probe for probe in all_probes if probe.needed]
     failed_as = {AgentStatus.DOWN: ProbeStatus.DOWN, AgentStatus.UNKNOWN: ProbeStatus.UNKNOWN}
     bad = tuple(
-        ResourceReport(probe.rid, failed_as[probe.status], probe.detail)
+        ResourceReport(probe.rid, failed_as[probe.status], probe.detail, probe.cause)
         for probe in needed
         if probe.status in failed_as
     )
@@ -90,8 +91,6 @@ _STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
 }
 # A resource's message with this prefix raises an alarm on the node, but does not affect the status.
 ALARM_PREFIX = "alarm: "
-# Start of the message of a cleanly stopped resource; any further text names the running package manager.
-STOPPED_TEXT = "stopped cleanly, not by the cluster"
 CHECK_RESULTS = {"up": "passes", "down": "fails", "unknown": "cannot be run"}  # text for each probe status
 _IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
 
@@ -108,6 +107,7 @@ def probes_of(status_json: Mapping[str, Any]) -> tuple[ResourceProbe, ...]:
             needed=not resource.get("optional"),
             standby=bool(resource.get("standby")) or str(resource.get("status")).startswith("stdby"),
             detail=first_message(str(resource.get("log", ""))),
+            cause=cause_of(resource),
         )
         for rid, resource in status_json.get("resources", {}).items()
         if not resource.get("disable") and not rid.startswith(_IGNORED_GROUPS)
@@ -119,11 +119,21 @@ def first_message(log_text: str) -> str:
     return next((text for text in _log_messages(log_text) if not text.startswith(ALARM_PREFIX)), "")
 
 
-def down_status(detail: str) -> ProbeStatus:
-    """Return the monitor's result for a resource that is down, from its first message."""
-    if not detail.startswith(STOPPED_TEXT):
-        return ProbeStatus.DOWN
-    return ProbeStatus.STOPPED if detail == STOPPED_TEXT else ProbeStatus.UPGRADING
+def cause_of(resource_json: Mapping[str, Any]) -> Optional[Cause]:
+    return Cause(resource_json["cause"]) if "cause" in resource_json else None
+
+
+def down_status(cause: Optional[Cause]) -> ProbeStatus:
+    """Return the monitor's result for a resource that is down."""
+    if cause is Cause.UPGRADING:
+        return ProbeStatus.UPGRADING
+    return ProbeStatus.STOPPED if cause is Cause.STOPPED else ProbeStatus.DOWN
+
+
+def has_lost_storage(probes: Iterable[ResourceProbe]) -> bool:
+    """Tell whether a service has file systems, and its programs can save their data on none of them."""
+    causes = {probe.cause for probe in probes if probe.rid.startswith(("fs#", "volume#"))}
+    return bool(causes) and causes <= STORAGE_FAULTS
 
 
 def alarms_of(status_json: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:

@@ -167,6 +167,8 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
     both_names = (name, service.svcname if service is not None else "")
     requires_lease = needs_lease(state, instance)
     is_started = instance.state is State.STARTED and instance.verified
+    # No event reports that a lost disk is back.
+    may_change = is_started or instance.health.missing_prerequisite
     is_in = {
         "guarded": requires_lease,
         "ending": requires_lease and instance.state is State.STOPPING,
@@ -176,11 +178,11 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,
         "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
-        "pausing": instance.monitored.paused_until is not None,
+        "pausing": instance.monitored.paused_until is not None or instance.monitored.spare_since is not None,
         "moving": instance.move,
         "moved": instance.monitored.moves,
         "watched": service is not None
-        and (service.check_timeout_s or (is_started and service.monitoring.resources)),
+        and (service.check_timeout_s or (may_change and service.monitoring.resources)),
         "idle": instance.state in IDLE,
         "in_maintenance": instance.state is State.FROZEN_START,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,

@@ -26,7 +26,7 @@ class MonitorVerdict(enum.IntEnum):
 
     REST = 1  # nothing is wrong
     HOLD = 2  # change nothing until the situation changes
-    WAIT = 3  # change nothing until the pause between restarts is over
+    WAIT = 3  # change nothing until the pause between restarts, or the wait for a link, is over
     LOOK = 4  # probe the resource again at once
     RESTART = 5  # restart the resource here
     PREPARE = 6  # run the service's `pre_monitor_action` first
@@ -55,6 +55,7 @@ class MonitorSituation:
     moved_often: bool = False  # the service has reached its limit of automatic moves
     action: MonitorAction = MonitorAction.FREEZE_STOP
     unprepared: bool = False  # the service has a `pre_monitor_action` that has not run yet
+    awaits_link: bool = False  # the resource has no link, and the time to wait for it is not over
 
 
 @dataclass(frozen=True)
@@ -71,6 +72,7 @@ class MonitorRule:
     moved_often: Optional[bool] = None
     action: Optional[MonitorAction] = None
     unprepared: Optional[bool] = None
+    awaits_link: Optional[bool] = None
 
     @property
     def alarm(self) -> bool:
@@ -86,6 +88,7 @@ class MonitorRule:
             and (self.moved_often is None or situation.moved_often is self.moved_often)
             and (self.action is None or situation.action is self.action)
             and (self.unprepared is None or situation.unprepared is self.unprepared)
+            and (self.awaits_link is None or situation.awaits_link is self.awaits_link)
         )
 
 
@@ -130,6 +133,7 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         "the monitored resource is down and not to be restarted: it is checked once more before "
         "the service moves",
         confirmed=False,
+        awaits_link=False,
     ),
     MonitorRule(
         "M6",
@@ -178,6 +182,13 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         "the monitored resource is down, and the monitor has moved the service as often as max_moves allows: "
         "it stays until an operator moves it, or the window has passed",
         moved_often=True,
+    ),
+    MonitorRule(
+        "M20",
+        MonitorVerdict.WAIT,
+        "the monitored address has no link, and another node has one: the service moves if that lasts for "
+        "the timeout, or for the time that its file states",
+        awaits_link=True,
     ),
     MonitorRule(
         "M13",

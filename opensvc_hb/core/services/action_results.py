@@ -173,6 +173,7 @@ def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
     if event.failed is not None and _reports_change(instance, event):
         if event.failed and not instance.health.failed_resources:
             turn.send()  # a quick restart may be over before the next regular heartbeat
+        instance = instance_health.note_lost_storage(instance, event.has_lost_storage)
         instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
     if previous is not instance.resources and instance.state is State.STARTED:
         turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
@@ -275,9 +276,7 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
         return
     # If the stop's worker died, repeat the stop, but only once.
     if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:
-        limit_s = turn.config.services[instance.service].stop_limit_s
-        verb = stop_verb(turn, instance, action.purpose)
-        turn.run(instance, verb, action.purpose, action.success_state, limit_s)
+        _repeat_stop(turn, instance, action)
         return
     if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
         # The stop gave no result: it was killed at its time limit, or by the guardian, which runs its own
@@ -285,6 +284,11 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
         turn.run(instance, ActionVerb.VERIFY, action.purpose, action.success_state, VERIFY_LIMIT_S)
         return
     problem = _stop_problem(event)
+    if problem is not None and instance.pending_stop.is_forced:
+        turn.journal(event.service, "action", "the forced stop goes on, and kills what is left", problem)
+        instance = pending_stop.mark_forced(instance, is_forced=False)
+        _repeat_stop(turn, pending_stop.for_recovery(instance), action)
+        return
     if problem is not None and recover_failed_stop(turn, instance, action, event):
         return
     if problem is not None:
@@ -308,6 +312,12 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
         if action.purpose is Purpose.SWITCHOVER:
             instance = begin_switchover(turn, instance)
         change_state(turn, instance, State.STOPPED, reason)
+
+
+def _repeat_stop(turn: Turn, instance: Instance, action: RunningAction) -> None:
+    limit_s = turn.config.services[instance.service].stop_limit_s
+    verb = stop_verb(turn, instance, action.purpose)
+    turn.run(instance, verb, action.purpose, action.success_state, limit_s)
 
 
 def _freeze_after_stop(turn: Turn, instance: Instance, had_lease: bool = True) -> Freeze:

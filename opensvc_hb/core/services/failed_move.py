@@ -41,7 +41,7 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
     name = instance.service
     service = turn.config.services[instance.service]
     may_stay = state.shutdown.may_stay and action.success_state is State.STOPPED
-    is_switch = action.purpose is Purpose.SWITCHOVER and instance.switchover.rule_id != "M15"
+    is_switch = action.purpose is Purpose.SWITCHOVER and not instance.pending_stop.is_recovery
     is_planned = is_switch or (action.purpose is Purpose.LEAVE and may_stay)
     if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
         return False

@@ -17,14 +17,14 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport, ResourcesReported
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.monitored_resources import (
-    NO_CARRIER,
     WatchedResource,
     clear_probes,
     forget_restart,
+    record_link,
     record_move,
     record_probe,
     within_upgrade_limit,
@@ -32,7 +32,7 @@ from opensvc_hb.core.model.monitored_resources import (
 )
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, ActionVerb, Cause, ProbeStatus, State
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
@@ -43,7 +43,7 @@ from opensvc_hb.core.rules.monitor_table import (
     RestartBudget,
     decide_monitored,
 )
-from opensvc_hb.core.services import switchover
+from opensvc_hb.core.services import link_wait, switchover
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.turn import Turn, begin_stop, decision_inputs
 from opensvc_hb.core.writers import pending_stop
@@ -74,11 +74,10 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
     reports = {report.rid: report for report in event.resources}
     records = instance.monitored
     for monitored in turn.config.services[instance.service].monitoring.resources:
-        report = reports.get(monitored.rid)
-        status = ProbeStatus.UNKNOWN if report is None else report.status
-        detail = "" if report is None else report.detail
-        record, status = within_upgrade_limit(records.resource(monitored.rid), status, turn.now)
-        records = records.with_resource(record_probe(record, status, detail, event.restarts_spent))
+        report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
+        record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
+        record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
+        records = records.with_resource(record_link(record, turn.now))
     if all(resource.status is ProbeStatus.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
@@ -118,15 +117,31 @@ def monitor_situation(
         tries=_restart_budget(instance, record, resource, monitoring, now),
         confirmed=record.downs_count >= 2,
         taker=best_readiness(state, instance.service, now),
-        moved_often=moves_count(state, instance, now) >= monitoring.moves_max,
-        action=monitoring.action if resource.moves else MonitorAction.NONE,
+        moved_often=_is_counted(monitoring, record)
+        and moves_count(state, instance, now) >= monitoring.moves_max,
+        action=_action_for(monitoring, record) if resource.moves else MonitorAction.NONE,
         unprepared=monitoring.prepares and not records.is_prepared,
+        awaits_link=now < link_wait.ends_at(state, instance, resource),
     )
+
+
+def _action_for(monitoring: Monitoring, record: WatchedResource) -> MonitorAction:
+    """A fault of the node needs no freeze: the node reports that it cannot start, until the fault is over."""
+    if record.cause in NODE_FAULTS and not monitoring.is_action_stated:
+        return MonitorAction.SWITCH
+    return monitoring.action
+
+
+def _is_counted(monitoring: Monitoring, record: WatchedResource) -> bool:
+    """`max_moves` ends the loop of a fault that moves with its service. The link of a node stays behind."""
+    return record.cause is not Cause.NO_LINK or monitoring.is_moves_max_stated
 
 
 def _restart_budget(
     instance: Instance, record: WatchedResource, resource: Monitored, monitor_config: Monitoring, now: float
 ) -> RestartBudget:
+    if record.cause in NODE_FAULTS:
+        return RestartBudget.SPENT
     recent_restarts = within_window(record.restarts, monitor_config.restart_window_s, now)
     if record.restarts_spent or len(recent_restarts) >= resource.restart_count_max:
         return RestartBudget.SPENT
@@ -160,6 +175,7 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
         if cleared_state is not instance.monitored:
             turn.put_quiet(replace(instance, monitored=cleared_state))
         return
+    instance = link_wait.update(turn, instance)
     if instance.monitored.is_all_up or instance.action is not None or turn.state.phase is not Phase.RUNNING:
         return
     paused_until = instance.monitored.paused_until
@@ -169,21 +185,20 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     if matching_rule(state, instance, turn.now).id not in RUNNING_RULE_IDS:
         return
     matches = matched_rules(state, instance, turn.now)
-    for resource, rule in matches:
-        record = instance.monitored.resource(resource.rid)
-        if NO_CARRIER in record.detail and record.rule_id == "M11" and rule.verdict >= MonitorVerdict.PREPARE:
-            # The peer's carrier is back, so ours may be too (a failed network switch): probe again first.
-            monitor_state = instance.monitored.with_resource(replace(record, downs_count=1))
-            instance = replace(instance, monitored=monitor_state)
-            matches = matched_rules(state, instance, turn.now)
     if not matches:
         return
     for resource, rule in matches:
         instance = _journal_new_rule(turn, instance, resource, rule)
-    culprit, rule = max(matches, key=lambda row: row[1].verdict)  # the first resource with the top verdict
+    culprit, rule = max(matches, key=lambda match: _precedence(instance, *match))
     handler = _VERDICT_HANDLERS.get(rule.verdict)
     if handler is not None:
         handler(turn, instance, culprit, rule)
+
+
+def _precedence(instance: Instance, resource: Monitored, rule: MonitorRule) -> tuple[bool, MonitorVerdict]:
+    """A move for a fault of the node goes first: other resources may be down only because of that fault."""
+    is_node_fault = instance.monitored.resource(resource.rid).cause in NODE_FAULTS
+    return is_node_fault and rule.verdict is not MonitorVerdict.HOLD, rule.verdict
 
 
 def has_expired_move(state: NodeState, instance: Instance, now: float) -> bool:
@@ -218,7 +233,7 @@ def _journal_new_rule(turn: Turn, instance: Instance, resource: Monitored, rule:
     if rule.verdict is MonitorVerdict.LOOK:
         svcname = turn.config.services[instance.service].svcname
         turn.effects.append(fx.ProbeService(instance.service, svcname))
-    if rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD, MonitorVerdict.LOOK):
+    if rule.awaits_link or rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD, MonitorVerdict.LOOK):
         message = f"{resource.rid} is {record.status.value}{_detail_suffix(record)}"
         _journal(turn, instance, resource, rule, message, "alarm" if rule.alarm else "monitor", record.status)
     return instance
@@ -302,16 +317,25 @@ def _log_alarm(turn: Turn, instance: Instance, resource: Monitored, rule: Monito
     _journal(turn, instance, resource, rule, f"{resource.rid} is down{detail}: {action}", "alarm")
 
 
+def _begin_recovery(turn: Turn, instance: Instance, resource: Monitored) -> Instance:
+    monitoring = turn.config.services[instance.service].monitoring
+    if _is_counted(monitoring, instance.monitored.resource(resource.rid)):
+        instance = count_move(turn, instance)
+    return pending_stop.for_recovery(instance)
+
+
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "freeze-stop")
     reason = f"{resource.rid} was down here{_detail_suffix(instance.monitored.resource(resource.rid))}"
-    instance = pending_stop.freeze_after(count_move(turn, instance), Freeze(FROZEN_BY_MONITOR, reason, ""))
+    instance = _begin_recovery(turn, instance, resource)
+    instance = pending_stop.freeze_after(instance, Freeze(FROZEN_BY_MONITOR, reason, ""))
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 
 
 def _switch_service(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "switch")
-    switchover.begin_move(turn, count_move(turn, instance), "", rule.sentence, rule.id, "alarm", force=True)
+    instance = _begin_recovery(turn, instance, resource)
+    switchover.begin_move(turn, instance, "", rule.sentence, rule.id, "alarm", force=True)
 
 
 def _reset_node(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:

@@ -6,13 +6,16 @@ from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import CheckRound, Instance, InstanceHealth
-from opensvc_hb.core.model.monitored_resources import NO_CARRIER
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import UP, State
+from opensvc_hb.core.model.states import NODE_FAULTS, UP, Cause, State
 
 
 def note_failures(instance: Instance, failed_reports: tuple[ResourceReport, ...], all_up: bool) -> Instance:
     return replace(instance, health=replace(instance.health, failed_resources=failed_reports, all_up=all_up))
+
+
+def note_lost_storage(instance: Instance, is_lost: bool) -> Instance:
+    return replace(instance, health=replace(instance.health, has_lost_storage=is_lost))
 
 
 def note_missing_prerequisite(instance: Instance, prerequisite: str) -> Instance:
@@ -44,21 +47,22 @@ def note_adoption(instance: Instance, after_boot: bool, status_unknown: bool = F
 
 
 def addresses_without_link(instance: Instance) -> tuple[ResourceReport, ...]:
-    return tuple(report for report in instance.health.failed_resources if NO_CARRIER in report.detail)
+    return tuple(report for report in instance.health.failed_resources if report.cause is Cause.NO_LINK)
 
 
 def carry_over(instance: Instance, state: State) -> InstanceHealth:
     """Return the part of the record that outlasts a change to `state`."""
     prerequisite = instance.health.missing_prerequisite
-    addresses = addresses_without_link(instance)
-    if addresses and state is State.STOPPING:
-        # A stop does not bring a link back, and the next start may be decided before the next status.
-        prerequisite = f"{addresses[0].rid}: {addresses[0].detail}"
+    faults = [report for report in instance.health.failed_resources if report.cause in NODE_FAULTS]
+    if faults and state is State.STOPPING:
+        # A stop brings no link or disk back, and the next start may be decided before the next status.
+        prerequisite = f"{faults[0].rid}: {faults[0].detail}"
     return replace(
         instance.health,
         missing_prerequisite=prerequisite,
         failed_resources=(),
         all_up=False,
+        has_lost_storage=instance.health.has_lost_storage and state in (State.STOPPING, State.STOP_FAILED),
         status_unknown=False,
         force_started=instance.health.force_started and state in UP,
         after_boot=instance.health.after_boot and state is State.STOPPING,

@@ -36,6 +36,14 @@ def note_loser(instance: Instance, has_run: bool) -> Instance:
     return replace(instance, pending_stop=replace(instance.pending_stop, loser_has_run=has_run))
 
 
+def for_recovery(instance: Instance) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, is_recovery=True))
+
+
+def mark_forced(instance: Instance, is_forced: bool) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, is_forced=is_forced))
+
+
 def freeze_after(instance: Instance, freeze: Optional[Freeze]) -> Instance:
     return set_outcome(instance, instance.pending_stop.final_state, freeze)
 
@@ -62,5 +70,7 @@ def carry_over(instance: Instance, state: State) -> PendingStop:
     final_state = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
     freeze = stop.freeze if state in TRANSITIONAL or final_state is not None else None
     stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
+    is_recovery = stop.is_recovery and state in (State.STOPPING, State.STOP_FAILED)
+    stop = replace(stop, is_recovery=is_recovery, is_forced=False)
     stop = replace(stop, stops_children=stop.stops_children and state is State.STOPPING)
     return replace(stop, freeze=freeze, requested_state=None, final_state=final_state)

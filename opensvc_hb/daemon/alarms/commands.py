@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import Mapping, Optional
 
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.monitored_resources import NO_CARRIER
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.writers.instance_health import addresses_without_link
 from opensvc_hb.links.wire.slot_format import SlotProblem
 
 Advice = tuple[str, str]  # the text of an alarm, and its command
@@ -96,17 +96,17 @@ def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -
         "retry": retry_verb(instance),
         "agent": f"svcmgr -s {service.svcname} {'enable' if service.is_disabled else 'thaw'}",
     }
-    command_intro, command = _advice_template(instance, rule, cause_text)
+    command_intro, command = _advice_template(instance, rule)
     if not command:
         return rule_text, ""
     return f"{rule_text}; {command_intro.format(**placeholders)}".rstrip(), command.format(**placeholders)
 
 
-def _advice_template(instance: Instance, rule: Rule, cause_text: str) -> Advice:
+def _advice_template(instance: Instance, rule: Rule) -> Advice:
     if rule.id == "O9" and instance.health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
         return "to have it started:", "hbmgr stop {name}"
-    if rule.id == "O9" and NO_CARRIER in cause_text:
+    if rule.id == "O9" and addresses_without_link(instance):
         return "to have it where users reach it:", "hbmgr switch {name}"
     return ADVICE_BY_RULE.get(rule.id, ("", ""))
 

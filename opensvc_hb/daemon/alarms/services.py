@@ -14,6 +14,7 @@ from opensvc_hb.core.queries.health import AgentStatus, alarms_of, check_result_
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import is_unknown
 from opensvc_hb.core.queries.takeover_candidates import candidates
+from opensvc_hb.core.rules.monitor_table import MonitorVerdict
 from opensvc_hb.core.rules.retry import failed_lately
 from opensvc_hb.core.rules.running import RETRY_LATER_ID
 from opensvc_hb.core.rules.situation import Rule
@@ -93,8 +94,12 @@ def _placement_alarms(instance: Instance) -> Iterator[Alarm]:
 
 def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float) -> Iterator[Alarm]:
     name = instance.service
+    for record in instance.monitored.resources:
+        if record.status is None and record.downs_count:  # no rule matches until the probe after a restart
+            text = f"{record.rid} is down{aside(record.detail)}: it is being restarted here"
+            yield Alarm("resource-failed", text, service=name, subject=f"{record.rid} {record.rule_id}")
     for resource, rule in matched_rules(state, instance, now):
-        if not rule.alarm:
+        if rule.verdict is MonitorVerdict.REST:
             continue
         record = instance.monitored.resource(resource.rid)
         text = f"{resource.rid} is {record.status_text}{aside(record.detail)}: {rule.sentence}"

@@ -38,6 +38,7 @@ log = logging.getLogger("actions")
 # An action that runs longer than this, or than half of its limit if that is shorter, raises an alarm.
 SLOW_ACTION_S = 60.0
 PROC_SCAN_TIMEOUT_S = 0.5
+QUERY_S = 0.5
 KILL_GRACE_S = 5.0  # between SIGTERM and SIGKILL
 _SCAN_LOCK = threading.Lock()  # held by the thread that scans the processes
 _PROCESS_NAME_BYTES = 15
@@ -135,7 +136,7 @@ def kill_awaited_program(root: Root, svcname: str, verb: str, on_no_program: Cal
     def kill_tree() -> None:
         processes = list_processes()
         program = awaited_program(root, svcname, verb, processes)
-        if program is None:
+        if program is None or _ends_by_itself(program.process):
             on_no_program()
             return
         log.warning("%s: an operator ends %s", svcname, program.text)
@@ -148,6 +149,14 @@ def kill_awaited_program(root: Root, svcname: str, verb: str, on_no_program: Cal
             signal_process(process, signal.SIGKILL)
 
     threading.Thread(target=kill_tree, name="end a tool", daemon=True).start()
+
+
+def _ends_by_itself(process: Process) -> bool:
+    """Tell whether a program is only a short query, such as those of a stop that waits for a unit."""
+    try:
+        return ended_within(process.pid, QUERY_S)
+    except ProcessLookupError:
+        return True
 
 
 def _proc_args(pid: int, file: str) -> list[str]:

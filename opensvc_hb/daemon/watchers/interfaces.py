@@ -13,19 +13,17 @@ import logging
 import select
 import socket
 import threading
-from pathlib import Path
 from typing import AbstractSet, Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.linux.network import netlink
-from opensvc_hb.linux.network.bridges import is_uplink
+from opensvc_hb.linux.network.uplinks import with_upper_interfaces
 from opensvc_hb.linux.wakeup import PollableWakeup
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 log = logging.getLogger("daemon")
 
-SYS_NET = Path("/sys/class/net")
 NOT_WATCHED = "a lost link is noticed only at the next status of a service: %s"
 
 HoldingsByService = Mapping[str, Sequence[Holding]]
@@ -49,7 +47,7 @@ def services_on(interfaces: Optional[AbstractSet[str]], holdings: HoldingsByServ
 
 
 def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[Recheck]:
-    """Return the checks in their order: stopped services first, as a running one waits a while for a link."""
+    """Return the checks in their order: stopped services first, because the peers act on them."""
     running = set()
     if state is not None:
         services = state.config.services
@@ -59,12 +57,6 @@ def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[R
     stopped_checks = [Recheck(svcname, True) for svcname in svcnames if svcname not in running]
     running_checks = [Recheck(svcname, False) for svcname in svcnames if svcname in running]
     return stopped_checks + running_checks
-
-
-def with_bridges(interfaces: AbstractSet[str], sys_net: Path = SYS_NET) -> AbstractSet[str]:
-    """Add each bridge that has one of these interfaces as its uplink; the ports of guests do not count."""
-    uplinks = [sys_net / name for name in interfaces if is_uplink(sys_net / name)]
-    return interfaces | {(port / "master").resolve().name for port in uplinks if (port / "master").exists()}
 
 
 class InterfaceWatch:
@@ -107,7 +99,7 @@ class InterfaceWatch:
 
     def _report(self, changed: Optional[AbstractSet[str]]) -> None:
         try:
-            interfaces = None if changed is None else with_bridges(changed)
+            interfaces = None if changed is None else with_upper_interfaces(changed)
             svcnames = services_on(interfaces, self._holdings())
             if svcnames:
                 self._on_change(svcnames)

@@ -76,6 +76,7 @@ class StatusCache:
     clock: Callable[[], float] = boottime  # seconds, advancing also in suspend
     watch_interval_s: float = MONITOR_INTERVAL_S  # `monitor_interval` of hb.conf
     on_holdings: Callable[[str, list[str]], None] = lambda _svcname, _held_rids: None
+    on_action: Callable[[str], None] = lambda _svcname: None  # gets each service that an action changes
 
     def __post_init__(self) -> None:
         self.common_error = ""  # the first service's error if no service can be evaluated, else ""
@@ -102,6 +103,7 @@ class StatusCache:
     def action_began(self, svcname: str) -> None:
         """Record that an action was requested for the service."""
         self._tasks.put(lambda: self._schedule.action_began(svcname))
+        self.on_action(svcname)
 
     def watch(self, svcnames: Iterable[str]) -> None:
         """Check exactly these services at the resource monitoring interval from now on."""

@@ -156,13 +156,17 @@ class Engine:
             return True
         return False
 
-    def stop(self, container: Container, default_grace_s: int) -> None:
+    def stop(self, container: Container, default_grace_s: int, grace_max_s: Optional[int] = None) -> None:
         """Stop a container within its grace period, by default `default_grace_s`; unpause it first."""
         grace_s = default_grace_s if container.stop_grace_s is None else container.stop_grace_s
+        query = ""
+        if grace_max_s is not None and not 0 <= grace_s <= grace_max_s:
+            grace_s = grace_max_s
+            query = f"?t={grace_s}"
         session = self._connect(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
         if container.state == "paused":
             session.request("POST", f"/containers/{container.id}/unpause")
-        session.request("POST", f"/containers/{container.id}/stop")
+        session.request("POST", f"/containers/{container.id}/stop{query}")
 
     def resume(self, container: Container) -> None:
         self._connect(ACT_LIMIT_S).request("POST", f"/containers/{container.id}/unpause")

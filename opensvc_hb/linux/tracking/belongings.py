@@ -24,6 +24,7 @@ from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
+from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.declared_holdings import DeclaredHoldings
@@ -229,6 +230,13 @@ class Belongings(DeclaredHoldings):
         if failure:
             held.append(f"perhaps untracked work, as {failure}")
         return tuple(held)
+
+    def processes(self) -> list[Process]:
+        """Return the processes of the application's own units and containers."""
+        processes = list(self._containers(self.own_containers).processes())
+        for unit in self.units:
+            processes += unit_groups.processes_of(unit)
+        return processes
 
     def stop(self, deadline: float, log: LogLine) -> None:
         """After the application's own stop, stop all that belongs to it; kill what remains at `deadline`."""

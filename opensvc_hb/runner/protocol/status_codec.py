@@ -12,7 +12,14 @@ from typing import Any, Mapping
 
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
 from opensvc_hb.core.model.states import ProbeStatus
-from opensvc_hb.core.queries.health import down_status, first_message, health_of, probes_of
+from opensvc_hb.core.queries.health import (
+    cause_of,
+    down_status,
+    first_message,
+    has_lost_storage,
+    health_of,
+    probes_of,
+)
 
 _PROBE_STATUS_BY_TEXT: Mapping[str, ProbeStatus] = {
     "up": ProbeStatus.UP,
@@ -38,7 +45,8 @@ def decode_status(encoded_text: str) -> dict[str, Any]:
 
 
 def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
-    health = health_of(probes_of(document))
+    probes = probes_of(document)
+    health = health_of(probes)
     is_in_action = document.get("in_hand")
     reports = resource_reports(document)
     failures = None if is_in_action else health.failed
@@ -48,7 +56,14 @@ def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReport
     if check_rows is not None:
         checks = tuple(ResourceReport(rid, ProbeStatus(result), text) for rid, result, text in check_rows)
     return ResourcesReported(
-        service, health.avail, reports, failed=failures, all_up=health.all_up, missing=missing, checks=checks
+        service,
+        health.avail,
+        reports,
+        failed=failures,
+        all_up=health.all_up,
+        missing=missing,
+        checks=checks,
+        has_lost_storage=has_lost_storage(probes),
     )
 
 
@@ -62,11 +77,12 @@ def resource_reports(status_doc: Mapping[str, Any]) -> tuple[ResourceReport, ...
             continue
         status = _PROBE_STATUS_BY_TEXT.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
         detail_text = first_message(str(resource.get("log", "")))
-        status = down_status(detail_text) if status is ProbeStatus.DOWN else status
+        status = down_status(cause_of(resource)) if status is ProbeStatus.DOWN else status
         if rid in unknown_rids:
             status = ProbeStatus.UNKNOWN
         elif caveat and status is not ProbeStatus.UP:
             status = ProbeStatus.UNKNOWN
             detail_text = caveat
-        rid_reports.append(ResourceReport(rid, status, detail_text))
+        cause = cause_of(resource) if status is ProbeStatus.DOWN else None
+        rid_reports.append(ResourceReport(rid, status, detail_text, cause))
     return tuple(rid_reports)

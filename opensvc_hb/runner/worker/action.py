@@ -14,7 +14,7 @@ import os
 import time
 import traceback
 from pathlib import Path
-from typing import Any, Callable, NamedTuple, Protocol, Sequence
+from typing import Any, Callable, NamedTuple, Optional, Protocol, Sequence
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import ActionVerb, Avail
@@ -49,7 +49,7 @@ class AgentAdapter(Protocol):
 
     `start`, `stop`, `announce`, `restart` and `prepare` print what they do and return an exit status. A stop
     `at_once` gives processes only moments to end, not their `stop_timeout`; a stop that `gives_notice` lets
-    another node prepare before anything is released.
+    another node prepare before anything is released; a stop with `grace_s` kills them after that time.
     `verify` tells whether the service runs here, and `held` whether anything is left after a stop. `examine`
     checks the result of a start, usually another worker's, and is told whether that exited with 0.
     `prefetch` reads the service and probes the network for a start, which may never follow.
@@ -67,7 +67,9 @@ class AgentAdapter(Protocol):
     def keep_units(self, declarations: DeclaredServiceList) -> Sequence[str]: ...
     def start(self, svcname: str, may_begin: MayBegin = lambda: True) -> int: ...
     def prefetch(self, svcname: str) -> None: ...
-    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int: ...
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int: ...
     def stop_obstacles(self, svcname: str, thaw_wait_s: float) -> Sequence[str]: ...
     def announce(self, svcname: str) -> int: ...
     def restart(self, svcname: str, rid: str, attempt: str, may_begin: MayBegin = lambda: True) -> int: ...
@@ -158,7 +160,9 @@ def _run_state_change(request: Request, adapter: AgentAdapter, settings: WorkerS
         time.sleep(request.pause_s)
         if request.is_guarded and not may_still_begin(settings.permit, request):
             return RunResult(WorkerReport(late=True))
-        return _result_from_exit(adapter.stop(request.svcname, request.at_once, request.gives_notice))
+        return _result_from_exit(
+            adapter.stop(request.svcname, request.at_once, request.gives_notice, request.grace_s)
+        )
     if request.verb is ActionVerb.RESTART:
         restart_args = (request.svcname, request.rid, request.attempt)
         return _run_gated(request, settings, lambda may_begin: adapter.restart(*restart_args, may_begin))

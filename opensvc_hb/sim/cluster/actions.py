@@ -105,6 +105,7 @@ class Runner:
     def __post_init__(self) -> None:
         # the services whose resources are really up on this machine, whatever the daemon believes
         self.running: set[str] = set()
+        self.has_cable = True  # whether clients reach this node
         self.mixed: set[str] = set()  # running services that are only partly up
         self.broken: set[str] = set()  # running services whose monitored resource is down
         self._broken_status: dict[str, ProbeStatus] = {}

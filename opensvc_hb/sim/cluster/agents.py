@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.model.events import ActionFinished, ResourceReport, ResourcesReported
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus
 from opensvc_hb.sim.cluster.actions import Action
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -64,8 +64,14 @@ def make_report(host: Host, service: str) -> ResourcesReported:
     resources = service_config.monitoring.resources if service_config is not None else ()
     parts = tuple(ResourceReport(resource.rid, host.runner.rid_status(service)) for resource in resources[:1])
     avail = host.runner.avail(service)
+    if resources and avail is Avail.UP and not host.runner.has_cable:
+        parts = (ResourceReport(resources[0].rid, ProbeStatus.DOWN, "no link", Cause.NO_LINK),)
+        return ResourcesReported(service, Avail.MIXED, parts, failed=parts)
     states = {Avail.MIXED: ProbeStatus.DOWN, Avail.DOWN: ProbeStatus.DOWN, Avail.UNKNOWN: ProbeStatus.UNKNOWN}
     # Name the monitored resource as failed, unless the service has none or is only partly started.
     rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
     failed_reports = (ResourceReport(rid, states[avail]),) if avail in states else ()
-    return ResourcesReported(service, avail, parts, failed=failed_reports, all_up=avail is Avail.UP)
+    missing = "" if host.runner.has_cable else "no link"
+    return ResourcesReported(
+        service, avail, parts, failed=failed_reports, all_up=avail is Avail.UP, missing=missing
+    )

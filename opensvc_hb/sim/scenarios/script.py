@@ -47,6 +47,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     resources SVC up|down|mixed on NODE
     resource SVC up|down|stopped|upgrading on NODE
                                  its first monitored resource, where it runs
+    cable out|in on NODE         the cable of the first monitored resources; heartbeats take other paths
     lose-store NODE
     backup NODE / restore NODE   its store is copied, and later put back as it was then, while it is off
     configure NODE services=svc1,svc2@NODE
@@ -403,6 +404,9 @@ class ScriptRunner:
     def _do_resource(self, name: str, mode: str, _on: str, node: str) -> None:
         _require(name in self._host(node).running)
         self._host(node).runner.set_resource(name, ProbeStatus(mode))
+
+    def _do_cable(self, position: str, _on: str, node: str) -> None:
+        self._host(node).runner.has_cable = {"in": True, "out": False}[position]
 
     def _do_configure(self, node: str, services: str) -> None:
         config = self._host(node).config

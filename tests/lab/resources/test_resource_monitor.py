@@ -88,7 +88,7 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     n1 = lab.node("n1")
     quiet = n1.svcmgr("-s", "web", "resource", "monitor").check()
     assert quiet.out + quiet.err == ""
-    kill_application(lab, "n1")
+    n1.svcmgr("-s", "web", "--cluster", "stop", "--rid", "app#1").check()  # the daemon would notice a crash
     told = n1.svcmgr("-s", "web", "resource", "monitor").check()
     words = told.out + told.err
     assert "restart resource app#1. try number 1/1" in words
@@ -108,7 +108,6 @@ def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
     lab.wait_state("n2", "web", "STARTED")
     assert [span.node for span in lab.living("web")] == ["n2"]
     lab.wait(lambda: "interface eth1 has no link" in " ".join(n1.hbmgr("status").out.split()), "n1 says why")
-    n1.hbmgr("unfreeze", "web").check()
     lab.cut("n2", "eth1")
     lab.wait(lambda: texts(lab, "n2", "M11"), "n2 knows that it is no better there")
     lab.wait_states(n2, "web", {"n1": "STOPPED", "n2": "STARTED"})
@@ -117,8 +116,8 @@ def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
 
 
 @pytest.mark.nightly
-def test_address_without_link_uses_up_its_restart_although_the_wait_outlasts_a_lease(lab):
-    """The restart waits `ready_timeout` for the link. It must then begin, fail and count."""
+def test_address_without_link_is_not_restarted_before_its_service_moves(lab):
+    """A restart brings no cable back."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     address += "restart = 1\nready_timeout = 8\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
@@ -127,7 +126,8 @@ def test_address_without_link_uses_up_its_restart_although_the_wait_outlasts_a_l
     assert lab.node("n1").status()["lease"]["needed"]
     lab.cut("n1", "eth1")
     lab.wait_state("n2", "web", "STARTED")
-    assert len(texts(lab, "n1", "M4")) == 1
+    assert texts(lab, "n1", "M20")
+    assert not texts(lab, "n1", "M4")
     assert not lab.overlaps()
 
 

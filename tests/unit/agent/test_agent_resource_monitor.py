@@ -72,7 +72,14 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
         + "[fs#4]\ntype = fake\nfile = FILE:d\nmonitor_on = n2\n",
     )
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
-        (Monitored("fs#2", 2), Monitored("container#1", 0)), MonitorAction.SWITCH, 30.0, 3, 60.0, True
+        (Monitored("fs#2", 2), Monitored("container#1", 0)),
+        MonitorAction.SWITCH,
+        30.0,
+        3,
+        60.0,
+        True,
+        is_action_stated=True,
+        is_moves_max_stated=True,
     )
     [declared] = EmbeddedAgent(site.root, "n1", site.loader).declare().services
     assert declared.monitoring.resources == (Monitored("fs#2", 2), Monitored("container#1", 0))
@@ -270,14 +277,14 @@ def test_container_whose_restart_policy_we_removed_is_restarted_but_never_causes
     assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False),)
 
 
-@pytest.mark.parametrize(("away_s", "waited_s"), [(0, 0), (12, 12), (1000, 60)])
-def test_ip_address_restart_waits_for_network_link(site, away_s, waited_s):
-    """Else a switch that restarts would use up all restarts within seconds."""
-    site.service("svc", BASE + HEARTBEAT + RESOURCE.replace("fs#1", "ip#1"))
-    service, slept = site.loader.service("svc", cluster=True), []
-    service.of_group("ip")[0].resource.lacks = lambda: "no link" * (sum(slept) < away_s)
-    assert restart_resource(site.loader, service, "ip#1", "1/2", slept.append) == 0
-    assert (sum(slept), site.journal) == (waited_s, ["start ip#1"])
+@pytest.mark.parametrize(("more", "wait_s"), [("", 0.0), ("ready_timeout = 60\n", 120.0)])
+def test_address_waits_longer_for_its_link_only_if_the_file_states_a_time(site, more, wait_s):
+    """The default of `ready_timeout` would keep a service away from its clients for minutes."""
+    address = "[ip#1]\ntype = fake\nfile = FILE:up\nmonitor = true\nrestart = 2\n"
+    site.service("svc", BASE + HEARTBEAT + address + more)
+    assert monitoring_of(site.loader.service("svc")) == Monitoring(
+        (Monitored("ip#1", 2, link_wait_s=wait_s),)
+    )
 
 
 @pytest.mark.parametrize(("more", "hints"), [(HEARTBEAT, 1), ("monitor = true\n" + HEARTBEAT, 0), ("", 0)])

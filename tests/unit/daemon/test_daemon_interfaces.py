@@ -17,7 +17,6 @@ from opensvc_hb.daemon.watchers.interfaces import (
     Recheck,
     plan_rechecks,
     services_on,
-    with_bridges,
 )
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -83,17 +82,6 @@ def test_stopped_services_are_checked_first_and_running_ones_keep_their_check():
         Recheck("alone.prd", discards_running_check=False),
         Recheck("shared.prd", discards_running_check=False),
     ]
-
-
-def test_only_the_uplink_of_a_bridge_concerns_the_bridge(tmp_path):
-    """Guests come and go, and do not change whether clients reach the bridge."""
-    for folder in ("br0", "eth0/device", "bond0/lower_eth1", "vnet7", "eth2/device"):
-        (tmp_path / folder).mkdir(parents=True)
-    for port in ("eth0", "bond0", "vnet7"):
-        (tmp_path / port / "master").symlink_to("../br0")
-    assert with_bridges({"eth0"}, tmp_path) == {"eth0", "br0"}
-    assert with_bridges({"bond0"}, tmp_path) == {"bond0", "br0"}
-    assert with_bridges({"vnet7", "eth2", "gone0"}, tmp_path) == {"vnet7", "eth2", "gone0"}
 
 
 def test_broken_socket_is_reported_once_and_not_read_again(monkeypatch, caplog):

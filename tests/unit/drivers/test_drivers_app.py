@@ -476,3 +476,28 @@ def test_invalid_app_keyword_values_are_refused(tmp_path, keyword, text):
     """Values that cannot be meant are refused with a reason."""
     with pytest.raises(ValueError, match="not"):
         app(tmp_path, Recorder(), script="/a", **{keyword: text})
+
+
+STUBBORN = """#!/bin/sh
+runs() {{ ! flock --nonblock {lock} true; }}
+case $1 in
+start) trap '' TERM; flock {lock} sleep 600 & ;;
+stop) {stop} ;;
+status) runs ;;
+esac
+"""
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("stop", ["while runs; do sleep 0.02; done", "sleep 600", "true"])
+def test_recovery_kills_a_program_that_ignores_its_stop(tmp_path, stop):
+    """The stop script may wait for the program, hang by itself, or return at once."""
+    path = script(tmp_path, STUBBORN.format(lock=tmp_path / "lock", stop=stop))
+    resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
+    resource.start()
+    wait_for(lambda: resource.status() is Status.UP, "the program runs")
+    resource.stop_by = boottime() + 600
+    resource.kill_at = boottime() + 0.1
+    resource.stop()
+    assert resource.status() is Status.DOWN
+    assert resource.held() == ()

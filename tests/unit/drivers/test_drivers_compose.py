@@ -179,7 +179,7 @@ def test_containers_stopped_by_docker_upgrade_do_not_count_as_failed(shop, monke
     engine.named("web").exit_code = code
     resource = make()
     assert resource.status() is Status.DOWN
-    assert down_status("".join(resource.messages[:1])) is answer
+    assert down_status(resource.cause) is answer
     known = record_probe(record_probe(WatchedResource("container#1"), answer), ProbeStatus.DOWN)
     assert known.status is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
 

@@ -90,7 +90,7 @@ def test_container_stopped_by_docker_upgrade_does_not_count_as_failed(top, monke
     monkeypatch.setattr(module("container.docker"), "busy_packager", lambda: "dpkg")
     service = Service(top, private=private)
     assert service.first.status() is Status.DOWN
-    assert down_status(service.first.messages[0]) is answer
+    assert down_status(service.first.cause) is answer
 
 
 @pytest.mark.parametrize(("recreate", "outcome"), [("true", "the next start replaces it"), ("no", "kept")])

@@ -197,32 +197,6 @@ def test_address_on_interface_without_link_is_reported_as_unreachable(tmp_path):
     assert made.held() == ()
 
 
-@pytest.mark.parametrize(
-    ("ports", "is_linked"),
-    [
-        ({}, True),
-        ({"vnet0": None}, True),
-        ({"eth7": "1", "vnet0": None}, True),
-        ({"eth7": "0", "vnet0": None}, False),
-    ],
-    ids=["no port", "guests alone", "a card", "a card without a link"],
-)
-def test_bridge_link_state_follows_its_physical_interface(tmp_path, monkeypatch, ports, is_linked):
-    """A guest that runs is none, and a bridge without guests is not cut off."""
-    concerns = module("ip._concerns")
-    monkeypatch.setattr(concerns, "SYS_NET", tmp_path)
-    (tmp_path / "br0/bridge").mkdir(parents=True)
-    for name, carrier in ports.items():
-        (tmp_path / "br0/brif" / name).mkdir(parents=True)
-        (tmp_path / name).mkdir()
-        if carrier is not None:
-            (tmp_path / name / "device").mkdir()
-            (tmp_path / name / "carrier").write_text(f"{carrier}\n")
-    for has_carrier in (False, True):
-        bridge = Interface(9, "br0", True, False, True, MAC, has_carrier)
-        assert concerns.has_uplink(bridge) is is_linked
-
-
 def test_gratuitous_arp_is_sent_at_each_status_check(tmp_path):
     """By the service's first one for all; of what was given back nothing is said."""
     network = FakeNetwork()

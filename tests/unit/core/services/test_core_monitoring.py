@@ -36,7 +36,7 @@ from opensvc_hb.core.model.events import (
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.monitored_resources import UPGRADE_LIMIT_S, MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, Liveness, new_node
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State, Verb
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance
 from opensvc_hb.core.rules.monitor_table import (
     MONITOR_RULES,
@@ -60,7 +60,7 @@ MOVES = frozenset(
 def product():
     """Every situation of the table, with the row that decides it."""
     fields = itertools.product(
-        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, BOOLEANS
+        ProbeStatus, RestartBudget, BOOLEANS, TakeoverReadiness, BOOLEANS, MonitorAction, BOOLEANS, BOOLEANS
     )
     return [(s, decide_monitored(s)) for s in itertools.starmap(MonitorSituation, fields)]
 
@@ -94,6 +94,7 @@ def test_service_moves_only_after_restarts_are_used_up_failure_is_confirmed_and_
         if rule.verdict in MOVES | {MonitorVerdict.PREPARE}:
             assert s.tries is RestartBudget.SPENT, s
             assert s.confirmed, s
+            assert not s.awaits_link, s
             assert s.taker is TakeoverReadiness.READY, s
             assert not s.moved_often, s
             assert s.action is not MonitorAction.NONE, s
@@ -600,9 +601,7 @@ def test_unmonitored_container_is_restarted_but_never_moves_its_service():
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M6"]
 
 
-NO_LINK = ResourcesReported(
-    "svc1", Avail.MIXED, (ResourceReport("app#1", DOWN, "nobody reaches it: no link"),)
-)
+NO_LINK = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", DOWN, "", Cause.NO_LINK),))
 
 
 def test_ip_address_lost_with_link_is_restored_once_even_without_restarts_left():
@@ -615,24 +614,117 @@ def test_ip_address_lost_with_link_is_restored_once_even_without_restarts_left()
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_own_network_link_is_probed_again_before_moving_service_when_peer_link_returns():
-    """Both nodes have lost their switch, and the other one notices first that it is back."""
-    config = watched_config()
-    state = running_node(config, State.STOPPING)
-    for _ in range(3):
-        state, effects = step(state, NO_LINK, NOW)
-    assert state.instances["svc1"].monitored.resource("app#1").rule_id == "M11"
-    state, effects = step(replace(state, peers=running_node(config).peers), NO_LINK, NOW)
+def at(state, event, now, peer_state=State.STOPPED):
+    """Step a node that has run until `now`, and has just heard its peer."""
+    fresh = running_node(state.config, peer_state, now)
+    return step(replace(fresh, instances=state.instances), event, now)
+
+
+def lose_link(config, report=NO_LINK, **instance_fields):
+    """Return the state and the effects after a link has been away for the timeout."""
+    state, effects = step(running_node(config, **instance_fields), report, NOW)
+    assert actions(effects) == []
+    return at(state, report, NOW + config.longest_timeout_s)
+
+
+def graces(effects):
+    return [action.grace_s for action in only(effects, fx.RunAction) if action.verb is ActionVerb.STOP]
+
+
+def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_freeze():
+    """Only a probe after the wait confirms the fault."""
+    config = watched_config(restarts=2)
+    end = NOW + config.longest_timeout_s
+    state, _ = step(running_node(config), NO_LINK, NOW)
+    state, effects = at(state, NO_LINK, end - 0.01)
+    assert actions(effects) == []
+    assert only(effects, fx.ArmTimer) == [fx.ArmTimer(end)]
+    state, effects = at(state, Ticked(), end)
     assert (actions(effects), len(only(effects, fx.ProbeService))) == ([], 1)
-    assert actions(step(state, report(UP), NOW)[1]) == []
-    assert actions(step(state, NO_LINK, NOW)[1]) == [ActionVerb.STOP]
+    assert actions(at(state, report(UP), end)[1]) == []
+    state, effects = at(state, NO_LINK, end)
+    assert graces(effects) == [10.0]
+    state, _ = finish(state, now=end, verb=ActionVerb.STOP, avail=Avail.DOWN)
+    assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_flapping_network_link_does_not_count_against_restart_limit():
-    """A switch that restarts takes the link away several times."""
-    state = running_node(watched_config(restarts=1))
-    for now in (NOW, NOW + 1.2):
-        state, effects = step(state, NO_LINK, now)
-        assert actions(effects) == [ActionVerb.RESTART]
-        state, _ = finish(state, now=now + 0.1)
-        state, _ = tell(state, UP, now=now + 0.15)
+def test_peer_must_have_had_its_link_for_one_timeout():
+    """After the reboot of a switch, the spare node's port may come back first."""
+    config = watched_config()
+    state, _ = at(running_node(config), NO_LINK, NOW, State.STOPPING)
+    state, _ = at(state, NO_LINK, NOW + 90, State.STOPPING)
+    assert state.instances["svc1"].monitored.resource("app#1").rule_id == "M11"
+    for now in (NOW + 100, NOW + 99.9 + config.longest_timeout_s):
+        state, effects = at(state, NO_LINK, now)
+        assert actions(effects) == []
+    assert actions(at(state, NO_LINK, NOW + 100 + config.longest_timeout_s)[1]) == [ActionVerb.STOP]
+
+
+def test_flapping_link_restarts_and_moves_nothing():
+    """Each return of the link begins the wait again."""
+    config = watched_config(restarts=1)
+    state = running_node(config)
+    for index, event in enumerate([NO_LINK, NO_LINK, report(UP)] * 3):
+        state, effects = at(state, event, NOW + index * 0.6 * config.longest_timeout_s)
+        assert actions(effects) == []
+
+
+def test_application_is_not_restarted_while_its_service_waits_for_a_link():
+    """A check that uses the service's address fails together with that address."""
+    both = replace(NO_LINK, resources=(*NO_LINK.resources, ResourceReport("app#2", DOWN)))
+    _, effects = lose_link(watched_config(restarts=2, rids=("app#1", "app#2")), both)
+    assert actions(effects) == [ActionVerb.STOP]
+
+
+@pytest.mark.parametrize(("is_stated", "verbs"), [(False, [ActionVerb.STOP]), (True, [])])
+def test_only_a_stated_max_moves_limits_moves_for_a_lost_link(is_stated, verbs):
+    """An acceptance test pulls more than two cables in an hour."""
+    moved_twice = MonitoredResources(moves=(NOW - 2, NOW - 1))
+    _, effects = lose_link(watched_config(is_moves_max_stated=is_stated), monitored=moved_twice)
+    assert actions(effects) == verbs
+
+
+def test_stated_action_and_grace_hold_for_a_lost_link():
+    """The defaults would be no freeze, and 10 s."""
+    state, effects = lose_link(watched_config(is_action_stated=True, stop_grace_s=45.0))
+    assert graces(effects) == [45.0]
+    assert state.instances["svc1"].action.success_state is State.FROZEN_STOP
+
+
+def test_stated_wait_for_a_link_is_obeyed():
+    """The file has `ready_timeout` and `restart` for the address."""
+    config = watched_config()
+    monitoring = Monitoring((Monitored("app#1", 2, link_wait_s=120.0),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    state, effects = lose_link(config)
+    assert actions(effects) == []
+    assert actions(at(state, NO_LINK, NOW + 120)[1]) == [ActionVerb.STOP]
+
+
+@pytest.mark.parametrize(
+    ("cause", "end"), [(Cause.DISK_LOST, State.STOPPED), (Cause.GIVEN_UP, State.FROZEN_STOP)]
+)
+def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
+    """The node is frozen only if the kernel cannot show the end of the fault."""
+    config = watched_config(rids=("fs#1",))
+    reports = (ResourceReport("fs#1", DOWN, "gone", cause),)
+    event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
+    state, _ = step(running_node(config), event, NOW)
+    assert graces(command(state, Verb.STOP)[1]) == [config.longest_timeout_s]
+    state, effects = step(state, event, NOW)
+    assert graces(effects) == [config.longest_timeout_s]
+    state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
+    assert state.instances["svc1"].state is end
+    assert bool(state.instances["svc1"].health.missing_prerequisite) is (cause is Cause.DISK_LOST)
+
+
+def test_planned_stop_keeps_its_whole_time_until_an_operator_forces_it():
+    """The forced stop is repeated once, and a retry does not begin the long wait again."""
+    state, effects = command(running_node(watched_config()), Verb.STOP)
+    assert graces(effects) == [None]
+    state, _ = command(state, Verb.STOP, force=True)
+    state, effects = finish(state, ActionResult.TIMED_OUT, verb=ActionVerb.STOP, avail=Avail.MIXED)
+    assert graces(effects) == [10.0]
+    state, _ = finish(state, ActionResult.FAILED, verb=ActionVerb.STOP, avail=Avail.MIXED)
+    assert state.instances["svc1"].state is State.STOP_FAILED
+    assert graces(command(state, Verb.RETRY)[1]) == [10.0]

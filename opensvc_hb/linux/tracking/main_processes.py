@@ -1,0 +1,97 @@
+"""Which processes stand for a running service, and has somebody ordered the end of one?
+
+The answers only choose when the service is checked. Runs in: the daemon's thread `failures`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
+from opensvc_hb.linux.containers.docker_engine import Container, Engine
+from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.managers.systemd_unit import Run, Unit, was_stopped
+from opensvc_hb.linux.managers.unit_groups import template_of, unit_of_group, units_of
+from opensvc_hb.linux.process.table import Process, read_pid, ticks_now
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
+from opensvc_hb.node.paths import Root
+
+PROCESSES_MAX = 64  # for each service; the oldest ones count
+_ORDER_WORDS = frozenset({"stop", "restart", "try-restart", "force-reload"})
+_ORDER_AGE_MAX_TICKS = 120 * os.sysconf("SC_CLK_TCK")  # a daemon may keep the arguments of its start script
+
+
+class MainProcess(NamedTuple):
+    """A process of a service whose parent is not the service's."""
+
+    process: Process
+    unit: str = ""
+    container: Optional[Container] = None
+
+
+class MainProcesses:
+    """Asks the kernel and the managers of this node."""
+
+    def __init__(self, root: Root, run: Run) -> None:
+        self._search = ServiceProcesses(str(root.top), "", has_scopes=False, runtime=str(root.run))
+        self._run = run
+
+    def find(self, holdings: Mapping[str, Sequence[Holding]]) -> dict[str, list[MainProcess]]:
+        """Return the main processes of each of these services."""
+        containers: list[Container] = []
+        ids: dict[Holding, list[str]] = {}
+        for service_holdings in holdings.values():
+            for holding in service_holdings:
+                existing = self._containers_of(holding)
+                containers += existing
+                ids[holding] = [container.id for container in existing]
+        self._search.track(holdings, ids)
+        found = {}
+        for svcname, members in self._search.find(frozenset(holdings)).items():
+            processes = [
+                member.process for member in members if not is_our_cmd(command_line(member.process.pid))
+            ]
+            pids = {process.pid for process in processes}
+            tops = [process for process in processes if process.parent not in pids]
+            tops.sort(key=lambda process: process.started_ticks)
+            units = units_of(holdings[svcname])
+            found[svcname] = [_describe(process, units, containers) for process in tops[:PROCESSES_MAX]]
+        return found
+
+    def _containers_of(self, holding: Holding) -> list[Container]:
+        if holding.kind in CONTAINER_KINDS:
+            with contextlib.suppress(HbError):  # the status reports an engine that does not answer
+                return Containers([holding], self._run).existing()
+        return []
+
+    def was_ordered_to_end(self, ended: MainProcess) -> bool:
+        """Tell whether a person or a tool is restarting or replacing the program; raises HbError."""
+        if ended.container is not None and ended.container.engine == "docker":
+            return Engine(SYSTEM_SOCKET).has_sent_stop_signal(ended.container)
+        if ended.unit:
+            properties = Unit(ended.unit, self._run).properties()
+            return bool(properties.get("Job")) or was_stopped(properties)
+        # No manager knows of an order to a start script, but its command still runs.
+        return bool(busy_packager()) or any(map(_is_stop_command, all_pids()))
+
+
+def _describe(process: Process, units: Sequence[str], containers: Sequence[Container]) -> MainProcess:
+    cgroups = text_of(f"/proc/{process.pid}/cgroup")
+    container = next((container for container in containers if container.id in cgroups), None)
+    for unit in map(unit_of_group, cgroups.splitlines()):
+        if unit in units or template_of(unit) in units:
+            return MainProcess(process, unit, container)
+    return MainProcess(process, "", container)
+
+
+def _is_stop_command(pid: int) -> bool:
+    if _ORDER_WORDS.isdisjoint(command_line(pid)[1:]):
+        return False
+    process = read_pid(pid)
+    return process is not None and ticks_now() - process.started_ticks < _ORDER_AGE_MAX_TICKS
