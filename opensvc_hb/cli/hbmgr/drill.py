@@ -11,7 +11,7 @@ import socket
 import sys
 import time
 from datetime import datetime
-from typing import Mapping, Sequence
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.agent.adapters.comparison import FIRST_RANDOM_PORT
 from opensvc_hb.agent.support.daemon_link import compare_nodes
@@ -30,12 +30,22 @@ from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
+from opensvc_hb.cli.hbmgr.status.move_outcome import (
+    POLL_S,
+    RETURN_LIMIT_S,
+    failed_start_lines,
+    is_started,
+    is_under_way,
+    states_text,
+)
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import NodeStatus, states_of
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, states_of
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a move back within this time counts as part of the same drill
@@ -43,7 +53,7 @@ PORTS_LIMIT_S = 30.0
 VERSION_LIMIT_S = 60.0
 DRILLS_SHOWN = 3
 NAMES_SHOWN = 5
-_UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
+_RESOURCE_DOWN_RULE = "O9"  # a resource is down, and no monitor restarts it
 Ports = Sequence[Sequence[str]]  # pairs of TCP port and IP address
 
 
@@ -74,7 +84,9 @@ def _answers(port: str, address: str) -> bool:
     return False
 
 
-def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> None:
+def _await_ports(
+    ports: Ports, node: str, left: str, procedure: Procedure, require_up: Callable[[], None]
+) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
     deadline = time.monotonic() + PORTS_LIMIT_S
     stale_ports = []
@@ -86,7 +98,9 @@ def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> No
                 break
             if time.monotonic() >= deadline:
                 raise SetupRefused(f"{failure_text}; if the node owns it, add {port} to accept_differences")
-            time.sleep(0.2)
+            require_up()
+            time.sleep(POLL_S)
+    require_up()  # the ports also answer if the service has come back
     if stale_ports:
         numbers = " ".join(dict.fromkeys(stale_ports))
         procedure.report(f"ports that stay with other programs on {left}, or change at each start: {numbers}")
@@ -115,13 +129,11 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
     def switch_to(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
         query(root, message, COMMAND_LIMIT_S)
-        _await_ports(ports, node, peer if node == source else source, procedure)
+        left = peer if node == source else source
+        _await_ports(ports, node, left, procedure, lambda: _require_up(root, members, node))
 
     def move_back() -> None:
-        # Wait for the interrupted move to end, because the daemon carries on with it.
-        deadline = time.monotonic() + COMMAND_LIMIT_S
-        while any(_is_under_way(root, member) for member in members) and time.monotonic() < deadline:
-            time.sleep(0.2)
+        _await_rest(root, members)
         switch_to(source)
 
     steps = [
@@ -138,7 +150,9 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
     try:
         procedure.run_steps(steps)
     except StepsFailed as error:
-        error.args = (f"{error}\n{name} is {_states_text(_instance_states(root, name))}",)
+        lines = failed_start_lines(lambda: query_status(root), members)
+        lines = lines or [f"{name} is {states_text(service_status(query_status(root), name))}"]
+        error.args = ("\n".join([str(error), *lines]),)
         raise
     procedure.result.update(nodes=[source, peer, source])
     _report_outages(root, name, drill_began_s, procedure)
@@ -204,20 +218,41 @@ def _running_node(status: NodeStatus, name: str) -> str:
     states = states_of(service)
     up_nodes = [node for node, state in states.items() if state == "STARTED"]
     if len(up_nodes) != 1:
-        raise SetupRefused(f"{name} must run on one node for this, and is {_states_text(states)}")
+        raise SetupRefused(f"{name} must run on one node for this, and is {states_text(service)}")
     return up_nodes[0]
 
 
-def _is_under_way(root: Root, name: str) -> bool:
-    return not _UNDER_WAY.isdisjoint(_instance_states(root, name).values())
+def _require_up(root: Root, members: Sequence[str], node: str) -> None:
+    """Fail if a service has gone down on its new node, or the resource monitor has moved it away."""
+    status = query_status(root)
+    for name in members:
+        if states_of(service_status(status, name)).get(node) != "STARTED":
+            raise SetupRefused(f"{name} did not stay up on {node}: see hbmgr events {name}")
+    for finding in findings_of(status):
+        if finding["service"] in members and (finding["node"], finding["subject"]) == (
+            node,
+            _RESOURCE_DOWN_RULE,
+        ):
+            raise SetupRefused(f"{finding['service']} did not stay up on {node}: {finding['text']}")
+
+
+def _await_rest(root: Root, members: Sequence[str]) -> None:
+    """Wait for the end of a move that was interrupted or has failed, because the daemons carry on."""
+
+    def services() -> list[ServiceStatus]:
+        status = query_status(root)
+        return [service_status(status, name) for name in members]
+
+    def await_actions() -> None:
+        wait_until(lambda: not any(map(is_under_way, services())), COMMAND_LIMIT_S, POLL_S)
+
+    await_actions()
+    wait_until(lambda: all(map(is_started, services())), RETURN_LIMIT_S, POLL_S)  # a start may follow a stop
+    await_actions()
 
 
 def _instance_states(root: Root, name: str) -> dict[str, str]:
     return states_of(service_status(query_status(root), name))
-
-
-def _states_text(states: Mapping[str, str]) -> str:
-    return ", ".join(f"{state} on {node}" for node, state in states.items())
 
 
 def drill_outages(root: Root, name: str) -> Sequence[Outage]:

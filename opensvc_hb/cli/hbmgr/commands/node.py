@@ -6,7 +6,12 @@ import argparse
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, send_order
-from opensvc_hb.cli.hbmgr.commands.orders import order_progress, require_safe_stop, warn_of_downtime
+from opensvc_hb.cli.hbmgr.commands.orders import (
+    explain_failed_move,
+    order_progress,
+    require_safe_stop,
+    warn_of_downtime,
+)
 from opensvc_hb.cli.hbmgr.daemon import run_daemon
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root, node_name
@@ -33,8 +38,15 @@ def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if doubtful:
         message["doubtful"] = doubtful
     warn_of_downtime(options, node_root, None)
+    return _send_node_order(options, node_root, message)
+
+
+def _send_node_order(options: argparse.Namespace, node_root: Root, message: dict[str, object]) -> ExitCode:
     with order_progress(options, node_root, None):
-        return send_order(options, node_root, message)
+        exit_code = send_order(options, node_root, message)
+    if exit_code in (ExitCode.FAILED, ExitCode.REFUSED):
+        explain_failed_move(options, node_root, None)
+    return exit_code
 
 
 def _add_leave_options(parser: argparse.ArgumentParser) -> None:
@@ -47,8 +59,7 @@ def _run_standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.command == "standby" and options.node in (None, node_name()):
         require_safe_stop(options, node_root, None)
     message = {key: getattr(options, key, False) for key in ("node", "reason", "force")}
-    with order_progress(options, node_root, None):
-        return send_order(options, node_root, {"request": options.command, **message})
+    return _send_node_order(options, node_root, {"request": options.command, **message})
 
 
 def _add_standby_options(parser: argparse.ArgumentParser) -> None:

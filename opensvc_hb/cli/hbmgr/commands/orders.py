@@ -15,7 +15,8 @@ from opensvc_hb.cli.hbmgr.asking import (
     query_status,
     require_current_daemon,
 )
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.client import DaemonError
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
@@ -64,6 +65,17 @@ def order_progress(options: argparse.Namespace, root: Root, services: Optional[l
         notice = "interrupted; an order that the daemon has got goes on: see hbmgr status"
         print(f"hbmgr: {notice}", file=sys.stderr)
         raise
+
+
+def explain_failed_move(options: argparse.Namespace, root: Root, services: Optional[list[str]]) -> None:
+    """After a move that has failed, print why a start failed, and where the service runs now."""
+    if options.format == "json":
+        return
+    from opensvc_hb.cli.hbmgr.status.move_outcome import failed_start_lines
+
+    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
+        for line in failed_start_lines(lambda: query_status(root), services):
+            print_text(line, sys.stderr)
 
 
 def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:

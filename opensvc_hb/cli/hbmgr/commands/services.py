@@ -8,7 +8,12 @@ from typing import Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
 from opensvc_hb.cli.hbmgr.asking import DaemonRefused, WrongInvocation, send_order, service_names
-from opensvc_hb.cli.hbmgr.commands.orders import order_progress, require_safe_stop, warn_of_downtime
+from opensvc_hb.cli.hbmgr.commands.orders import (
+    explain_failed_move,
+    order_progress,
+    require_safe_stop,
+    warn_of_downtime,
+)
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.paths import Root
@@ -34,6 +39,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         warn_of_downtime(options, node_root, services)
     with order_progress(options, node_root, services):
         exit_code = send_order(options, node_root, message)
+    if options.command in ("switch", "giveback") and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
+        explain_failed_move(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
         from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 

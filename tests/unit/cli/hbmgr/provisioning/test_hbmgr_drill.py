@@ -94,6 +94,7 @@ class Daemon:
         monkeypatch.setattr("opensvc_hb.cli.hbmgr.asking.query", self.answer)
         monkeypatch.setattr(drill, "flush_journal", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
+        self.findings = []
         self.versions = itertools.repeat(__version__)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
@@ -119,6 +120,7 @@ class Daemon:
                 "node": "n1",
                 "version": __version__,
                 "peers": {"n2": {"version": next(self.versions), "runs_openha": False}},
+                "findings": self.findings,
                 "services": {"off": off, "web": web},
             }
         }
@@ -172,6 +174,34 @@ def test_drill_that_cannot_move_service_back_reports_where_it_runs(place, monkey
     daemon = Daemon(monkeypatch, fails="n1")
     with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
         drill.run_drill("web", True, place, daemon.run)
+
+
+def finding_on_n2(finding_id, subject, text):
+    return {"id": finding_id, "service": "web", "node": "n2", "subject": subject, "text": text, "command": ""}
+
+
+def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    daemon.found["ports"] = {"web": [["80", "192.0.2.5"]]}
+    monkeypatch.setattr(drill, "_answers", lambda *_: daemon.states["n1"] == "STARTED")
+    daemon.findings.append(finding_on_n2("service-rule", "O9", "app#1 is down"))
+    with pytest.raises(HbError, match="web did not stay up on n2: app#1 is down"):
+        drill.run_drill("web", True, place, daemon.run)
+    assert daemon.switched == ["n2", "n1"]
+
+
+def test_failed_move_reports_the_cause_and_awaits_the_return(place, monkeypatch):
+    daemon = Daemon(monkeypatch, there="START_FAILED")
+    daemon.findings.append(finding_on_n2("start-retried", "", "no plugin"))
+    states_on_n1 = iter(["STOPPED", "STARTING"])
+
+    def read_status():
+        daemon.states["n1"] = next(states_on_n1, "STARTED")
+        return drill.query_status(place)
+
+    cause, outcome = drill.failed_start_lines(read_status, None)
+    assert "no plugin" in cause
+    assert outcome == "web is STARTED on n1, START_FAILED on n2"
 
 
 def test_drill_is_refused_if_application_setup_differs_on_peer(place, monkeypatch):

@@ -1,0 +1,58 @@
+"""A move has failed: where does the service run now, and why did it not start on the other node?
+
+The daemon answers as soon as it knows of the failure. The way back takes a moment longer.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional, Sequence
+
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.node.findings import finding_lines, findings_of
+from opensvc_hb.node.status_types import FindingStatus, NodeStatus, ServiceStatus, states_of
+
+RETURN_LIMIT_S = 10.0  # after this time the states are shown as they are
+ALARM_LIMIT_S = 3.0  # the time for the other node's alarm to arrive
+POLL_S = 0.2
+_UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
+
+
+def is_under_way(service: ServiceStatus) -> bool:
+    return not _UNDER_WAY.isdisjoint(states_of(service).values())
+
+
+def is_started(service: ServiceStatus) -> bool:
+    return "STARTED" in states_of(service).values()
+
+
+def states_text(service: ServiceStatus) -> str:
+    return ", ".join(f"{state} on {node}" for node, state in states_of(service).items())
+
+
+def failed_start_lines(read_status: Callable[[], NodeStatus], names: Optional[Sequence[str]]) -> list[str]:
+    """Await the services whose start has failed on a node; return the alarms, and where each service is."""
+    if not _failed_services(read_status(), names):
+        return []
+    wait_until(
+        lambda: all(map(is_started, _failed_services(read_status(), names).values())), RETURN_LIMIT_S, POLL_S
+    )
+    wait_until(lambda: bool(_start_alarms(read_status(), names)), ALARM_LIMIT_S, POLL_S)
+    status = read_status()
+    lines = finding_lines(status, _start_alarms(status, names))
+    for name, service in _failed_services(status, names).items():
+        lines.append(f"{name} is {states_text(service)}")
+    return lines
+
+
+def _failed_services(status: NodeStatus, names: Optional[Sequence[str]]) -> dict[str, ServiceStatus]:
+    failed = {}
+    for name, service in status["services"].items():
+        if (names is None or name in names) and "START_FAILED" in states_of(service).values():
+            failed[name] = service
+    return failed
+
+
+def _start_alarms(status: NodeStatus, names: Optional[Sequence[str]]) -> list[FindingStatus]:
+    failed = _failed_services(status, names)
+    findings = [finding for finding in findings_of(status) if finding["service"] in failed]
+    return [finding for finding in findings if finding["id"] in ("start-failed", "start-retried")]
