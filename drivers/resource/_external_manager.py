@@ -7,6 +7,7 @@ A driver says which `ExternallyManaged` its section means, and what to do before
 from __future__ import annotations
 
 import contextlib
+import math
 from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Resource, Status
@@ -61,11 +62,16 @@ class ExternallyManagedResource(Resource):
         reply = external_manager.settled_state(self.managed)
         if reply.reason:
             self.say(reply.reason)
+        if reply.is_stopping and self.was_just_started:
+            return Status.DOWN
         may_have_leftovers = reply.state is ReportedState.DOWN and not self.managed.has_parts
         orphans = self.managed.processes() if may_have_leftovers else ()
         if orphans:
             self.say(f"{external_manager.pid_list(orphans)} is left of it: the next start or stop ends that")
         return self._run_check_command(_STATUSES[reply.state])
+
+    def wait_limit_s(self) -> float:
+        return 0.0 if self.managed.query().state is ReportedState.DOWN else math.inf
 
     def ask_before_start(self) -> Optional[Status]:
         self._state_before_start = self.managed.query().state

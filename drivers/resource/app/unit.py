@@ -29,6 +29,7 @@ from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, 
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.readiness import unit_wait_limit_s
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
@@ -112,6 +113,9 @@ class UnitApp(ExternallyManagedResource):
     @functools.cached_property
     def belongings(self) -> Belongings:
         return belongings_of(self, self.managed.names)
+
+    def wait_limit_s(self) -> float:
+        return unit_wait_limit_s(self.managed, self.belongings, self.context.svcname)
 
     def prepare(self) -> None:
         """Permit the units to start, and install the drop-ins that block starts outside the cluster."""

@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.drivers import is_builtin
 from opensvc_hb.agent.monitoring.background_status import background_status, holdings_fields
-from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, restart_resource
+from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s, restart_resource
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, protect
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, can_prefetch
@@ -234,13 +234,13 @@ class EmbeddedAgent:
             status_doc["checks"] = None  # they have not run here, so their last results still hold
         has_started_flag = was_started or started_flag.is_started(self._root, svcname)
         health = health_of(probes_of(status_doc), has_started_flag)
-        ready_limit_by_rid = {resource.rid: resource.ready_limit_s for resource in service.members}
         probe_result = replace(_probe_result(service, health, has_started_flag), document=status_doc)
         if not was_started or not health.down:
             return probe_result
         # A down resource counts as down, even if it is unknown whether parts of it are still active.
         avail = Avail.MIXED if probe_result.avail is Avail.UNKNOWN else probe_result.avail
-        awaited_rids = tuple((report.rid, ready_limit_by_rid[report.rid]) for report in health.down)
+        members = {member.rid: member for member in service.members}
+        awaited_rids = tuple((report.rid, ready_within_s(members[report.rid])) for report in health.down)
         return replace(probe_result, avail=avail, because=summary(health.down), awaits=awaited_rids)
 
     def gather(self, svcnames: Sequence[str]) -> None:

@@ -42,9 +42,12 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
+from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.tracking import former_holdings, started_flag
+from opensvc_hb.linux.tracking.process_tags import started_by
+from opensvc_hb.linux.tracking.readiness import script_wait_limit_s, unit_wait_limit_s
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
@@ -213,7 +216,8 @@ class InstalledAdapter(InstalledServices):
             return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
 
         try:
-            return restart_until_up(rid, run_verb, is_up, READY_TIMEOUT_S, ServiceLog(svcname))
+            limit_s = partial(self._ready_within_s, svcname, rid)
+            return restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return 1
@@ -292,7 +296,8 @@ class InstalledAdapter(InstalledServices):
         status_doc = self._augment(svcname, status_doc, external_use)
         status_doc["checks"] = None  # they have not run here, so their last results still hold
         health = health_of(probes_of(status_doc), has_started_flag)
-        awaited = tuple((report.rid, READY_TIMEOUT_S) for report in health.down) if awaits else ()
+        unready = health.down if awaits else ()
+        awaited = tuple((report.rid, self._ready_within_s(svcname, report.rid)) for report in unready)
         # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
         result = ProbeResult(health.avail)
         if health.avail is Avail.DOWN:
@@ -303,6 +308,16 @@ class InstalledAdapter(InstalledServices):
         return ProbeResult(
             result.avail, result.because or up_text + summary(health.failed), awaited, status_doc
         )
+
+    def _ready_within_s(self, svcname: str, rid: str) -> float:
+        """Return how long after its start a resource that is down now is awaited."""
+        app = self.app_belongings(svcname).get(rid)
+        if app is not None and app.units:
+            unit = Unit(app.units[0], partial(self._run_query, environment={}))
+            return min(READY_TIMEOUT_S, unit_wait_limit_s(unit, app, svcname))
+        if app is None or started_by(str(self._root.run), svcname):  # the agent's processes name no resource
+            return READY_TIMEOUT_S
+        return min(READY_TIMEOUT_S, script_wait_limit_s(app, svcname))
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""

@@ -29,12 +29,16 @@ from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored
 from opensvc_hb.core.model.states import NODE_FAULTS, Avail, ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.node.paths import Root
 
 RESTART_PAUSE_S = 1.0
 CONTAINER_RESTARTS = 5  # a container's restarts per `restart_window`; replaces its restart policy
-READY_POLL_S = 1.0  # interval between probes of a restarted resource that is not up yet
+# The pause between probes of a restarted resource that is not up yet: a share of the time waited so far.
+READY_POLL_SHARE = 0.2
+READY_POLL_MIN_S = 0.02
+READY_POLL_MAX_S = 1.0
 PRE_MONITOR_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
 
 _PROBE_MAP = {
@@ -106,7 +110,7 @@ def restart_resource(
         member.resource.messages.clear()
         return member.resource.status() is Status.UP
 
-    exit_code = restart_until_up(rid, run_verb, is_up, member.ready_limit_s, log, sleep)
+    exit_code = restart_until_up(rid, run_verb, is_up, lambda: ready_within_s(member), log, sleep)
     if exit_code == 0:
         log.info(f"monitored resource {rid} restarted. abording TOC.")
     return exit_code
@@ -116,7 +120,7 @@ def restart_until_up(
     rid: str,
     run_verb: Callable[[str], int],
     is_up: Callable[[], bool],
-    limit_s: float,
+    limit_s: Callable[[], float],  # asked after each probe, because a program may end during the wait
     log: ServiceLog,
     sleep: Callable[[float], None] = time.sleep,
 ) -> int:
@@ -134,14 +138,26 @@ def restart_until_up(
     return 0
 
 
-def _wait_until(is_done: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
+def _wait_until(
+    is_up: Callable[[], bool], limit_s: Callable[[], float], sleep: Callable[[float], None]
+) -> bool:
     waited_s = 0.0
-    while not is_done():
-        if waited_s >= limit_s:
+    while True:
+        probed_at = boottime()
+        if is_up():
+            return True
+        left_s = limit_s() - waited_s
+        if left_s <= 0:
             return False
-        sleep(READY_POLL_S)
-        waited_s += READY_POLL_S
-    return True
+        waited_s += boottime() - probed_at
+        pause_s = min(max(READY_POLL_SHARE * waited_s, READY_POLL_MIN_S), READY_POLL_MAX_S, left_s)
+        sleep(pause_s)
+        waited_s += pause_s
+
+
+def ready_within_s(member: ServiceResource) -> float:
+    """Return how long after its start a resource that is down now is awaited."""
+    return min(member.ready_limit_s, member.resource.wait_limit_s())
 
 
 def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:

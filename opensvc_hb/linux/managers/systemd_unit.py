@@ -163,6 +163,11 @@ class Unit(external_manager.ExternallyManaged):
             processes += unit_groups.processes_of(unit)
         return tuple(processes)
 
+    def has_ended(self) -> bool:
+        """Tell whether the unit is down, and systemd is neither starting it nor about to."""
+        is_down = self.query().state is ReportedState.DOWN
+        return is_down and not self.is_active and not self._last_properties.get("Job")
+
     def properties(self) -> Mapping[str, str]:
         """Return the properties of this unit; raises HbError after retries."""
         for pause_s in _RETRY_PAUSES_S:

@@ -121,6 +121,26 @@ def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts
     assert adapter(site).examine("svc", was_started=False).awaits == ()
 
 
+@pytest.mark.parametrize(
+    ("program", "keyword", "limit_s"),
+    [("true", "", 3.0), ("sleep 60 & echo $! >$0.pid", "", 60.0), ("true", "untracked = at\n", 60.0)],
+)
+def test_start_script_is_awaited_only_while_its_program_may_run(site, program, keyword, limit_s):
+    script = site.top / "app.sh"
+    script.write_text(
+        f"#!/bin/sh\ncase $1 in start) {program};; stop) kill $(cat $0.pid);; *) exit 1;; esac\n"
+    )
+    script.chmod(0o755)
+    site.service(
+        "svc", f"{BASE}{HEARTBEAT}[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n{keyword}"
+    )
+    assert adapter(site).start("svc") == 0
+    try:
+        assert adapter(site).examine("svc", was_started=True).awaits == (("app#1", limit_s),)
+    finally:
+        adapter(site).stop("svc")
+
+
 def test_failed_optional_resource_does_not_fail_start(site):
     """Its file system does not come up: the application beside it is asked, and decides."""
     script = site.top / "app.sh"

@@ -12,6 +12,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import (
     is_svc_busy,
     monitoring_of,
     restart_resource,
+    restart_until_up,
 )
 from opensvc_hb.agent.resource import CommandResult, Concern, Resource
 from opensvc_hb.agent.support.lock import service_lock
@@ -226,25 +227,36 @@ def test_monitor_command_fails_if_daemon_is_unreachable(site):
         Asked(site).run()
 
 
-@pytest.mark.parametrize(("ready_after", "status"), [(3, 0), (9, 1)])
+@pytest.mark.parametrize(("ready_after", "status"), [(0.01, 0), (1, 0), (9, 1)])
 def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, status):
     """Its `ready_timeout`: a launcher whose program answers later was not restarted in vain."""
     script = site.top / "app.sh"
     script.write_text(f'#!/bin/sh\n[ "$1" = start ] || test -e {site.top}/up\n')
     script.chmod(0o755)
     text = f"[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\nready_timeout = 5\n"
-    site.service("svc", BASE + HEARTBEAT + text)
+    site.service("svc", BASE + HEARTBEAT + text + "untracked = at\n")
     slept = []
 
     def sleep(seconds):
         slept.append(seconds)
-        if len(slept) == ready_after:
+        if sum(slept) >= ready_after:
             (site.top / "up").touch()
 
     loader = site.loader
     service = loader.service("svc", cluster=True)
     assert restart_resource(loader, service, "app#1", "1/1", sleep) == status
-    assert sum(slept) == (ready_after if status == 0 else 5)
+    assert sum(slept) <= min(ready_after + 1, 5)
+
+
+@pytest.mark.parametrize(("limits_s", "exit_code"), [([60, 60, 60], 0), ([60, 60, 60, 0], 1)])
+def test_restart_probes_quickly_at_first_and_gives_up_when_the_program_has_ended(site, limits_s, exit_code):
+    limits_s = list(limits_s)
+    slept = []
+    log = site.loader.log("svc")
+    result = restart_until_up(
+        "app#1", lambda _: 0, lambda: not limits_s, lambda: limits_s.pop(0), log, slept.append
+    )
+    assert (result, slept) == (exit_code, [0.02] * 3)
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import subprocess
@@ -483,6 +484,25 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     monkeypatch.setattr(unit, "prepare", lambda _: done.append("prepare"))
     resource.start()
     assert done == ["stop", "prepare", "start"]
+
+
+@pytest.mark.parametrize(
+    ("shown", "limit_s"),
+    [
+        ("ActiveState=failed", 0.0),
+        ("ActiveState=inactive\nJob=", 0.0),
+        ("ActiveState=inactive\nJob=71", math.inf),
+        ("ActiveState=activating\nSubState=auto-restart", math.inf),
+        (RUNS, math.inf),
+        ("", math.inf),
+    ],
+)
+def test_unit_is_awaited_after_its_start_unless_systemd_reports_its_end(tmp_path, shown, limit_s):
+    unit = driver("app.unit")
+    systemctl = Recorder([(" ".join(show_argv("nowhere.service")), (0, shown, ""))])
+    resource = unit("app#1", converted(unit, unit="nowhere"), context(tmp_path, systemctl))
+    resource.belongings.graph = UnitGraph(FakeSystemd(tmp_path, {"nowhere.service": {}}).run)
+    assert resource.wait_limit_s() == limit_s
 
 
 def test_check_keyword_of_systemd_unit_resource_must_be_a_command(tmp_path):
