@@ -86,9 +86,9 @@ vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's 
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
 	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
-bench: venv ## every figure of docs/performance.md, next to Pacemaker (root; 45 minutes; FULL=1: more samples)
+bench: venv ## every figure of docs/performance.md, next to Pacemaker (root; 80 minutes; FULL=1: more samples; AGENT=DIR)
 	@tests/bench/install-peers
-	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full)
+	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 
 docs: venv ## write what follows from the code: rules, safety, limits, svc.env(5), the version in all packages
 	$(BIN)/python packaging/write-version

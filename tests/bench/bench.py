@@ -2,6 +2,7 @@
 
     bench.py                      all benchmarks; with --full, three times as many samples
     bench.py takeover --services 1 --timeout 0.3 --repeat 5 --software opensvc_hb,keepalived
+    bench.py faults --application unit --fault crash,cable --software opensvc_hb,manager
     bench.py --table FILE...      print the table of earlier runs
     bench.py --document FILE...   put their tables into docs/performance.md
 
@@ -19,7 +20,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Callable, Sequence
+from typing import Callable, Collection, Sequence
 
 TREE = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(TREE / "tests/lab"), str(TREE / "tests")]
@@ -28,6 +29,8 @@ import figures  # noqa: E402  # needs the path
 import product  # noqa: E402
 from benchmarks import BENCHMARKS  # noqa: E402
 from clusters import Opensvc  # noqa: E402
+from faults.applications import APPLICATIONS  # noqa: E402
+from faults.samples import FAULTS  # noqa: E402
 from figures import Results, processor_time  # noqa: E402
 from goals import with_goals  # noqa: E402
 from keepalived import Keepalived  # noqa: E402
@@ -37,9 +40,9 @@ from plan import Plan, column_of, say  # noqa: E402
 
 RESULTS = TREE / "build/bench"
 SOFTWARE = (Opensvc, Pacemaker, Keepalived)
-REFERENCES = {"none": figures.NO_CLUSTER, "release": figures.RELEASE}
+REFERENCES = {"none": figures.NO_CLUSTER, "release": figures.RELEASE, "manager": figures.MANAGER}
 """The further columns that `--software` can name."""
-NAMES = (*(kind.name for kind in SOFTWARE), *REFERENCES)
+NAMES = (*(kind.name for kind in SOFTWARE), *REFERENCES, "agent")
 
 
 def parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -52,8 +55,10 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--services", type=_numbers(int), default=(), metavar="N[,N]")
     parser.add_argument("--timeout", type=float, default=0.0, metavar="SECONDS")
     parser.add_argument("--repeat", type=int, default=0, help="samples; minutes for false")
+    for option, names in (("--software", NAMES), ("--application", APPLICATIONS), ("--fault", FAULTS)):
+        parser.add_argument(option, type=_some_of(names), default=(), help=f"{','.join(names)}; all")
     parser.add_argument(
-        "--software", type=lambda text: tuple(text.split(",")), default=(), help=f"{','.join(NAMES)}; all"
+        "--agent", type=Path, action="append", default=[], metavar="DIR", help="a real agent, for faults"
     )
     parser.add_argument("--output", type=Path, help=f"JSON; default {RESULTS}/BENCHMARKS.json")
     earlier = "earlier runs; of what was measured again, the last one"
@@ -63,10 +68,20 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     for name in options.benchmarks:
         if name not in BENCHMARKS:
             parser.error(f"no benchmark {name} (have {', '.join(BENCHMARKS)})")
-    for name in options.software:
-        if name not in NAMES:
-            parser.error(f"no software {name} (have {', '.join(NAMES)})")
+    if "agent" in options.software and not options.agent:
+        parser.error("--software agent needs --agent DIR")
     return options
+
+
+def _some_of(names: Collection[str]) -> Callable[[str], tuple[str, ...]]:
+    def parse_names(text: str) -> tuple[str, ...]:
+        chosen = tuple(text.split(","))
+        for name in chosen:
+            if name not in names:
+                raise argparse.ArgumentTypeError(f"no {name} (have {', '.join(names)})")
+        return chosen
+
+    return parse_names
 
 
 def _numbers(kind: Callable[[str], float]) -> Callable[[str], tuple[float, ...]]:
@@ -125,7 +140,16 @@ def run(options: argparse.Namespace) -> int:
     """Run the chosen benchmarks, and print their table; return the exit status."""
     versions = installed_versions(options.software)
     references = [column for name, column in REFERENCES.items() if name in (options.software or NAMES)]
-    plan = Plan((*versions, *references), options.full, options.services, options.timeout, options.repeat)
+    plan = Plan(
+        (*versions, *references),
+        options.full,
+        options.services,
+        options.timeout,
+        options.repeat,
+        options.application,
+        options.fault,
+        tuple(tree.resolve() for tree in options.agent),
+    )
     machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
     path = options.output or RESULTS / f"{'-'.join(options.benchmarks) or 'all'}.json"
     for name in options.benchmarks or BENCHMARKS:

@@ -21,6 +21,7 @@ from commands import kept_results, time_command
 from control_socket import longest_gap_while_asked_s
 from database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
 from false_takeovers import watch_under_load
+from faults.table import measure_faults
 from figures import NO_CLUSTER, OURS, Target
 from growth.computation import SimulatedCluster, allocated_kib, processor_s
 from growth.real_nodes import SizedCluster
@@ -38,7 +39,6 @@ SAMPLES = 5
 OUTAGE_TIMEOUT_S = 3.0
 PACEMAKER_SERVICES_MAX = 100
 """With more resources one sample of Pacemaker takes minutes, so a run takes only one."""
-CUT = "power cut, after the timeout"
 MOVED = "moved"
 GUARDS = (
     ("no guard", Opensvc),
@@ -61,6 +61,11 @@ def services_text(count: int) -> str:
 # -- how long users are without their service -------------------------------------------------
 
 
+def bench_faults(plan: Plan) -> None:
+    """A client uses Redis while the program, a cable, the disk, the node or a move fails."""
+    measure_faults(plan)
+
+
 def _page_outages(plan: Plan, benchmark: str, case: str, *kinds: type[Cluster]) -> None:
     """Cut n1's power and move the service back, again and again."""
     for kind in plan.among(*kinds):
@@ -73,7 +78,7 @@ def _page_outages(plan: Plan, benchmark: str, case: str, *kinds: type[Cluster]) 
             for _ in range(plan.times(SAMPLES)):
                 cuts.append(outage.cut(cluster, "n1", chance))
                 moves.append(outage.move(cluster, "n2"))
-        plan.add(benchmark, case, CUT, column_of(kind), cuts)
+        plan.add(benchmark, case, goals.CUT, column_of(kind), cuts)
         plan.add(benchmark, case, MOVED, column_of(kind), moves)
 
 
@@ -101,7 +106,7 @@ def bench_database(plan: Plan) -> None:
                 cuts.append(cluster.cut(chance))
                 moves.append(cluster.move())
             lost.append(len(cluster.lost()))
-        plan.add("database", case, CUT, column_of(kind), cuts)
+        plan.add("database", case, goals.CUT, column_of(kind), cuts)
         plan.add("database", case, MOVED, column_of(kind), moves)
         plan.add("database", case, "confirmed rows that were lost", column_of(kind), lost, NONE, unit="")
 
@@ -337,6 +342,7 @@ def _measure_computation(plan: Plan, size: ClusterSize) -> None:
 
 
 BENCHMARKS: dict[str, Callable[[Plan], None]] = {
+    "faults": bench_faults,
     "outage": bench_outage,
     "database": bench_database,
     "container": bench_container,

@@ -8,6 +8,7 @@ machine; read again, it gives the same table, as text for a terminal or as Markd
 from __future__ import annotations
 
 import json
+import math
 import os
 import platform
 import statistics
@@ -18,6 +19,10 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 OURS = "opensvc_hb"
+AGENT_1 = "with agent 1.8"
+AGENT_2 = "with agent 2.1"
+OUR_COLUMNS = (OURS, AGENT_1, AGENT_2)
+MANAGER = "systemd or docker alone"
 PACEMAKER = "Pacemaker"
 KEEPALIVED = "keepalived"
 RELEASE = "release 7873d9f8"
@@ -28,10 +33,13 @@ MANY_SERVICES = "100 services"
 MANY_NODES = "16 nodes"
 FULL_JOURNAL = "full journal"
 COLUMNS = (
-    *(OURS, PACEMAKER, KEEPALIVED, RELEASE, NO_CLUSTER, OUR_SHARE),
+    *OUR_COLUMNS,
+    *(MANAGER, PACEMAKER, KEEPALIVED, RELEASE, NO_CLUSTER, OUR_SHARE),
     *(USUAL_SIZE, MANY_SERVICES, MANY_NODES, FULL_JOURNAL),
 )
 """A table has those of these columns for which it has figures."""
+PATIENCE_S = 120.0
+"""After this time a client gives up, and its sample is infinite."""
 
 
 @dataclass(frozen=True)
@@ -84,7 +92,7 @@ class Figure:
         if self.target is None:
             return ""
         value = self.median if self.target.of == "median" else max(self.samples)
-        return "ok" if value <= self.target.limit else "MISSED"
+        return "ok" if math.isfinite(value) and value <= self.target.limit else "MISSED"
 
 
 @dataclass(frozen=True)
@@ -194,6 +202,8 @@ def joined(runs: Sequence[Results]) -> Results:
 
 def number(value: float) -> str:
     """Return a number with three significant digits, and no exponent."""
+    if math.isinf(value):
+        return f"over {PATIENCE_S:g}"
     if abs(value) >= 100 or value == int(value):
         return f"{value:.0f}"
     return f"{value:.1f}" if abs(value) >= 10 else f"{value:.2f}"
@@ -223,8 +233,8 @@ def ratio_text(figure: Figure, figures: Sequence[Figure]) -> str:
         for other in figures
         if (other.benchmark, other.case, other.what) == same
         and other.software not in (OURS, OUR_SHARE)
-        and other.median > 0
-        and figure.median > 0
+        and 0 < other.median < math.inf
+        and 0 < figure.median < math.inf
     ]
     return ", ".join(parts)
 
@@ -305,6 +315,7 @@ def machine_text(machine: Mapping[str, str]) -> str:
 BEGIN, END = "<!-- {} begin -->\n", "<!-- {} end -->\n"
 TOOLS = ("Python", "Docker")
 TABLES = {
+    "faults": ("faults",),
     "outage": ("outage", "database", "container"),
     "takeover": ("takeover", "cold", "halt", "switch"),
     "guards": ("guards",),
@@ -321,6 +332,8 @@ def documented(document: str, results: Results) -> str:
         found = [figure for figure in results.figures if figure.benchmark in benchmarks]
         if found:
             document = with_table(document, markdown_table(found), name)
+    if all(figure.benchmark == "faults" for figure in results.figures):
+        return document  # its nodes have their own Debian, which the text next to its table describes
     return with_table(document, machine_text(results.machine), "machine")
 
 

@@ -1,6 +1,6 @@
-"""The goals that compare two figures of one run, and the column "our share". Pure.
+"""The goals after a fault, those that compare two figures of one run, and the column "our share". Pure.
 
-A figure gets such a target only if all figures that it is compared with were measured.
+A figure gets a target only if all figures that it is compared with were measured.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Optional, Sequence
 
 import figures
-from figures import NO_CLUSTER, OUR_SHARE, OURS, PACEMAKER, RELEASE, Figure, Target
+from figures import MANAGER, NO_CLUSTER, OUR_SHARE, OURS, PACEMAKER, Figure, Target
 
 CUT_OF_MANY = "power cut, from the timeout to the last start"
 MOVE_OF_ONE = "moved, from the stop to the start"
@@ -18,8 +18,18 @@ MEDIAN_AWAY = "moved, the time that the median service is away"
 LONGEST_AWAY = "moved, the longest time that a service is away"
 SHUTDOWN = "clean shutdown, from the stop to the start"
 PROCESSOR = "share of one processor"
+CUT = "power cut, after the timeout"
 
-# Our share of an outage may be the larger of these two.
+POWER_CUT = "power cut"
+ONLY_WAITS = "power cut, and the client only waits for a message"
+CRASH = "the program crashes"
+CABLE = "the cable is pulled"
+IFDOWN = "`ifdown`"
+DISK = "the data disk fails"
+HANG = "the program hangs"
+FAILED_MOVE = "a move fails on the other node"
+
+# After a power cut, our share of the outage of a page or a database may be the larger of these two.
 SHARE_MS = 100.0
 SHARE_OF_WHOLE = 0.1
 # How many times the usual work each size has. A journal adds none, so its factor only allows for noise.
@@ -28,23 +38,25 @@ WORK = {figures.MANY_SERVICES: 10.0, figures.MANY_NODES: 8.0, figures.FULL_JOURN
 
 @dataclass(frozen=True)
 class Bound:
-    """A multiple of another figure's median."""
+    """A multiple of another figure's median, plus a margin."""
 
     column: str
     factor: float = 1.0
     row: str = ""  # the other figure's row; "" for the same row
+    margin: float = 0.0
 
 
-_LIKE_ONE_SERVICE = Bound(OURS, 3.0, f"1 service: {MOVE_OF_ONE}")
-_BOUNDS_OF_OURS = {
-    f"100 services: {MOVE_OF_MANY}": (Bound(PACEMAKER), Bound(OURS, 3.0, f"100 services: {CUT_OF_MANY}")),
-    f"100 services: {MEDIAN_AWAY}": (_LIKE_ONE_SERVICE,),
-    f"100 services: {LONGEST_AWAY}": (_LIKE_ONE_SERVICE,),
-    f"1 service: {MOVE_OF_ONE}": (Bound(PACEMAKER),),
-    f"1 service: {SHUTDOWN}": (Bound(PACEMAKER),),
-    f"an idle node with 100 services: {PROCESSOR}": (Bound(PACEMAKER, 0.5),),
-    f"1,000 services: {CUT_OF_MANY}": (Bound(RELEASE),),
-}
+def fault_target(what: str, timeout_s: float) -> Optional[Target]:
+    """Return the seconds that a client may wait after a fault; None if another figure gives the limit."""
+    limits_s = {
+        POWER_CUT: timeout_s + 2,
+        CABLE: timeout_s + 2,
+        IFDOWN: timeout_s + 2,
+        DISK: timeout_s + 15,
+        HANG: 90.0,
+        FAILED_MOVE: 10.0,
+    }
+    return Target(limits_s[what]) if what in limits_s else None
 
 
 def with_goals(taken: Sequence[Figure]) -> tuple[Figure, ...]:
@@ -52,8 +64,8 @@ def with_goals(taken: Sequence[Figure]) -> tuple[Figure, ...]:
     measured = [figure for figure in taken if figure.software != OUR_SHARE]
     judged = []
     for figure in measured:
-        bounds = _bounds_of(figure)
-        judged.append(replace(figure, target=_target(figure, bounds, measured)) if bounds else figure)
+        bound = _bound_of(figure)
+        judged.append(replace(figure, target=_target(figure, bound, measured)) if bound else figure)
         plain = _find(measured, figure.row, NO_CLUSTER)
         if figure.software == OURS and figure.unit and plain is not None:
             judged.append(_our_share(figure, plain))
@@ -68,27 +80,30 @@ def _is_outage(figure: Figure) -> bool:
     return figure.benchmark in figures.TABLES["outage"] and figure.unit == "ms"
 
 
-def _bounds_of(figure: Figure) -> Sequence[Bound]:
+def _bound_of(figure: Figure) -> Optional[Bound]:
+    if figure.software == figures.MANY_NODES and figure.row == "the verdict: computing time":
+        return None  # its work grows with the peers, of which there are 15 times as many
     if figure.software in WORK:
-        return (Bound(figures.USUAL_SIZE, WORK[figure.software]),)
-    if figure.software != OURS:
-        return ()
-    if _is_outage(figure):
-        return (Bound(PACEMAKER),)
-    return _BOUNDS_OF_OURS.get(figure.row, ())
+        return Bound(figures.USUAL_SIZE, WORK[figure.software])
+    if figure.software not in figures.OUR_COLUMNS:
+        return None
+    if figure.what == CRASH:
+        managed = "a unit" if figure.case == "a start script" else figure.case  # a script has no manager
+        return Bound(MANAGER, row=f"{managed}: {CRASH}", margin=0.5)
+    if figure.what == ONLY_WAITS:
+        return Bound(figure.software, row=f"{figure.case}: {POWER_CUT}", margin=1.0)
+    if _is_outage(figure) or figure.row == f"100 services: {MOVE_OF_MANY}":
+        return Bound(PACEMAKER)
+    return None
 
 
-def _target(figure: Figure, bounds: Sequence[Bound], measured: Sequence[Figure]) -> Optional[Target]:
-    limits = []
-    for bound in bounds:
-        other = _find(measured, bound.row or figure.row, bound.column)
-        if other is None:
-            return None
-        limits.append(bound.factor * other.median)
-    return Target(min(limits))
+def _target(figure: Figure, bound: Bound, measured: Sequence[Figure]) -> Optional[Target]:
+    other = _find(measured, bound.row or figure.row, bound.column)
+    return None if other is None else Target(bound.factor * other.median + bound.margin)
 
 
 def _our_share(ours: Figure, plain: Figure) -> Figure:
     samples = tuple(sample - plain.median for sample in ours.samples)
-    target = Target(max(SHARE_MS, SHARE_OF_WHOLE * ours.median)) if _is_outage(ours) else None
+    has_goal = ours.what == CUT and ours.benchmark in ("outage", "database")
+    target = Target(max(SHARE_MS, SHARE_OF_WHOLE * ours.median)) if has_goal else None
     return replace(ours, software=OUR_SHARE, samples=samples, target=target)

@@ -6,6 +6,7 @@ import contextlib
 import sys
 import time
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Iterator, Optional, Sequence, TypeVar
 
 import figures
@@ -21,8 +22,8 @@ def column_of(kind: type) -> str:
 
 
 def say(text: str) -> None:
-    """Print a line of progress."""
-    print(f"{time.strftime('%H:%M:%S')}  {text}", file=sys.stderr, flush=True)
+    """Print a line of progress, in one piece also if threads do so at once."""
+    print(f"{time.strftime('%H:%M:%S')}  {text}\n", end="", file=sys.stderr, flush=True)
 
 
 @dataclass
@@ -32,6 +33,8 @@ class Plan:
     Args:
         columns: the software that takes part.
         services, timeout_s, repeat: () or 0 for the default of each benchmark.
+        applications, faults: the rows of the table of faults; () for all.
+        agents: the files of real OpenSVC agents, each of which gets a column in that table.
     """
 
     columns: tuple[str, ...]
@@ -39,6 +42,9 @@ class Plan:
     services: tuple[int, ...] = ()
     timeout_s: float = 0.0
     repeat: int = 0
+    applications: tuple[str, ...] = ()
+    faults: tuple[str, ...] = ()
+    agents: tuple[Path, ...] = ()
     figures: list[Figure] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     speeds_s: list[float] = field(default_factory=list)
@@ -71,7 +77,7 @@ class Plan:
     ) -> None:
         """Keep a figure, if there are samples. Times are given in seconds; a target counts only for ours."""
         scaled = tuple(1000 * sample if unit == "ms" else sample for sample in samples)
-        own_target = target if column == figures.OURS else None
+        own_target = target if column in figures.OUR_COLUMNS else None
         if scaled:
             self.figures.append(Figure(benchmark, case, what, unit, column, scaled, own_target))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from dataclasses import replace
 from pathlib import Path
@@ -11,6 +12,7 @@ import goals
 import pytest
 from figures import Figure, Results, Target
 from plan import Plan
+from programs.redis_client import first_outage
 
 OURS = Figure(
     "takeover", "1 service, 1 s", "first start, last beat + timeout", "ms", "opensvc_hb", (9.0, 3.0, 6.0)
@@ -102,13 +104,28 @@ def test_every_benchmark_has_a_table_in_the_documentation():
     assert all(figures.BEGIN.format(name) in page for name in figures.TABLES)
 
 
-def test_limit_is_the_lowest_bound_from_other_figures_of_the_run():
-    """If one of those figures is missing, the goal is not shown as met."""
+def test_limit_comes_from_another_figure_of_the_run():
+    """If that figure is missing, the goal is not shown as met."""
     moved = Figure("switch", "100 services", goals.MOVE_OF_MANY, "ms", figures.OURS, (700.0,))
     pacemaker = replace(moved, software=figures.PACEMAKER, samples=(900.0,))
-    takeover = replace(moved, benchmark="takeover", what=goals.CUT_OF_MANY, samples=(100.0, 200.0, 900.0))
-    assert goals.with_goals([moved, pacemaker, takeover])[0].target == Target(600.0)
-    assert goals.with_goals([moved, pacemaker])[0].verdict == ""
+    assert goals.with_goals([moved, pacemaker])[0].target == Target(900.0)
+    assert goals.with_goals([moved])[0].verdict == ""
+
+
+def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
+    """A start script is compared with the unit, also next to an agent."""
+    alone = Figure("faults", "a unit", goals.CRASH, "s", figures.MANAGER, (0.25,))
+    script = replace(alone, case="a start script", software=figures.AGENT_2)
+    assert [figure.target for figure in goals.with_goals([alone, script])] == [None, Target(0.75)]
+
+
+def test_client_that_gave_up_meets_no_goal_and_gets_no_time(tmp_path):
+    """That also holds if the figure which gives the limit is infinite."""
+    cut = Figure("faults", "a unit", goals.POWER_CUT, "s", figures.OURS, (math.inf,))
+    figures.write(Results({}, (cut, replace(cut, what=goals.ONLY_WAITS))), tmp_path / "run.json")
+    _, listener = goals.with_goals(figures.read(tmp_path / "run.json").figures)
+    assert listener.verdict == "MISSED"
+    assert figures.cell(listener) == "over 120 s"
 
 
 @pytest.mark.parametrize(
@@ -117,7 +134,7 @@ def test_limit_is_the_lowest_bound_from_other_figures_of_the_run():
 )
 def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verdict):
     """It is our time minus the plain script's; a run that is read again gets no second one."""
-    ours = Figure("database", "PostgreSQL", "moved", "ms", figures.OURS, (ours_ms,))
+    ours = Figure("database", "PostgreSQL", goals.CUT, "ms", figures.OURS, (ours_ms,))
     judged = goals.with_goals([ours, replace(ours, software=figures.NO_CLUSTER, samples=(plain_ms,))])
     (share,) = (figure for figure in judged if figure.software == figures.OUR_SHARE)
     assert share.median == ours_ms - plain_ms
@@ -127,7 +144,7 @@ def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verd
 
 def test_cost_may_grow_as_fast_as_the_work():
     """Nine times the time is good for ten times the services, and too much for eight times the nodes."""
-    usual = Figure("growth", "the verdict", "computing time", "ms", figures.USUAL_SIZE, (1.0,))
+    usual = Figure("growth", "a node for each service", "computing time", "ms", figures.USUAL_SIZE, (1.0,))
     services = replace(usual, software=figures.MANY_SERVICES, samples=(9.0,))
     nodes = replace(services, software=figures.MANY_NODES)
     assert [figure.verdict for figure in goals.with_goals([usual, services, nodes])] == ["", "ok", "MISSED"]
@@ -159,3 +176,20 @@ def test_cpu_steal_percentage_covers_only_the_measurement_period():
     """What had run before the measurement counts for neither."""
     assert figures.taken_text((1000, 10), (3000, 110)) == "5.0%"
     assert figures.taken_text((1000, 10), (1000, 10)) == "0.0%"
+
+
+@pytest.mark.parametrize(
+    ("answers", "outage"),
+    [
+        pytest.param("aa--bbbb", (1, 4), id="another process"),
+        pytest.param("aabbbb", (1, 2), id="a restart between two writes"),
+        pytest.param("aa---aaaa", (1, 5), id="the same process after a silence"),
+        pytest.param("a-aaaaaa", None, id="one lost answer"),
+        pytest.param("aa-bb--cccc", (1, 7), id="a restart that does not last"),
+        pytest.param("aa-b---------", (1, math.inf), id="no end"),
+    ],
+)
+def test_outage_lasts_from_the_last_answer_until_a_server_answers_steadily(answers, outage):
+    """Each letter is the process that answers in one second."""
+    attempts = enumerate(None if letter == "-" else letter for letter in answers)
+    assert first_outage(attempts, patience_s=10) == outage
