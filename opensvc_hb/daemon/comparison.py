@@ -18,9 +18,9 @@ from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import TRANSITIONAL, UP
-from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, Severity
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.verdict.records import Evidence, Finding, finding_of
+from opensvc_hb.daemon.verdict.records import Evidence, finding_of
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
@@ -40,6 +40,8 @@ from opensvc_hb.node.comparison_records import (
     encode_document,
     encode_tasks,
 )
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.record import Finding, Severity
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -144,7 +146,7 @@ class NodeComparer:
             for svcname, findings in document.checked.items():
                 checked[node, svcname] = [_check_finding(node, finding) for finding in findings]
             for svcname, text in document.observed:
-                finding = Finding("undeclared-use", Severity.UNKNOWN, text, node=node)
+                finding = Finding("undeclared-use", Severity.UNKNOWN, quoted=text, node=node)
                 checked.setdefault((node, svcname), []).append(finding)
             for svcname, result in document.all_results().items():
                 compared[node, svcname] = list(_difference_findings(node, result))
@@ -163,7 +165,7 @@ class NodeComparer:
             for svcname, text in received.document.observed:
                 if text.startswith(DATA_WARNING):
                     cause = f"the last report of {node} named {text}"
-                    yield svcname, Finding("undeclared-use", Severity.UNKNOWN, cause, node=node)
+                    yield svcname, Finding("undeclared-use", Severity.UNKNOWN, quoted=cause, node=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
         """Return the answer to the request `compare`, by the kinds of `Differences`."""
@@ -428,14 +430,21 @@ def _check_finding(node: str, found: CheckFinding) -> Finding:
         return finding_of(Alarm("cannot-start", cause, found.fix, subject=found.subject), node)
     if found.severity == "warning":
         alarm = Alarm("needs-repair", cause, found.fix, subject=found.subject, severity=WARNING)
-        return replace(finding_of(alarm, node), is_advisory=found.is_advisory)
-    return Finding("not-checked", Severity.UNKNOWN, cause, found.fix, subject=found.subject, node=node)
+        return finding_of(alarm, node)._replace(is_advisory=found.is_advisory)
+    return Finding(
+        "not-checked",
+        Severity.UNKNOWN,
+        quoted=cause,
+        fix=fix_of_line(found.fix),
+        subject=found.subject,
+        node=node,
+    )
 
 
 def _difference_findings(node: str, differences: Differences) -> Iterator[Finding]:
     if differences.errors:
         yield finding_of(Alarm("nodes-differ", differences.errors, subject=node), node)
     if differences.warnings:
-        yield Finding("node-unlike", Severity.UNKNOWN, differences.warnings, subject=node, node=node)
+        yield Finding("node-unlike", Severity.UNKNOWN, quoted=differences.warnings, subject=node, node=node)
     if differences.unknown:
-        yield Finding("not-checked", Severity.UNKNOWN, differences.unknown, subject=node, node=node)
+        yield Finding("not-checked", Severity.UNKNOWN, quoted=differences.unknown, subject=node, node=node)

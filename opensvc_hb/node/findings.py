@@ -6,6 +6,7 @@ import enum
 import re
 from typing import Container, Iterable, NamedTuple
 
+from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
 
 WELL = "well"
@@ -42,19 +43,7 @@ def findings_of(document: NodeStatus) -> list[FindingStatus]:
     """Return the findings. After an upgrade, the daemon may still be one that sends only its alarms."""
     if "findings" in document:
         return document["findings"]
-    return [
-        FindingStatus(
-            id=alarm.get("id", ""),
-            service=alarm["service"],
-            subject=alarm.get("subject", ""),
-            severity=alarm.get("severity", "error"),
-            text=alarm["text"],
-            command=alarm.get("command", ""),
-            node=document["node"],
-            advisory=False,
-        )
-        for alarm in document["alarms"]
-    ]
+    return [encode_status(decode_status(alarm, document["node"])) for alarm in document["alarms"]]
 
 
 def verdict_of(document: NodeStatus) -> VerdictStatus:

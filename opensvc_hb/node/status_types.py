@@ -25,9 +25,18 @@ NotifyStatus = TypedDict(
 )
 
 
+class FixStatus(TypedDict):
+    node: str  # the node on which to type it; "" for the node of the finding
+    words: list[str]  # the words beside the embedded agent; empty if only the finished command is known
+
+
 class FindingStatus(AlarmStatus):
-    node: str  # the node that has found it, where the command is to be typed; "" for a conclusion
-    advisory: bool  # True for a warning that fails no command; a daemon of 0.4.0 omits it
+    node: str  # the node that has found it; "" for a conclusion
+    advisory: bool  # True for a warning that fails no command; a daemon of 0.4.0 omits it and the keys below
+    cause: str  # the text without the command
+    variant: str
+    facts: dict[str, str]
+    fix: Optional[FixStatus]
 
 
 class VerdictStatus(TypedDict):

@@ -24,13 +24,13 @@ from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, Start
 from opensvc_hb.daemon.advice.failure_forecast import forecast
-from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems, Severity
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.journal.writer import JournalRecord
-from opensvc_hb.daemon.verdict.records import Finding
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
+from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.sim.cluster.world import World
 
 GOLDEN = Path(__file__).parent / "hbmgr"
@@ -107,7 +107,7 @@ def test_short_status_page_still_shows_warnings_and_missing_split_brain_protecti
     world.run(5)
     core = world.hosts[NODES[0]].core
     evidence = evidence_of(world, NODES[0])
-    doubt = Finding("undeclared-use", Severity.UNKNOWN, "/srv stays here", node=NODES[0])
+    doubt = Finding("undeclared-use", Severity.UNKNOWN, quoted="/srv stays here", node=NODES[0])
     evidence.checked[NODES[0], "busybox.opensvc.com"] = [doubt]
     text = status_text(status_document(core, counters(world, NODES[0]), NOTHING, world.now, evidence))
     assert "--all" in text

@@ -15,12 +15,13 @@ from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, Severity
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
-from opensvc_hb.daemon.verdict.records import Evidence, Finding, decode_report
+from opensvc_hb.daemon.verdict.records import Evidence, decode_report
+from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.paths import Root
 from opensvc_hb.sim.invariants import verdict as invariant
 from opensvc_hb.sim.invariants.checker import Checker, Violation
@@ -136,7 +137,9 @@ def test_what_a_parent_lacks_leaves_its_child_unprotected():
     cluster = Cluster(relations="app/parents/db")
     evidence = evidence_of(cluster.world, "deb1")
     svcname = cluster.world.hosts["deb2"].config.services["db"].svcname
-    evidence.checked["deb2", svcname] = [Finding("cannot-start", Severity.ERROR, "no disk", node="deb2")]
+    evidence.checked["deb2", svcname] = [
+        Finding("cannot-start", Severity.ERROR, quoted="no disk", node="deb2")
+    ]
     status = cluster.status("deb1", evidence)
     assert status_text(status).startswith(
         "1 alarm; 2 services are not protected\nALARM on deb2: db: no disk\n"
@@ -288,7 +291,9 @@ def test_switch_warns_of_a_known_difference_of_its_service(monkeypatch, capsys, 
     cluster = Cluster()
     evidence = evidence_of(cluster.world, "deb1")
     svcname = cluster.inputs("deb1").state.config.services["app"].svcname
-    difference = Finding("node-unlike", Severity.UNKNOWN, "app.conf differs", subject="deb2", node="deb2")
+    difference = Finding(
+        "node-unlike", Severity.UNKNOWN, quoted="app.conf differs", subject="deb2", node="deb2"
+    )
     evidence = replace(evidence, compared={**evidence.compared, ("deb2", svcname): [difference]})
     answer = {"status": cluster.status("deb1", evidence), "instances": {name: {"state": "STOPPED"}}}
     monkeypatch.setattr(orders, "query_daemon", lambda _root, _request: answer)

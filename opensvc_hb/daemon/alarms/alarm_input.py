@@ -6,7 +6,6 @@ Pure: frozen records of the core, the links and the shell.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from enum import Enum
 from functools import cached_property
 from typing import Mapping, NamedTuple, Optional, Sequence
 
@@ -16,17 +15,8 @@ from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.linux.hangs.finder import Stall
+from opensvc_hb.node.finding.record import Severity
 from opensvc_hb.node.status_types import NotifyStatus
-
-
-class Severity(Enum):
-    """How urgent a finding is, the worst first. An alarm is an error or a warning."""
-
-    ERROR = "error"  # a service is down or in danger, or a takeover would fail
-    WARNING = "warning"  # services run, but something needs repair
-    UNKNOWN = "unknown"  # the evidence that all is well is missing
-    CHOSEN = "chosen"  # a person's order or declaration prevents a takeover
-
 
 ERROR = Severity.ERROR
 WARNING = Severity.WARNING

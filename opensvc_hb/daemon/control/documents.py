@@ -8,7 +8,7 @@ Runs in: control thread, on the state that the event loop published last.
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Mapping, Optional, cast
+from typing import Any, Iterator, Mapping, Optional
 
 from opensvc_hb import __version__
 from opensvc_hb.core.lease.renewal import are_peers_dead, uses_lease
@@ -37,12 +37,13 @@ from opensvc_hb.daemon.alarms.node import is_for_third_node
 from opensvc_hb.daemon.alarms.peers import speaks_openha
 from opensvc_hb.daemon.alarms.service_files import compare_peer_files, newer_copies
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
-from opensvc_hb.daemon.verdict.records import Evidence, Finding, Protection, ServiceVerdict
+from opensvc_hb.daemon.verdict.records import Evidence, Protection, ServiceVerdict
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
 from opensvc_hb.linux.network.addresses import MAC_BYTES
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.finding.encoding import encode_alarm, encode_status
 
 STATUS_SCHEMA = "opensvc.hb.status/1"
 # A link's status text, the time of its last heartbeat, and the peers that do not hear the link.
@@ -102,8 +103,8 @@ def status_document(
         },
         "verdict": {"level": verdict.level, "text": verdict.text},
         "health_warns_of": evidence.health_warns_of.value,
-        "findings": [finding.as_json() for finding in verdict.findings],
-        "alarms": [alarm_document(alarm) for alarm in verdict.own_alarms],
+        "findings": [encode_status(finding) for finding in verdict.findings],
+        "alarms": [encode_alarm(alarm) for alarm in verdict.own_alarms],
         "notes": [
             *version_notes,
             *(f"{doubt.service}: {doubt.cause}" for doubt in doubts),  # released programs read them here
@@ -119,12 +120,6 @@ def status_document(
         },
         "notify": problems.notify,
     }
-
-
-def alarm_document(alarm: Finding) -> st.AlarmStatus:
-    """Return an alarm as programs read it; its text ends with its command."""
-    fields = {key: value for key, value in alarm.as_json().items() if key not in ("node", "advisory")}
-    return cast(st.AlarmStatus, fields)
 
 
 def _age_s(event_at: Optional[float], now: float) -> Optional[float]:

@@ -6,7 +6,7 @@ Each node joins the same reports in the same order, so all nodes that hear each 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
@@ -14,17 +14,19 @@ from opensvc_hb.core.model.states import UP
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not_ready, unknown
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, Severity
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.verdict.protection import ServiceJudge, why_no_report
 from opensvc_hb.daemon.verdict.records import (
     Evidence,
-    Finding,
     NodeReport,
     Protection,
     ServiceReport,
     ServiceVerdict,
     finding_of,
 )
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.encoding import encode_status
+from opensvc_hb.node.finding.record import Finding, Severity, command
 from opensvc_hb.node.findings import WELL, group_findings
 
 # The ID and the severity of the finding about a service that is not protected.
@@ -108,13 +110,17 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
         services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted)
     findings = [finding_of(alarm, node) for alarm in alarms(inputs)]
     if state.phase is not Phase.RUNNING:
-        cause = f"the daemon is {state.phase.value}, and takes nothing over now"
-        findings.append(Finding("node-not-reporting", Severity.UNKNOWN, cause, subject=node, node=node))
-    for name in _unknown_accepted_names(state, evidence):
-        cause = (
-            f"accept_unprotected in hb.conf names {name}, which is no service: correct that, and then type"
+        facts = {"phase": state.phase.value}
+        findings.append(
+            Finding("node-not-reporting", Severity.UNKNOWN, "", node, facts, variant="phase", node=node)
         )
-        findings.append(Finding("needs-repair", Severity.WARNING, cause, "hbmgr reload", "", name, node))
+    for name in _unknown_accepted_names(state, evidence):
+        fix = command("hbmgr", "reload")
+        findings.append(
+            Finding(
+                "needs-repair", Severity.WARNING, "", name, fix=fix, variant="unknown-accepted", node=node
+            )
+        )
     return NodeReport(findings, services)
 
 
@@ -138,11 +144,11 @@ def _check_findings(
     names = {service.svcname: name for name, service in services.items()}
     for (_node, svcname), findings in sorted(evidence.checked.items()):
         if not svcname or svcname in names:
-            yield from (replace(finding, service=names.get(svcname, "")) for finding in findings)
+            yield from (finding._replace(service=names.get(svcname, "")) for finding in findings)
     for (node, svcname), findings in sorted(evidence.compared.items()):
         active_nodes = nodes_in(state, names.get(svcname, ""), UP) if findings else []
         if active_nodes and node not in active_nodes:
-            yield from (replace(finding, service=names[svcname]) for finding in findings)
+            yield from (finding._replace(service=names[svcname]) for finding in findings)
 
 
 def _with_checks(alarm_findings: Sequence[Finding], checked: Sequence[Finding]) -> list[Finding]:
@@ -164,27 +170,35 @@ def _service_findings(verdicts: Mapping[str, ServiceVerdict]) -> Iterator[Findin
     for name, verdict in verdicts.items():
         if verdict.protection in _PROTECTION_FINDINGS:
             finding_id, severity = _PROTECTION_FINDINGS[verdict.protection]
-            yield Finding(finding_id, severity, verdict.cause, verdict.fix, name)
+            yield Finding(finding_id, severity, name, fix=fix_of_line(verdict.fix), quoted=verdict.cause)
 
 
 def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Iterator[Finding]:
     """Yield the nodes that are in standby, and those whose findings are unknown and that have no alarm."""
     for order in state.standby:
         if order.is_standby and order.node in state.config.nodes:
-            origin = f"by {order.who} on {order.given_on} at {order.wall}"
-            reason = f": {order.reason}" if order.reason else ""
-            cause = f"{order.node} is in standby {origin}{reason}; to end that:"
             yield Finding(
-                "node-in-standby", Severity.CHOSEN, cause, f"hbmgr online {order.node}", "", order.node
+                "node-in-standby",
+                Severity.CHOSEN,
+                subject=order.node,
+                facts={
+                    "who": order.who,
+                    "given_on": order.given_on,
+                    "when": order.wall,
+                    "reason": order.reason,
+                },
+                fix=command("hbmgr", "online", order.node),
+                variant="reason" if order.reason else "",
             )
     for node, peer in sorted(state.peers.items()):
         if node in reports or state.in_standby(node):
             continue
         if peer.liveness is Liveness.ALIVE:
-            yield Finding("node-not-reporting", Severity.UNKNOWN, why_no_report(state, node), subject=node)
+            yield Finding(
+                "node-not-reporting", Severity.UNKNOWN, subject=node, quoted=why_no_report(state, node)
+            )
         elif peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING, Liveness.LEFT):
-            cause = f"the daemon of {node} has ended, restarts, or was not heard yet"
-            yield Finding("node-not-reporting", Severity.UNKNOWN, cause, subject=node)
+            yield Finding("node-not-reporting", Severity.UNKNOWN, subject=node, variant="unheard")
 
 
 def _first_line(findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdict]) -> str:
@@ -193,7 +207,7 @@ def _first_line(findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdi
         return "; ".join(["all is well", *_count_texts(counts, _QUIET_COUNT_TEXTS)])
     parts = _count_texts(counts, _COUNT_TEXTS)
     alarm_count = len(
-        group_findings([finding.as_json() for finding in findings if finding.is_alarm], verdicts)
+        group_findings([encode_status(finding) for finding in findings if finding.is_alarm], verdicts)
     )
     if alarm_count:
         return "; ".join(["1 alarm" if alarm_count == 1 else f"{alarm_count} alarms", *parts])

@@ -16,15 +16,14 @@ from opensvc_hb.core.queries.relations import states_by_node
 from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.takeover_candidates import may_report
 from opensvc_hb.core.takeover_forecast import READY, Answer, Readiness, chosen, not_ready, unknown
-from opensvc_hb.daemon.alarms.alarm_input import Severity
 from opensvc_hb.daemon.verdict.records import (
     Evidence,
-    Finding,
     NodeReport,
     Protection,
     ServiceReport,
     ServiceVerdict,
 )
+from opensvc_hb.node.finding.record import Finding, Severity
 
 _ACCEPTABLE = (Protection.UNPROTECTED, Protection.UNKNOWN, Protection.CHOSEN)
 
@@ -184,9 +183,9 @@ def _answers_of(node: str, findings: Sequence[Finding]) -> Iterator[Answer]:
         cause = finding.cause.removesuffix(":")
         cause = cause if f"{node} " in cause else f"on {node}: {cause}"
         if finding.severity is Severity.ERROR:
-            yield not_ready(cause, finding.fix)
+            yield not_ready(cause, finding.command)
         elif finding.severity is Severity.UNKNOWN:
-            yield unknown(cause, finding.fix)
+            yield unknown(cause, finding.command)
 
 
 def _verdict_of_answers(answers: Mapping[str, Answer]) -> ServiceVerdict:

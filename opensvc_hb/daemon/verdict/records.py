@@ -8,43 +8,23 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.takeover_forecast import Answer, Readiness
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, Severity
+from opensvc_hb.daemon.alarms.alarm_input import Alarm
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.encoding import decode_reported, encode_reported
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.findings import HealthScope
-from opensvc_hb.node.status_types import FindingStatus
-
-
-@dataclass(frozen=True)
-class Finding:
-    """One thing that is wrong, unknown or chosen."""
-
-    id: str  # the kind: an alarm's ID, or one that docs/findings.md lists
-    severity: Severity
-    cause: str
-    fix: str = ""  # the command to type on `node`
-    service: str = ""
-    subject: str = ""  # the node, link, resource or file concerned
-    node: str = ""  # the node that has found it; "" for a conclusion that each node draws
-    is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
-
-    @property
-    def is_alarm(self) -> bool:
-        return bool(self.node) and self.severity in (Severity.ERROR, Severity.WARNING)
-
-    def as_json(self) -> FindingStatus:
-        return {
-            "id": self.id,
-            "service": self.service,
-            "subject": self.subject,
-            "severity": self.severity.value,
-            "text": f"{self.cause} {self.fix}" if self.fix else self.cause,
-            "command": self.fix,
-            "node": self.node,
-            "advisory": self.is_advisory,
-        }
 
 
 def finding_of(alarm: Alarm, node: str) -> Finding:
-    return Finding(alarm.id, alarm.severity, alarm.text, alarm.command, alarm.service, alarm.subject, node)
+    return Finding(
+        alarm.id,
+        alarm.severity,
+        alarm.service,
+        alarm.subject,
+        fix=fix_of_line(alarm.command),
+        node=node,
+        quoted=alarm.text,
+    )
 
 
 @dataclass(frozen=True)
@@ -111,24 +91,18 @@ def encode_report(report: NodeReport) -> dict[str, Any]:
             "target": service.target.value if service.target else None,
             "answer": {**vars(service.answer), "readiness": service.answer.readiness.value},
         }
-    findings = [{**vars(finding), "severity": finding.severity.value} for finding in report.findings]
+    findings = [encode_reported(finding) for finding in report.findings]
     return {"findings": findings, "services": services}
 
 
 def decode_report(node: str, document: Any) -> Optional[NodeReport]:
     """Return a peer's report; None if this release cannot read it. Unknown keys are ignored."""
     try:
-        findings = [_decode_finding(node, fields) for fields in document["findings"]]
+        findings = [decode_reported(fields, node) for fields in document["findings"]]
         services = {name: _decode_service(fields) for name, fields in document["services"].items()}
     except (LookupError, TypeError, ValueError, AttributeError):
         return None
     return NodeReport(findings, services)
-
-
-def _decode_finding(node: str, fields: Any) -> Finding:
-    texts = {key: str(fields[key]) for key in ("id", "cause", "fix", "service", "subject")}
-    is_advisory = bool(fields.get("is_advisory"))
-    return Finding(severity=Severity(fields["severity"]), node=node, is_advisory=is_advisory, **texts)
 
 
 def _decode_service(fields: Any) -> ServiceReport:

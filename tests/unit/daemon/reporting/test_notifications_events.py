@@ -14,10 +14,9 @@ import pytest
 from waiting import wait_for
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.daemon_itself import delivery_alarms
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.control.documents import alarm_document
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.notifications.events import (
@@ -30,7 +29,8 @@ from opensvc_hb.daemon.notifications.events import (
     summary_of,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.daemon.verdict.records import finding_of
+from opensvc_hb.node.finding.encoding import encode_alarm
+from opensvc_hb.node.finding.record import ERROR, Finding
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
 SILENT = (
@@ -107,7 +107,7 @@ def test_notification_text_is_one_line_whatever_a_script_printed():
 
 
 def alarm(text, service="", kind="peer-silent", subject="n1"):
-    return alarm_document(finding_of(Alarm(kind, text, service=service, subject=subject), "n1"))
+    return encode_alarm(Finding(kind, ERROR, service, subject, quoted=text))
 
 
 def test_persisting_alarm_is_notified_only_once():

@@ -1,0 +1,79 @@
+"""What is wrong, as values. Code decides by the fields; only an output asks for the words. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from types import MappingProxyType
+from typing import Mapping, NamedTuple, Optional
+
+from opensvc_hb.node.finding.severity import Severity
+from opensvc_hb.node.finding.texts import TEXTS
+
+__all__ = ["ERROR", "WARNING", "Finding", "Fix", "Severity", "command"]
+
+ERROR = Severity.ERROR
+WARNING = Severity.WARNING
+_SHELL_OPERATORS = ("&&", "|")
+
+
+class Fix(NamedTuple):
+    """A command that repairs a finding, or shows more of it."""
+
+    words: tuple[str, ...] = ()  # the unquoted words, as they are typed beside the embedded agent
+    node: str = ""  # the node on which it is typed; "" for the node of the finding
+    quoted: str = ""  # a finished line for the shell, such as a peer's; it is shown instead of the words
+
+    @property
+    def line(self) -> str:
+        if self.quoted:
+            return self.quoted
+        return " ".join(word if word in _SHELL_OPERATORS else shlex.quote(word) for word in self.words)
+
+    def then(self, following: Fix) -> Fix:
+        """Return a fix that runs another command if this one succeeds."""
+        return Fix((*self.words, "&&", *following.words), self.node)
+
+
+def command(*words: str, node: str = "") -> Fix:
+    return Fix(words, node)
+
+
+class Finding(NamedTuple):
+    """One thing that is wrong, unknown or chosen."""
+
+    id: str  # the code of its kind: a literal that docs/alarms.md or docs/findings.md lists
+    severity: Severity
+    service: str = ""  # the service concerned; "" for a finding of the node
+    subject: str = ""  # the node, link, resource, file or rule concerned; never a count or a time
+    facts: Mapping[str, str] = MappingProxyType({})  # the values that its text names
+    fix: Optional[Fix] = None
+    variant: str = ""  # the case, if its ID has several
+    node: str = ""  # the node that has found it; "" for a conclusion that each node draws
+    is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
+    quoted: str = ""  # a finished cause, such as a peer's; it is shown instead of the text of the ID
+
+    @property
+    def key(self) -> tuple[str, str, str, str]:
+        """While this value stays equal, it is the same finding."""
+        return self.node, self.id, self.service, self.subject
+
+    @property
+    def is_alarm(self) -> bool:
+        return bool(self.node) and self.severity in (ERROR, WARNING)
+
+    @property
+    def cause(self) -> str:
+        """The words for a person, without the command."""
+        if self.quoted:
+            return self.quoted
+        template = TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
+        return template.format_map({"service": self.service, "subject": self.subject, **self.facts})
+
+    @property
+    def command(self) -> str:
+        return "" if self.fix is None else self.fix.line
+
+    @property
+    def line(self) -> str:
+        """The cause, followed by the command."""
+        return self.cause if self.fix is None else f"{self.cause} {self.command}"
