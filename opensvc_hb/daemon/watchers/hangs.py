@@ -45,7 +45,6 @@ class HangWatch:
 
     def __post_init__(self) -> None:
         self.stalls: Sequence[Stall] = []  # any thread may read it
-        self._is_whole_machine = self.root.top == Path("/")
         self._namespaces = OtherNamespaces()
         self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
         self._last_warning = ""
@@ -68,9 +67,7 @@ class HangWatch:
         if not self._services_here():
             self._finders = {}
             return []
-        paths = {"": ""}
-        if self._is_whole_machine:
-            paths.update(self._namespaces.paths())
+        paths = {"": "", **self._namespaces.paths()}
         self._finders = {name: self._finders.get(name) or StallFinder(self._find_services) for name in paths}
         stalls = []
         for name, path in paths.items():
@@ -114,9 +111,8 @@ class HangWatch:
                 if holding.kind in CONTAINER_KINDS:
                     container_ids[holding] = self._container_ids(holding)
         root = self.root
-        search = ServiceProcesses(
-            str(root.top), str(root.locks), self._is_whole_machine, runtime=str(root.run)
-        )
+        has_scopes = root.top == Path("/")
+        search = ServiceProcesses(str(root.top), str(root.locks), has_scopes, runtime=str(root.run))
         search.track(holdings, container_ids)
         return [
             RunningService(svcname, services[svcname].start_limit_s, [member.process for member in members])

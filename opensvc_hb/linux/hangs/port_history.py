@@ -14,7 +14,7 @@ from opensvc_hb.linux.process.table import Process
 
 LOOK_INTERVAL_S = 5.0
 STALL_LOOKS = 6  # a port that accepts no waiting client for so long is reported
-HANG_LOOKS = 9  # a server hangs if nothing has explained its stall for so long
+HANG_LOOKS = 8  # a server hangs if nothing has explained its stall for so long
 BUSY_SHARE = 0.05  # of one processor; the timers of a program that hangs take less
 
 

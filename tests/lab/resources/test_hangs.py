@@ -1,0 +1,61 @@
+"""Several servers accept no client. Each is reported; only a tagged one that hangs is restarted."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+from lab_config import ProbeService
+from programs import stalling_server
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+
+WATCHED = "monitor = true\nrestart = 2\n"
+TAGGED = f"{WATCHED}tags = restart_on_hang\n"
+SERVER = f"{sys.executable} -IS {stalling_server.__file__}"
+OWN_NETWORK = "/usr/bin/unshare --net /bin/sh -c 'ip link set lo up; exec {}'"
+SERVERS = {  # by port: the command, further keywords, and the first client's request
+    7001: (f"{SERVER} 7001 0", "", "deadlock"),
+    7002: (f"{SERVER} 7002 0", WATCHED, "deadlock"),
+    7003: (f"{SERVER} 7003 0", TAGGED, "stream"),
+    7004: (f"{SERVER} 7004 500", TAGGED, "hello"),
+    7005: (f"{SERVER} 7005 0", TAGGED, "deadlock"),
+    7006: (OWN_NETWORK.format(f"{SERVER} 7006 0"), TAGGED, "deadlock"),
+}
+# The first client of a server in a deadlock gives up. The second client waits.
+CLIENTS = """
+until exec 3<>/dev/tcp/127.0.0.1/$0; do sleep 0.2; done
+printf $1 >&3
+[ $1 != deadlock ] || { read -n 99 -t 5 <&3; exec 3>&-; }
+exec 4<>/dev/tcp/127.0.0.1/$0 sleep 600
+"""
+
+
+def server_pids(node):
+    lines = node.run(["pgrep", "-af", f"^{SERVER}"]).out.splitlines()
+    return {int(line.split()[-2]): line.split()[0] for line in lines}
+
+
+def stalled_ports(node):
+    alarms = [alarm for alarm in node.status()["alarms"] if alarm["id"].startswith("clients-")]
+    return {int(alarm["subject"]) for alarm in alarms}
+
+
+def test_each_stalled_port_is_reported_and_only_a_tagged_server_that_hangs_is_restarted(lab):
+    sections = [
+        f"[app#{port}]\ntype = simple\nstart = {command}\n{keywords}"
+        for port, (command, keywords, _request) in SERVERS.items()
+    ]
+    lab.configure(20.0, [ProbeService("web", more="\n".join(sections))])
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1 = lab.node("n1")
+    lab.wait(lambda: server_pids(n1).keys() == SERVERS.keys(), "all servers run")
+    first_pids = server_pids(n1)
+    for port, (_command, _keywords, request) in SERVERS.items():
+        n1.spawn(["nsenter", "-n", "-t", first_pids[port], "bash", "-c", CLIENTS, str(port), request])
+
+    lab.wait(lambda: stalled_ports(n1) == SERVERS.keys(), "each port has an alarm", 120)
+    lab.wait(lambda: stalled_ports(n1) == {7001, 7002, 7003, 7004}, "two hangs have ended", 120)
+    lab.wait(lambda: server_pids(n1).keys() == SERVERS.keys(), "all servers run again")
+    assert {port for port, pid in server_pids(n1).items() if pid != first_pids[port]} == {7005, 7006}
