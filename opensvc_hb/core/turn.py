@@ -398,7 +398,7 @@ def _stop_grace_s(turn: Turn, instance: Instance, end_state: State) -> Optional[
 
 def _gives_notice(turn: Turn, instance: Instance, purpose: Purpose) -> bool:
     """Tell whether a stop first waits a moment, so that the next node prepares while the service runs."""
-    if instance.health.failed_resources:  # the wait would only lengthen the outage
+    if instance.pending_stop.is_recovery:  # the wait would only lengthen the outage
         return False
     if purpose is not Purpose.LEAVE:
         return purpose is Purpose.SWITCHOVER

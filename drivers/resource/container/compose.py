@@ -169,7 +169,8 @@ class ComposeProject(ExternallyManagedResource):
 
     def ask_before_start(self) -> Optional[Status]:
         with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
-            if any(container.is_alive for container in self.managed.existing()):
+            is_unread = self.managed.services is None
+            if is_unread and any(container.is_alive for container in self.managed.existing()):
                 self.managed.read_services()
         return super().ask_before_start()
 
@@ -211,6 +212,10 @@ class ComposeProject(ExternallyManagedResource):
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
+        if self.is_resumed and self.managed.awaits_restart:
+            # The engine restarts a container at once, while compose would take seconds.
+            self.managed.restart_until_stable(0.0, self.ready_limit_s, self.context.info)
+            return
         self.managed.ready_limit_s = self.ready_limit_s
         super().start()
         self.protect()
@@ -219,7 +224,9 @@ class ComposeProject(ExternallyManagedResource):
         with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
             self.managed.read_services()
         self.managed.query()
-        return self.managed.can_resume
+        # If several services have all ended, only compose knows the order of their start.
+        has_one_service = len(self.managed.services or ()) == 1
+        return self.managed.can_resume or (has_one_service and self.managed.awaits_restart)
 
     def protect(self) -> None:
         """Remove the restart policies, which a new deployment brings back."""

@@ -186,7 +186,8 @@ class DeviceFileSystem(FileSystem):
             yield from findings_of(Severity.DANGER, self._danger_texts())
         if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
             yield from findings_of(Severity.ADVICE, [hidden_files_warning(self.mnt)])
-        if occasion is not Occasion.STATUS and self._is_disk_offline():
+        # The result of a thorough check would stay for minutes after the disk is back.
+        if occasion is Occasion.STANDBY and self._is_disk_offline():
             yield Finding(f"this node has lost the disk {self.dev}: see the kernel's log", keyword="dev")
 
     def _is_disk_offline(self) -> bool:

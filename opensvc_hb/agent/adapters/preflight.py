@@ -25,7 +25,6 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
-from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Finding, Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
@@ -249,7 +248,6 @@ class _NodeChecker:
         if not has_heartbeat:
             return [replace(finding, severity=Severity.ADVICE) for finding in findings]
         findings += (_located(config, DEFAULT, finding) for finding in relation_findings(config))
-        findings += (_located(config, section, finding) for section, finding in unmonitored_disks(config))
         for line in lines:
             findings += self._of_column(svcname, line, "check_script", line.check_script)
         return findings

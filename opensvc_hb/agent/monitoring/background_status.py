@@ -14,6 +14,7 @@ from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
 from opensvc_hb.agent.monitoring.hung_resources import embedded_rids_to_restart, mark_hung_resources
 from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
+from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
 from opensvc_hb.agent.service.loader import Loader
@@ -56,6 +57,8 @@ def holdings_fields(service: Service) -> dict[str, Any]:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
     with contextlib.suppress(*DRIVER_ERRORS):  # the status itself reports a failing driver or manager
         restarted_rids = [resource.rid for resource in auto_restart_resources(service)]
+        if any(not member.monitor for member in service.of_group("fs")):
+            restarted_rids += unmonitored_disks(service.config)
         return {"holds": comparable_names(service_holdings(service)), "restarted": restarted_rids}
     return {}
 

@@ -103,6 +103,7 @@ def restart_resource(
 
     def run_verb(verb: str) -> int:
         if verb == "stop" and member.resource.can_resume():  # a stop would end the database that is awaited
+            member.resource.is_resumed = True
             return 0
         return run_action(loader, service, verb, options, may_begin=may_begin)
 

@@ -7,15 +7,19 @@ from typing import Iterable
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import is_stated, read_setting
+from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.parsing.ini import DEFAULT
 
 
 def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> Monitoring:
     """Raises ConfigurationError."""
+    by_rid = {resource.rid: _with_link_wait(config, resource) for resource in resources}
+    for rid in unmonitored_disks(config):
+        by_rid[rid] = replace(by_rid.get(rid, Monitored(rid, moves=False)), moves_if_given_up=True)
     has_grace = is_stated(config, DEFAULT, "recovery_stop_timeout")
     return Monitoring(
-        resources=tuple(_with_link_wait(config, resource) for resource in resources),
+        resources=tuple(by_rid.values()),
         action=MonitorAction(read_setting(config, DEFAULT, "monitor_action")),
         restart_window_s=float(read_setting(config, DEFAULT, "restart_window")),
         moves_max=int(read_setting(config, DEFAULT, "max_moves")),

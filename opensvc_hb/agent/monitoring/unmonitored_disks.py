@@ -1,4 +1,4 @@
-"""Does a service move if its application fails, but not if it loses its disk?
+"""Which disks does a monitored application need, although their sections say nothing about `monitor`?
 
 Earlier releases of `hbmgr add` wrote such files. Only the file is read, so the answer holds for every agent.
 """
@@ -9,28 +9,24 @@ from typing import Iterator
 
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.resource import Finding, Severity
 from opensvc_hb.parsing.values import Kind
 
 _TRUE_WORDS = ("true", "yes", "on", "1")
+_DECIDING_KEYWORDS = ("monitor", "monitor_on", "disable_on", "optional_on", "always_on", "standby")
 _DEVICE_PREFIXES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
 
 
-def unmonitored_disks(config: ResolvedConfig) -> Iterator[tuple[str, Finding]]:
-    """Yield the section and the finding of each file system on a disk that says nothing about `monitor`."""
+def unmonitored_disks(config: ResolvedConfig) -> Iterator[str]:
+    """Yield the sections of these file systems."""
     sections = [section for section in config.file.sections if not _is_true(config, section, "disable")]
     applications = [section for section in sections if section.startswith(("app#", "container#"))]
     if len(config.nodes) < 2 or not any(_is_true(config, section, "monitor") for section in applications):
         return
     for section in sections:
         is_disk = section.startswith("fs#") and _word(config, section, "dev").startswith(_DEVICE_PREFIXES)
-        if is_disk and not _word(config, section, "monitor") and not _is_true(config, section, "optional"):
-            cause = (
-                "if a node loses this disk, the service stays there and serves errors: "
-                f"write  monitor = true  into [{section}], on each node"
-            )
-            fix = f"svcmgr -s {config.svcname} set --param {section}.monitor --value true"
-            yield section, Finding(cause, fix, Severity.WARNING, "monitor", is_advisory=True)
+        is_stated = any(_word(config, section, keyword) for keyword in _DECIDING_KEYWORDS)
+        if is_disk and not is_stated and not _is_true(config, section, "optional"):
+            yield section
 
 
 def _is_true(config: ResolvedConfig, section: str, keyword: str) -> bool:

@@ -133,6 +133,7 @@ class Monitored:
     rid: str  # the resource ID, which is the name of its section in the service's file
     restart_count_max: int = 0  # how often it is restarted before the monitor action
     moves: bool = True  # whether a failure may move the service; False: the resource is only restarted
+    moves_if_given_up: bool = False  # whether a failure of its disk moves the service in spite of `moves`
     link_wait_s: float = 0.0  # how long an address waits for its link, if the file states that
 
 

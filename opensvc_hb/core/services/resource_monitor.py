@@ -32,7 +32,7 @@ from opensvc_hb.core.model.monitored_resources import (
 )
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import NODE_FAULTS, ActionVerb, Cause, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ActionVerb, Cause, ProbeStatus, State
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
@@ -119,14 +119,17 @@ def monitor_situation(
         taker=best_readiness(state, instance.service, now),
         moved_often=_is_counted(monitoring, record)
         and moves_count(state, instance, now) >= monitoring.moves_max,
-        action=_action_for(monitoring, record) if resource.moves else MonitorAction.NONE,
+        action=_action_for(monitoring, resource, record),
         unprepared=monitoring.prepares and not records.is_prepared,
         awaits_link=now < link_wait.ends_at(state, instance, resource),
     )
 
 
-def _action_for(monitoring: Monitoring, record: WatchedResource) -> MonitorAction:
-    """A fault of the node needs no freeze: the node reports that it cannot start, until the fault is over."""
+def _action_for(monitoring: Monitoring, resource: Monitored, record: WatchedResource) -> MonitorAction:
+    may_move = resource.moves or (resource.moves_if_given_up and record.cause in STORAGE_FAULTS)
+    if not may_move:
+        return MonitorAction.NONE
+    # A fault of the node needs no freeze: the node reports that it cannot start, until the fault is over.
     if record.cause in NODE_FAULTS and not monitoring.is_action_stated:
         return MonitorAction.SWITCH
     return monitoring.action

@@ -375,6 +375,20 @@ def test_start_restarts_an_application_that_exits_until_its_database_answers(sho
     assert {each for each in engine.requests if "/start" in each} == {f"POST /containers/{web.id}/start"}
 
 
+def test_monitor_restarts_a_crashed_container_through_the_engine(shop, monkeypatch):
+    """Each call of compose would add to the outage."""
+    monkeypatch.setattr(declared, "STABLE_S", 0.0)
+    engine, make, file = shop
+    make().protect()
+    engine.named("web").state = "exited"
+    engine.named("web").exit_code = 137
+    resource = make([PLUGIN, config(file, "web")])
+    resource.is_resumed = resource.can_resume()
+    resource.ready_limit_s = 60.0
+    resource.start()
+    assert engine.named("web").state == "running"
+
+
 @pytest.mark.parametrize(("name", "has_policy"), [("web", True), ("db", False)])
 def test_container_with_a_restart_policy_is_restarted_without_a_stop_of_the_others(shop, name, has_policy):
     """Its exit just after the start is the monitor's matter, and does not fail that start."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
+from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.storage.writable import is_disk_lost
 from opensvc_hb.linux.tracking import recent_writes
@@ -30,12 +30,13 @@ def test_bind_mount_follows_the_disk_with_its_source_whatever_their_names(tmp_pa
     ("of_disk", "of_application", "sections"),
     [("", "monitor = true", ["fs#1"]), ("monitor = false", "monitor = true", []), ("", "", [])],
 )
-def test_disk_without_monitor_is_reported_if_its_application_has_one(
+def test_disk_without_monitor_is_watched_if_its_application_has_one(
     tmp_path, of_disk, of_application, sections
 ):
     """A file that says `monitor = false` has decided."""
     loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
-    assert [section for section, _ in unmonitored_disks(loader.read_config("db"))] == sections
+    watched = monitoring_of(loader.service("db")).resources
+    assert [resource.rid for resource in watched if resource.moves_if_given_up] == sections
 
 
 @pytest.mark.parametrize(

@@ -644,6 +644,7 @@ def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_fr
     assert actions(at(state, report(UP), end)[1]) == []
     state, effects = at(state, NO_LINK, end)
     assert graces(effects) == [10.0]
+    assert not only(effects, fx.RunAction)[0].gives_notice
     state, _ = finish(state, now=end, verb=ActionVerb.STOP, avail=Avail.DOWN)
     assert state.instances["svc1"].state is State.STOPPED
 
@@ -728,3 +729,14 @@ def test_planned_stop_keeps_its_whole_time_until_an_operator_forces_it():
     state, _ = finish(state, ActionResult.FAILED, verb=ActionVerb.STOP, avail=Avail.MIXED)
     assert state.instances["svc1"].state is State.STOP_FAILED
     assert graces(command(state, Verb.RETRY)[1]) == [10.0]
+
+
+@pytest.mark.parametrize(("cause", "verbs"), [(Cause.GIVEN_UP, [ActionVerb.STOP]), (None, [])])
+def test_disk_without_monitor_moves_its_service_only_if_the_kernel_has_given_it_up(cause, verbs):
+    """Somebody may have unmounted it on purpose."""
+    config = watched_config()
+    monitoring = Monitoring((Monitored("fs#1", moves=False, moves_if_given_up=True),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    event = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("fs#1", DOWN, "", cause),))
+    state, _ = step(running_node(config), event, NOW)
+    assert actions(step(state, event, NOW)[1]) == verbs
