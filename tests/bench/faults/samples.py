@@ -37,7 +37,7 @@ rm /etc/systemd/system/multi-user.target.wants/* /etc/systemd/system/timers.targ
 rm -f /etc/systemd/system/sockets.target.wants/docker.socket
 systemctl enable ssh
 systemctl mask systemd-sysctl systemd-modules-load systemd-binfmt systemd-pstore console-getty
-systemctl mask systemd-udevd systemd-udev-trigger
+systemctl mask systemd-udevd systemd-udev-trigger ldconfig
 """
 
 

@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import threading
+import time
 from pathlib import Path
 from typing import Collection
 
@@ -64,11 +65,11 @@ class Setup:
         site.n1.run(f"mkfs.ext4 -q -E root_owner={owner} {DATA_DISK}")
 
     def begin(self, site: Site, application: Application) -> None:
-        """Have n1 start the application."""
+        """Start the software on nodes that have just booted."""
         raise NotImplementedError
 
     def wait_ready(self, site: Site) -> None:
-        """Return when the software has nothing left to do."""
+        """Return when n1 runs the application, and the software has nothing left to do."""
 
 
 class Ours(Setup):
@@ -77,7 +78,7 @@ class Ours(Setup):
     column = figures.OURS
     period_s = 10.0
     move = "hbmgr switch cache"
-    history = f"set +e; cat /etc/opensvc/cache.*; hbmgr status; hbmgr events; {Setup.history}"
+    history = f"set +e; cat /etc/opensvc/cache.env; hbmgr status; hbmgr events; {Setup.history}"
     installation = "dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb"
 
     def __init__(self, timeout_s: float) -> None:
@@ -97,7 +98,10 @@ class Ours(Setup):
 
     def begin(self, site: Site, application: Application) -> None:
         site.run_on_both("systemctl enable --now opensvc-hb")
-        site.n1.run("hbmgr on cache", READY_LIMIT_S)
+
+    def wait_ready(self, site: Site) -> None:
+        time.sleep(self.timeout_s)  # a node that has booted only listens for this time
+        site.n1.run("until hbmgr on cache; do sleep 2; done", READY_LIMIT_S)
 
 
 class OursWithAgent(Ours):
