@@ -18,9 +18,8 @@ from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import TRANSITIONAL, UP
-from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm
 from opensvc_hb.daemon.published_state import PublishedState
-from opensvc_hb.daemon.verdict.records import Evidence, finding_of
+from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
@@ -41,7 +40,7 @@ from opensvc_hb.node.comparison_records import (
     encode_tasks,
 )
 from opensvc_hb.node.finding.edge import fix_of_line
-from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -427,10 +426,19 @@ def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
 def _check_finding(node: str, found: CheckFinding) -> Finding:
     cause = f"{found.cause}:" if found.fix else found.cause
     if found.severity == "error":
-        return finding_of(Alarm("cannot-start", cause, found.fix, subject=found.subject), node)
+        return Finding(
+            "cannot-start", ERROR, subject=found.subject, fix=fix_of_line(found.fix), node=node, quoted=cause
+        )
     if found.severity == "warning":
-        alarm = Alarm("needs-repair", cause, found.fix, subject=found.subject, severity=WARNING)
-        return finding_of(alarm, node)._replace(is_advisory=found.is_advisory)
+        return Finding(
+            "needs-repair",
+            WARNING,
+            subject=found.subject,
+            fix=fix_of_line(found.fix),
+            node=node,
+            quoted=cause,
+            is_advisory=found.is_advisory,
+        )
     return Finding(
         "not-checked",
         Severity.UNKNOWN,
@@ -443,7 +451,7 @@ def _check_finding(node: str, found: CheckFinding) -> Finding:
 
 def _difference_findings(node: str, differences: Differences) -> Iterator[Finding]:
     if differences.errors:
-        yield finding_of(Alarm("nodes-differ", differences.errors, subject=node), node)
+        yield Finding("nodes-differ", ERROR, quoted=differences.errors, subject=node, node=node)
     if differences.warnings:
         yield Finding("node-unlike", Severity.UNKNOWN, quoted=differences.warnings, subject=node, node=node)
     if differences.unknown:

@@ -1,7 +1,7 @@
 """What should an operator look at? A file for each subject, and the order in which they are told.
 
-Each alarm names a cause and says what to do. To add one, yield `Alarm("its-id", text, command, service)`
-in the file of its subject, name a new function in `ALARM_SOURCES`, and list the ID in docs/alarms.md.
+Each alarm names a cause and says what to do. To add one, yield a `Finding` in the file of its subject, name a
+new function in `ALARM_SOURCES`, write its words into `node/finding/texts.py`, and list it in docs/alarms.md.
 
 Pure. Called by the control thread, on the state that the event loop published last.
 """
@@ -20,10 +20,11 @@ from opensvc_hb.daemon.alarms import (
     service_files,
     services,
 )
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.node.finding.record import Finding
 
 # The functions that find alarms, the most urgent first.
-ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
+ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Finding]]] = (
     peers.openha_peer_alarms,
     peers.duplicate_name_alarms,
     peers.removed_node_alarms,
@@ -59,8 +60,8 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
 )
 
 
-def alarms(inputs: AlarmInput) -> list[Alarm]:
-    found: list[Alarm] = []
+def alarms(inputs: AlarmInput) -> list[Finding]:
+    found: list[Finding] = []
     for find_alarms in ALARM_SOURCES:
         found += find_alarms(inputs)
     return found

@@ -1,4 +1,4 @@
-"""The input of alarms, and the `Alarm` record.
+"""The input of alarms.
 
 Pure: frozen records of the core, the links and the shell.
 """
@@ -15,27 +15,8 @@ from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.linux.hangs.finder import Stall
-from opensvc_hb.node.finding.record import Severity
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.status_types import NotifyStatus
-
-ERROR = Severity.ERROR
-WARNING = Severity.WARNING
-
-
-class Alarm(NamedTuple):
-    """A problem for an operator. While `id`, `service` and `subject` stay equal, it is the same alarm."""
-
-    id: str  # the kind of problem: a literal that docs/alarms.md lists, and that never changes
-    text: str  # the cause and the advice, for people; the `command` is printed after this text
-    command: str = ""  # the command to type, if there is one
-    service: str = ""  # the service's name in the heartbeat; "" for an alarm of the node
-    subject: str = ""  # the node, link, resource, file or rule concerned; never a count or a time
-    severity: Severity = ERROR
-
-    @property
-    def line(self) -> str:
-        """The text, followed by the command."""
-        return f"{self.text} {self.command}" if self.command else self.text
 
 
 class FenceStatus(NamedTuple):
@@ -75,7 +56,7 @@ class DaemonProblems:
     reset: str = ""  # why the guardian reset this node in the last boot; "" if it did not, or if reported
     guardian: str = ""  # why services that need the guardian cannot start; "" if it answers
     state_files: str = ""  # why OpenHA's state files are outdated; "" if current, or not kept
-    openha: Sequence[Alarm] = ()  # warnings that OpenHA runs on this node, or would after a boot
+    openha: Sequence[Finding] = ()  # warnings that OpenHA runs on this node, or would after a boot
     pid: int = 0  # the daemon's process ID
     # for each running service whose disks may not be reserved for this node: the reason, by service name
     disks: Mapping[str, str] = field(default_factory=dict)
@@ -87,7 +68,7 @@ class DaemonProblems:
     notify: Optional[NotifyStatus] = None
     metrics: str = ""  # why the file of metrics is not written, "" when it is, or when none is wanted
     # the alarms that resource drivers report, whether the resource is up or down
-    resources: Sequence[Alarm] = ()
+    resources: Sequence[Finding] = ()
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
     stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none

@@ -34,8 +34,3 @@ def failure_cause(detail_text: str, svcname: str) -> str:
     cause_parts = [f"{rid}: {script_run['verb']} exited with {script_run['status']}", script_run["said"]]
     log_hint = "its output was lost" if script_run["log"] == os.devnull else f"see {script_run['log']}"
     return f"{': '.join(filter(None, cause_parts))}, {log_hint}"
-
-
-def aside(detail: str) -> str:
-    """Return a detail in parentheses, to follow a word; "" if there is no detail."""
-    return f" ({detail})" if detail else ""

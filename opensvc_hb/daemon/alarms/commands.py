@@ -6,7 +6,8 @@ omitted if there is any sign that the node is alive.
 
 from __future__ import annotations
 
-from typing import Mapping, Optional
+from functools import reduce
+from typing import Mapping, NamedTuple, Optional
 
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
@@ -16,134 +17,120 @@ from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_F
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.writers.instance_health import addresses_without_link
 from opensvc_hb.links.wire.slot_format import SlotProblem
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.record import Finding, Fix, command
 
-Advice = tuple[str, str]  # the text of an alarm, and its command
+SHOW_LINKS = command("hbmgr", "links")
 
-_EVENTS_ADVICE = ("why:", "hbmgr events {name}")
-_STATUS_ADVICE = ("look:", "svcmgr -s {svcname} print status")
-_LINKS_ADVICE = ("look:", "hbmgr links")
-_CONFIRM_DEAD_ADVICE = (
-    "only if you know that {peer} is powered off:",
-    "hbmgr confirm-dead {peer} --reason 'powered off'",
-)
 
-ADVICE_BY_RULE: Mapping[str, tuple[str, str]] = {
-    **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2", "H5"), _EVENTS_ADVICE),
-    "H4": _LINKS_ADVICE,
-    "H3": ("stop one of them, here:", "hbmgr freeze-stop {name}"),
-    "D3": ("to let it stop:", "hbmgr unfreeze {name}"),
-    "D6": _STATUS_ADVICE,
-    "D12": ("", "{agent}"),
-    "D13": ("", "{agent}"),
-    "D10": _LINKS_ADVICE,
-    "O6": ("after the repair:", "hbmgr {retry} {name}"),
-    "O15": ("at once:", "hbmgr {retry} {name}"),
-    "O7": ("stop what is left of it, or repair its stop, then:", "hbmgr {retry} {name}"),
-    "O9": ("to have it started again:", "hbmgr retry {name}"),
-    "O10": _STATUS_ADVICE,
-    "O17": ("to have the service there, too:", "hbmgr switch {name}"),
-    "S5": ("after the repair:", "hbmgr {retry} {name}"),
-    "S7": _LINKS_ADVICE,
-    "U5": ("look there:", "svcmgr -s {svcname} print status"),
-    "U6": _CONFIRM_DEAD_ADVICE,
-    "U7": ("to start it here:", "hbmgr start {name}"),
-    CLAIM_REFUSED: _CONFIRM_DEAD_ADVICE,
-    LEASE_WAIVED: (
-        f"repair the networks of {{peer}}, or, {_CONFIRM_DEAD_ADVICE[0]}",
-        _CONFIRM_DEAD_ADVICE[1],
-    ),
-    NOT_FENCED: _CONFIRM_DEAD_ADVICE,
-    "U20": _CONFIRM_DEAD_ADVICE,
-    "U14": (_CONFIRM_DEAD_ADVICE[0], f"{_CONFIRM_DEAD_ADVICE[1]} --force"),
-    **dict.fromkeys(("R1", "R2", "R3"), ("to start it anyway:", "hbmgr start {name} --force")),
-    "U15": ("repair the link that fails:", "hbmgr links"),
-    "Y3": ("to start it here:", "hbmgr online"),
+class _Advice(NamedTuple):
+    """What a rule's alarm suggests."""
+
+    variant: str  # the case of the alarm, which chooses the words before the command
+    template: str  # the command, with placeholders
+
+
+_STATUS = "svcmgr -s {svcname} print status"
+_RETRY = "hbmgr {retry} {name}"
+_CONFIRM_DEAD = "hbmgr confirm-dead {peer} --reason {reason}"
+
+_ADVICE_BY_RULE: Mapping[str, _Advice] = {
+    **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2", "H5"), _Advice("why", "hbmgr events {name}")),
+    **dict.fromkeys(("H4", "D10", "S7"), _Advice("look", "hbmgr links")),
+    **dict.fromkeys(("D6", "O10"), _Advice("look", _STATUS)),
+    **dict.fromkeys(("D12", "D13"), _Advice("agent", "svcmgr -s {svcname} {release}")),
+    **dict.fromkeys(("O6", "S5"), _Advice("repair", _RETRY)),
+    **dict.fromkeys((CLAIM_REFUSED, NOT_FENCED, "U6", "U20"), _Advice("confirm-dead", _CONFIRM_DEAD)),
+    **dict.fromkeys(("R1", "R2", "R3"), _Advice("force", "hbmgr start {name} --force")),
+    "H3": _Advice("stop-one", "hbmgr freeze-stop {name}"),
+    "D3": _Advice("let-stop", "hbmgr unfreeze {name}"),
+    "O15": _Advice("at-once", _RETRY),
+    "O7": _Advice("stop-rest", _RETRY),
+    "O9": _Advice("restart", "hbmgr retry {name}"),
+    "O17": _Advice("follow", "hbmgr switch {name}"),
+    "U5": _Advice("look-there", _STATUS),
+    "U7": _Advice("start-here", "hbmgr start {name}"),
+    LEASE_WAIVED: _Advice("repair-or-confirm", _CONFIRM_DEAD),
+    "U14": _Advice("confirm-dead", f"{_CONFIRM_DEAD} --force"),
+    "U15": _Advice("repair-link", "hbmgr links"),
+    "Y3": _Advice("start-here", "hbmgr online"),
 }
-
+_DEATH_REASON = "powered off"
 
 # The IDs of the rules whose text ends with advice. In an alarm, a command replaces that advice.
 _RULES_WITH_ADVICE = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
 _RULES_WITH_ADVICE |= {"R1", "R2", "R3", LEASE_WAIVED}
 
 
-def with_confirm_dead(problem: str, *peers: str) -> Advice:
-    """Append the command that confirms these nodes dead, with its condition, to a problem's text."""
-    condition_text, command = _CONFIRM_DEAD_ADVICE
-    nodes_text = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
-    command_line = " && ".join(command.format(peer=peer) for peer in peers)
-    return f"{problem}; {condition_text.format(peer=nodes_text)}", command_line
+def confirm_dead(*peers: str) -> Optional[Fix]:
+    """Return the command that confirms these nodes dead. The text before it must state its condition."""
+    fixes = [command("hbmgr", "confirm-dead", peer, "--reason", _DEATH_REASON) for peer in peers]
+    return reduce(Fix.then, fixes) if fixes else None
 
 
-def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -> Advice:
-    """Return a rule's sentence with the cause, if known, and the command to type."""
+def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str = "") -> Finding:
+    """Complete the alarm of a rule: its facts, its variant, and the command to type."""
+    name = alarm.service
     service = state.config.services[name]
     instance = state.instances[name]
     peers = rivals(state, instance)
+    silent_node = next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), "")
+    problem, _, outcome = rule.sentence.partition(": ")
+    if rule.id in _RULES_WITH_ADVICE:
+        outcome = ""
+    alarm = _advised(alarm, "", None, problem=problem, outcome=outcome, detail=detail, peer=silent_node)
     for peer in peers:
-        advice = _refused_proof_advice(peer, rule)
-        if advice is not None:
-            return advice
-    rule_text = rule.sentence.partition(":")[0] if rule.id in _RULES_WITH_ADVICE else rule.sentence
-    if cause_text:
-        rule_text = _with_reason(rule_text, cause_text)
-    for peer in peers:
+        refused = _refused_proof_alarm(alarm, peer, rule)
+        if refused is not None:
+            return refused
         if rule.id == "S5" and not peer.follows_targets:
-            return f"{rule_text}; after the repair, on {peer.node}:", command_for_peer(peer, name)
+            fix = fix_of_line(command_for_peer(peer, name), peer.node)
+            return _advised(alarm, "repair-there", fix, peer=peer.node)
+    advice = _advice(instance, rule)
+    if advice is None:
+        return alarm
     placeholders = {
         "name": name,
         "svcname": service.svcname,
-        "peer": next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), ""),
+        "peer": silent_node,
+        "reason": _DEATH_REASON,
         "retry": retry_verb(instance),
-        "agent": f"svcmgr -s {service.svcname} {'enable' if service.is_disabled else 'thaw'}",
+        "release": "enable" if service.is_disabled else "thaw",
     }
-    command_intro, command = _advice_template(instance, rule)
-    if not command:
-        return rule_text, ""
-    return f"{rule_text}; {command_intro.format(**placeholders)}".rstrip(), command.format(**placeholders)
+    words = [word.format_map(placeholders) for word in advice.template.split()]
+    node = silent_node if advice.variant == "look-there" else ""
+    return _advised(alarm, advice.variant, command(*words, node=node))
 
 
-def _advice_template(instance: Instance, rule: Rule) -> Advice:
+def _advised(alarm: Finding, variant: str, fix: Optional[Fix], **facts: str) -> Finding:
+    return alarm._replace(variant=variant, fix=fix, facts={**alarm.facts, **facts})
+
+
+def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:
     if rule.id == "O9" and instance.health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
-        return "to have it started:", "hbmgr stop {name}"
+        return _Advice("start", "hbmgr stop {name}")
     if rule.id == "O9" and addresses_without_link(instance):
-        return "to have it where users reach it:", "hbmgr switch {name}"
-    return ADVICE_BY_RULE.get(rule.id, ("", ""))
+        return _Advice("switch", "hbmgr switch {name}")
+    return _ADVICE_BY_RULE.get(rule.id)
 
 
-def _refused_proof_advice(peer: Peer, rule: Rule) -> Optional[Advice]:
-    """Return the advice if the rule waits for a lease or a fence of this peer that was refused."""
+def _refused_proof_alarm(alarm: Finding, peer: Peer, rule: Rule) -> Optional[Finding]:
+    """Return the alarm if the rule waits for a lease or a fence of this peer that was refused."""
+    node = peer.node
+    refusal = ""
     if rule.id == CLAIM_REFUSED and peer.claim is not None:
         refusal = peer.claim.refusal or peer.claim.last_refusal
-        if refusal:
-            return _claim_refused_text(peer, refusal, rule.sentence)
+        if refusal and peer.claim.peer_writes:
+            return _advised(alarm, "peer-writes", SHOW_LINKS, peer=node)
+        if refusal.endswith(SlotProblem.NEVER_WRITTEN.value):
+            return _advised(
+                alarm, "never-written", command("systemctl", "start", "opensvc-hb", node=node), peer=node
+            )
     if rule.id == NOT_FENCED and peer.fence is not None:
         refusal = peer.fence.refusal or peer.fence.last_refusal
-        if refusal:
-            return _fence_refused_text(peer, refusal, rule.sentence)
-    return None
-
-
-def _fence_refused_text(peer: Peer, refusal: str, rule_text: str) -> Advice:
-    """Return the alarm text for a fence device that has not proven the silent node to be off."""
-    node = peer.node
-    if peer.fence is not None and peer.fence.was_on:
-        return f"{node} has power and may run it ({refusal}); repair the networks:", "hbmgr links"
-    return with_confirm_dead(_with_reason(rule_text, refusal), node)
-
-
-def _claim_refused_text(peer: Peer, refusal: str, rule_text: str) -> Advice:
-    """Return the alarm text for a silent node whose lease could not be acquired."""
-    node = peer.node
-    if peer.claim is not None and peer.claim.peer_writes:
-        return f"{node} is alive and may run it, only the networks have failed; look:", "hbmgr links"
-    if refusal.endswith(SlotProblem.NEVER_WRITTEN.value):
-        problem = f"{node} has never written its slot, so nothing proves that it does not run there"
-        return f"{problem}; if its daemon was never started, type there:", "systemctl start opensvc-hb"
-    return with_confirm_dead(_with_reason(rule_text, refusal), node)
-
-
-def _with_reason(rule_text: str, reason: str) -> str:
-    """Insert the reason into a sentence, between the problem and the advice."""
-    problem, colon, remedy = rule_text.partition(":")
-    return f"{problem} ({reason}){colon}{remedy}"
+        if refusal and peer.fence.was_on:
+            return _advised(alarm, "peer-has-power", SHOW_LINKS, peer=node, detail=refusal)
+    if not refusal:
+        return None
+    return _advised(alarm, "confirm-dead", confirm_dead(node), peer=node, detail=refusal)

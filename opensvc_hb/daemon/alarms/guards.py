@@ -8,26 +8,25 @@ from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.storage.reservations import BY_FOREIGN_HOST, BY_WATCH, holder_died
-from opensvc_hb.daemon.alarms.alarm_input import ERROR, WARNING, Alarm, AlarmInput
-from opensvc_hb.daemon.alarms.commands import with_confirm_dead
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.alarms.commands import SHOW_LINKS, confirm_dead
 from opensvc_hb.links.wire.slot_format import SlotProblem
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 
 
-def fence_device_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def fence_device_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report each node with a device that does not answer, and whether another device would do."""
     for node, fence_status in inputs.problems.fences.items():
         if fence_status.is_healthy:
             continue
-        text = "could not be powered off, so nothing would be taken over from it"
-        severity = ERROR
+        fix = command("hbmgr", "fence", "test", node)
         if fence_status.can_power_off:
-            text = "can be powered off, but not by all of its devices"
-            severity = WARNING
-        text = f"{node} {text} ({fence_status.text}): fix that, then:"
-        yield Alarm("fence-device-fails", text, f"hbmgr fence test {node}", subject=node, severity=severity)
+            yield Finding.of("fence-device-fails/some", WARNING, fix, subject=node, answer=fence_status.text)
+        else:
+            yield Finding.of("fence-device-fails", ERROR, fix, subject=node, answer=fence_status.text)
 
 
-def etcd_mismatch_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def etcd_mismatch_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report a live node that has never written to the etcd that this node uses."""
     for link in inputs.state.config.links:
         peer = inputs.state.peers.get(link.node)
@@ -38,14 +37,10 @@ def etcd_mismatch_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         if daemon_just_started or peer.liveness is not Liveness.ALIVE or link_counters.failing:
             continue
         if link_counters.note == SlotProblem.NEVER_WRITTEN.value:
-            alarm_text = (
-                f"{link.node} is alive, but does not write to the etcd at {link.device}: neither node "
-                "could take over from the other: both must use the same etcd. Type hbmgr check on both"
-            )
-            yield Alarm("etcd-differs", alarm_text, subject=link.node)
+            yield Finding.of("etcd-differs", ERROR, subject=link.node, device=link.device)
 
 
-def lost_disk_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def lost_disk_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services that were stopped, and stay stopped, because another node took their disks."""
     for name, instance in sorted(inputs.state.instances.items()):
         if instance.freeze is None or instance.freeze.who != BY_WATCH:
@@ -53,33 +48,28 @@ def lost_disk_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         peers = [peer for peer in rivals(inputs.state, instance) if not holder_died(instance, peer)]
         silent_nodes = [peer.node for peer in peers if _is_silent(peer)]
         nodes = " and ".join(silent_nodes or [peer.node for peer in peers])
-        text = (
-            f"it was stopped here, and stays stopped until {nodes} and this node hear each other, or its "
-            f"disks are given back ({instance.freeze.reason}): repair the networks:"
+        alarm = Finding.of(
+            "reservation-lost", ERROR, SHOW_LINKS, service=name, peers=nodes, reason=instance.freeze.reason
         )
-        command = "hbmgr links"
         if silent_nodes:
-            text, command = with_confirm_dead(f"{text} {command}", *silent_nodes)
-        yield Alarm("reservation-lost", text, command, name)
+            variant = "silent" if len(silent_nodes) == 1 else "several-silent"
+            alarm = alarm._replace(variant=variant, fix=confirm_dead(*silent_nodes))
+        yield alarm
 
 
 def _is_silent(peer: Peer) -> bool:
     return not any(link.up for link in peer.links.values())
 
 
-def foreign_preemption_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def foreign_preemption_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services that are frozen because a foreign host takes their disks."""
     for name, instance in sorted(inputs.state.instances.items()):
         if instance.freeze is not None and instance.freeze.who == BY_FOREIGN_HOST:
-            problem = (
-                "it is frozen here, because a host outside this cluster keeps taking its disks "
-                f"({instance.freeze.reason}): keep that host from them, then type here:"
-            )
-            yield Alarm("reservation-contested", problem, f"hbmgr unfreeze {name}", name)
+            fix = command("hbmgr", "unfreeze", name)
+            yield Finding.of("reservation-contested", ERROR, fix, service=name, reason=instance.freeze.reason)
 
 
-def unreserved_disk_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def unreserved_disk_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services whose disks may not be reserved for this node; they keep running."""
     for name, reason in sorted(inputs.problems.disks.items()):
-        problem = f"its disks may not be reserved for this node: {reason}"
-        yield Alarm("reservation-uncertain", problem, service=name)
+        yield Finding.of("reservation-uncertain", ERROR, service=name, reason=reason)

@@ -5,25 +5,15 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.core.model.states import UP
-from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.linux.hangs.port_history import LOOK_INTERVAL_S, STALL_LOOKS, Reason
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.parsing.printable import printable
 
-# For each reason: what it means, and the command, in which {pid} stands for the server.
-_ADVICE = {
-    Reason.SERVING: ("it serves other connections, and may be at its limit; look:", "ps -fp {pid}"),
-    Reason.STOPPED: ("it hangs, because a signal has stopped it; to continue it:", "kill -CONT {pid}"),
-    Reason.DESERTED: ("the clients have given up; look:", "ps -fp {pid}"),
-    Reason.BLOCKED: ("the service waits in the kernel, perhaps for a disk; look:", "dmesg | tail -20"),
-    Reason.BUSY: ("the service is busy, or hangs in a loop; look:", "top -b -n 1 | head -20"),
-    Reason.STARTING: ("it may still be starting; look:", "ps -fp {pid}"),
-    Reason.FULL: ("it hangs, or idle connections fill its limit; look:", "ps -fp {pid}"),
-    Reason.IDLE: ("it does no work, and seems to hang (docs/hangs.md); to end it:", "kill -KILL {pid}"),
-}
 _NAME_CHARS_MAX = 60
 
 
-def waiting_client_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def waiting_client_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report each stalled port once, even if it has several addresses."""
     stall_by_port = {(stall.svcname, stall.port): stall for stall in inputs.problems.stalled_ports}
     for (svcname, port), stall in stall_by_port.items():
@@ -32,12 +22,24 @@ def waiting_client_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         instance = inputs.state.instances.get(name)
         if instance is None or instance.state not in UP:
             continue
-        explanation, template = _ADVICE[stall.reason]
-        command = template.format(pid=stall.server.pid)
-        server = f"process {stall.server.pid} ({printable(stall.server.name, _NAME_CHARS_MAX)})"
-        limit_s = STALL_LOOKS * LOOK_INTERVAL_S
-        text = f"{server} has accepted no waiting client on port {port} for over {limit_s:g} s: {explanation}"
         if stall.reason in (Reason.SERVING, Reason.DESERTED):
-            yield Alarm("clients-delayed", text, command, name, str(port), severity=WARNING)
+            alarm = Finding("clients-delayed", WARNING, name, str(port))
         else:
-            yield Alarm("clients-not-accepted", text, command, name, str(port))
+            alarm = Finding("clients-not-accepted", ERROR, name, str(port))
+        pid = str(stall.server.pid)
+        facts = {
+            "pid": pid,
+            "program": printable(stall.server.name, _NAME_CHARS_MAX),
+            "limit_s": f"{STALL_LOOKS * LOOK_INTERVAL_S:g}",
+        }
+        yield alarm._replace(variant=stall.reason.name.lower(), facts=facts, fix=_fix(stall.reason, pid))
+
+
+def _fix(reason: Reason, pid: str) -> Fix:
+    by_reason = {
+        Reason.STOPPED: command("kill", "-CONT", pid),
+        Reason.BLOCKED: command("dmesg", "|", "tail", "-20"),
+        Reason.BUSY: command("top", "-b", "-n", "1", "|", "head", "-20"),
+        Reason.IDLE: command("kill", "-KILL", pid),
+    }
+    return by_reason.get(reason, command("ps", "-fp", pid))

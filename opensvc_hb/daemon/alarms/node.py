@@ -6,7 +6,9 @@ from typing import Iterator
 
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import Liveness, NodeState
-from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.alarms.commands import SHOW_LINKS
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 
 HEARD_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY)
 
@@ -20,7 +22,7 @@ def is_for_third_node(state: NodeState, link: Link) -> bool:
     return not peer_link.error or peer_link.error.endswith(f"interface {link.device} does not exist")
 
 
-def failing_link_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def failing_link_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report links that cannot be used here, each cause once."""
     links_by_cause: dict[str, list[str]] = {}
     for link in inputs.state.config.links:
@@ -29,33 +31,33 @@ def failing_link_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             links_by_cause.setdefault(link_counters.last_error, []).append(link.id)
     for cause, link_ids in links_by_cause.items():
         link_names = ", ".join(link_ids)
-        problem = f"{link_names}: DOWN here, and tried again: {cause}; look:"
-        yield Alarm("link-unusable", problem, "hbmgr links", subject=link_names, severity=WARNING)
+        yield Finding.of("link-unusable", WARNING, SHOW_LINKS, subject=link_names, reason=cause)
 
 
-def degraded_node_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def degraded_node_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report why services may fail to start here, and which peers report such trouble."""
     problems = inputs.problems
     if problems.folders:
-        text = f"programs cannot write their files here, and services may fail to start: {problems.folders}"
-        yield Alarm("disk-full", text)
+        yield Finding.of("disk-full", ERROR, reason=problems.folders)
     if problems.processes:
-        yield Alarm("cannot-fork", f"{problems.processes}; look:", "systemd-cgtop --order=tasks -n 1")
+        fix = command("systemd-cgtop", "--order=tasks", "-n", "1")
+        yield Finding.of("cannot-fork", ERROR, fix, reason=problems.processes)
     if problems.agent:
-        text = f"this node can start nothing: {problems.agent}; look:"
-        yield Alarm("agent-unusable", text, "hbmgr agent check")
+        fix = command("hbmgr", "agent", "check")
+        yield Finding.of("agent-unusable", ERROR, fix, reason=problems.agent)
     if problems.slow_agent:
-        text = f"the agent of this node is slow, and so are its starts and stops: {problems.slow_agent}"
-        yield Alarm("agent-slow", f"{text}; see what else runs:", "top -b -n 1 | head -20", severity=WARNING)
+        fix = command("top", "-b", "-n", "1", "|", "head", "-20")
+        yield Finding.of("agent-slow", WARNING, fix, reason=problems.slow_agent)
     if problems.memory_only and not problems.store:
-        text = "states are kept in memory alone, and a power cut would undo what is ordered now"
-        yield Alarm("store-in-memory", f"{text}: {problems.memory_only}; look:", "dmesg | tail -20")
+        fix = command("dmesg", "|", "tail", "-20")
+        yield Finding.of("store-in-memory", ERROR, fix, reason=problems.memory_only)
     for peer in inputs.state.peers.values():
         if peer.node_degraded and peer.liveness in HEARD_LIVENESS:
-            text = f"services may fail to start on {peer.node}, so it says"
-            yield Alarm("peer-degraded", f"{text}; there:", "hbmgr status", subject=peer.node)
+            yield Finding.of(
+                "peer-degraded", ERROR, command("hbmgr", "status", node=peer.node), subject=peer.node
+            )
 
 
-def local_openha_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def local_openha_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report OpenHA on this node, because it may start a service a second time."""
     yield from inputs.problems.openha

@@ -12,14 +12,11 @@ from opensvc_hb.core.model.instance import Instance, Replica
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import RUNNING
 from opensvc_hb.core.storage.replica import MayWrite, mirror_peers, write_permit
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
-from opensvc_hb.daemon.alarms.commands import with_confirm_dead
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.alarms.commands import confirm_dead
+from opensvc_hb.node.finding.record import ERROR, Finding, command
 
 DISCONNECT_GRACE_S = 5.0  # a replica that is disconnected for less time raises no alarm
-_SPLIT_BRAIN_TEXT = (
-    "its copies on {here} and {there} have both changed and stay disconnected (split brain); "
-    "what saves the data of both, and what ends this: hbmgr replica split-brain"
-)
 _RECOVERY_STEPS = """\
 {name}: {kept} {why}. What only {lost} has is lost in the last step: save it first.
 If nobody forced anything, they were only disconnected: "drbdadm adjust {resource}" on both is all.
@@ -29,20 +26,25 @@ If nobody forced anything, they were only disconnected: "drbdadm adjust {resourc
     {kept}# drbdadm adjust {resource}"""
 
 
-def replica_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def replica_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report replicated disks that need an operator, or cannot be used here."""
     state = inputs.state
     for name, instance, replica, peer in _replicated_instances(state):
         if replica.report.is_split:
-            text = _SPLIT_BRAIN_TEXT.format(here=state.config.node, there=peer)
-            yield Alarm("replica-split-brain", text, service=name)
+            yield Finding.of(
+                "replica-split-brain",
+                ERROR,
+                command("hbmgr", "replica", "split-brain"),
+                service=name,
+                here=state.config.node,
+                peer=peer,
+            )
         elif instance.state not in RUNNING:
             if replica.problem:
-                yield Alarm("replica-unusable", f"it could not start here: {replica.problem}", service=name)
+                yield Finding.of("replica-unusable", ERROR, service=name, reason=replica.problem)
         elif _blocks_writes(inputs, name, replica):
-            text = f"its writes wait: the copy on {peer} is not connected, and that node not known to be off"
-            advice = with_confirm_dead(f"{text}; repair the networks: hbmgr links", peer)
-            yield Alarm("replica-writes-wait", *advice, name)
+            fix = confirm_dead(*(mirror.node for mirror in mirror_peers(state, instance)))
+            yield Finding.of("replica-writes-wait", ERROR, fix, service=name, peer=peer)
 
 
 def recovery_commands(state: NodeState) -> list[str]:

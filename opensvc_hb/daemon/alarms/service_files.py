@@ -17,15 +17,16 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.queries.takeover_candidates import may_report, why_unable
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 
 _HEARD_STATES = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _UP_STATES = frozenset({State.STARTED, State.FROZEN_START})
 _FAILED_STATES = frozenset({State.START_FAILED, State.STOP_FAILED})
-_SYNC_COMMAND = "svcmgr -s {} syncnodes --force"
 
 
-def peer_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+def peer_file_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services that another node could not take over, or would start from another file."""
     state = inputs.state
     for name, instance in state.instances.items():
@@ -37,12 +38,8 @@ def peer_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             if alarm is not None:
                 yield alarm._replace(service=name, subject=peer.node)
         for peer in unlisted_owners(state, instance):
-            problem = (
-                f"{peer.node} also has this service, but the file here does not name that node. Only one "
-                "of the two runs it: name both nodes in both files, or remove one file; compare:"
-            )
-            command = f"svcmgr -s {service.svcname} get --param nodes"
-            yield Alarm("node-not-listed", problem, command, name, subject=peer.node)
+            fix = command("svcmgr", "-s", service.svcname, "get", "--param", "nodes")
+            yield Finding.of("node-not-listed", ERROR, fix, service=name, subject=peer.node)
 
 
 def _file_name(inputs: AlarmInput, svcname: str) -> str:
@@ -101,7 +98,7 @@ def has_other_config(state: NodeState, peer: Peer) -> bool:
     return peer.heard and bool(peer.config_digest) and peer.config_digest != state.config.digest
 
 
-def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Alarm]:
+def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Finding]:
     service = state.config.services[instance.service]
     node = peer.node
     peer_entry = peer.table.get(instance.service)
@@ -112,84 +109,82 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
     if peer_entry.state in _FAILED_STATES and instance.state in _UP_STATES:
         return _failed_action_alarm(instance, peer, peer_entry.state)
     if peer_entry.failed_check:
-        return Alarm("peer-check-failed", f"on {node} {peer_entry.failed_check}")
+        return Finding.of("peer-check-failed", ERROR, reason=peer_entry.failed_check)
     if peer_entry.file_digest == CANNOT_START:
-        text = f"{node} cannot start it: {why_unable(peer_entry)}; there:"
-        return Alarm("peer-cannot-start", text, "hbmgr check")
+        fix = command("hbmgr", "check", node=node)
+        return Finding.of("peer-cannot-start", ERROR, fix, reason=why_unable(peer_entry))
     if peer_entry.file_digest == COPY_IS_OLD and instance.state in _UP_STATES:
-        return Alarm("peer-replica-outdated", f"{node} cannot take it over: {why_unable(peer_entry)}")
+        return Finding.of("peer-replica-outdated", ERROR, reason=why_unable(peer_entry))
     if peer_entry.state is State.UNKNOWN and instance.state in _UP_STATES:
-        text = f"{node} does not know whether it runs there, so it does not take it over"
-        return Alarm("peer-status-unknown", f"{text}; there:", f"svcmgr -s {service.svcname} print status")
+        fix = command("svcmgr", "-s", service.svcname, "print", "status", node=node)
+        return Finding.of("peer-status-unknown", ERROR, fix)
     if is_same_file(state, instance, peer) is False:
         return _different_file_alarm(instance, service, peer, file)
     return None
 
 
-def _missing_service_alarm(instance: Instance, service: Service, node: str, file: str) -> Alarm:
+def _missing_service_alarm(instance: Instance, service: Service, node: str, file: str) -> Finding:
     if not service.file or service.file.startswith(NO_FILE_PREFIX):
-        text = f"{node} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
-        return Alarm("peer-lacks-service", text)
-    text = f"{node} does not have {file}, or has it disabled, and cannot take it over: send it with:"
-    return Alarm("peer-lacks-service", text, _copy_command(instance, service, node, file))
+        return Finding.of("peer-lacks-service/line", ERROR)
+    return Finding.of("peer-lacks-service", ERROR, _copy_command(instance, service, node, file), file=file)
 
 
-def _failed_action_alarm(instance: Instance, peer: Peer, peer_state: State) -> Alarm:
-    if peer_state is State.START_FAILED:
-        text = f"its start failed on {peer.node}, which may fail to take it over"
-    else:
-        text = f"its stop failed on {peer.node}, which does not take it over"
+def _failed_action_alarm(instance: Instance, peer: Peer, peer_state: State) -> Finding:
+    fix = fix_of_line(command_for_peer(peer, instance.service), peer.node)
     if peer.follows_targets:
-        command = f"hbmgr {retry_verb(instance)} {instance.service}"
-    else:
-        command = command_for_peer(peer, instance.service)
-    return Alarm("peer-action-failed", f"{text}; after the repair there:", command)
+        fix = command("hbmgr", retry_verb(instance), instance.service, node=peer.node)
+    if peer_state is State.START_FAILED:
+        return Finding.of("peer-action-failed/start", ERROR, fix)
+    return Finding.of("peer-action-failed/stop", ERROR, fix)
 
 
-def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file: str) -> Alarm:
+def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file: str) -> Finding:
     """Return the alarm with the command that spreads the newer file, or else that of the running node."""
     node = peer.node
     if service.file.startswith(NO_FILE_PREFIX):
-        text = f"{node} has another line for it: compare /etc/opensvc/hb/services"
-        return Alarm("service-file-differs", text)
+        return Finding.of("service-file-differs/line", ERROR)
     peer_entry = peer.table[instance.service]
     runs_here = instance.state in _UP_STATES
     runs_on_peer = peer_entry.state in _UP_STATES and not runs_here
     has_mtimes = peer_entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
-    mtimes = f"there {_format_time(peer_entry.file_mtime)}, here {_format_time(service.file_at)}"
+    facts = {
+        "file": file,
+        "time_there": _format_time(peer_entry.file_mtime),
+        "time_here": _format_time(service.file_at),
+    }
     if service.file_at == peer_entry.file_mtime or not has_mtimes:
-        version = f"another version of {file}"
+        facts.update(age="another", time_there="", time_here="")
         prefers_ours = not runs_on_peer
-    elif service.file_at > peer_entry.file_mtime:
-        version = f"an older version of {file} ({mtimes})"
-        prefers_ours = True
     else:
-        version = f"a newer version of {file} ({mtimes})"
-        prefers_ours = False
+        prefers_ours = service.file_at > peer_entry.file_mtime
+        facts.update(age="an older" if prefers_ours else "a newer")
 
-    sync = _SYNC_COMMAND.format(service.svcname)
-    if prefers_ours:
-        condition = "if the one here is right:"
-        send = _copy_command(instance, service, node, file)
+    alarm = Finding("service-file-differs", ERROR, facts=facts)
+    sync = _sync_command(service)
+    send = _copy_command(instance, service, node, file)
+    if prefers_ours and runs_on_peer:
         # With a terminal, the sync can ask before it restarts a changed resource; without one, it refuses.
-        command = f"{send} && ssh -t {node} {sync}" if runs_on_peer else send
-    elif runs_on_peer:
-        condition = "if that is right, there:"
-        command = sync
-    else:
-        condition = "if that is right:"
-        fetch = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
-        command = f"{fetch} && {sync}" if runs_here else fetch
-    peer_text = f"{node}, where it runs," if runs_on_peer else node
-    return Alarm("service-file-differs", f"{peer_text} has {version}; {condition}", command)
+        return alarm._replace(
+            variant="send-and-apply", fix=send.then(command("ssh", "-t", node, *sync.words))
+        )
+    if prefers_ours:
+        return alarm._replace(variant="send", fix=send)
+    if runs_on_peer:
+        return alarm._replace(variant="sync-there", fix=sync._replace(node=node))
+    fetch = command("scp", "-p", f"{node}:/etc/opensvc/{file}", "/etc/opensvc/")
+    return alarm._replace(variant="fetch", fix=fetch.then(sync) if runs_here else fetch)
+
+
+def _sync_command(service: Service) -> Fix:
+    return command("svcmgr", "-s", service.svcname, "syncnodes", "--force")
 
 
 def _format_time(mtime: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(mtime)) if mtime else "over a month ago"
 
 
-def _copy_command(instance: Instance, service: Service, node: str, file_name: str) -> str:
+def _copy_command(instance: Instance, service: Service, node: str, file_name: str) -> Fix:
     """Return the command that copies a service's file: the agent's if the service runs here, else scp."""
     if instance.state in _UP_STATES:
-        return _SYNC_COMMAND.format(service.svcname)
-    return f"scp -p /etc/opensvc/{file_name} {node}:/etc/opensvc/"
+        return _sync_command(service)
+    return command("scp", "-p", f"/etc/opensvc/{file_name}", f"{node}:/etc/opensvc/")

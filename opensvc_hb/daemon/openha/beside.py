@@ -10,14 +10,15 @@ Called by the control thread, `hbmgr check` and `hbmgr import`. Reads only.
 from __future__ import annotations
 
 import logging
+import shlex
 import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
-from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
@@ -62,35 +63,27 @@ def has_executable_daemon(directory: Path) -> bool:
     return bool((directory / MONITOR).stat().st_mode & 0o111)
 
 
-def openha_warnings(root: Root, programs: Programs, our_daemon_runs: bool = True) -> list[Alarm]:
+def openha_warnings(root: Root, programs: Programs, our_daemon_runs: bool = True) -> list[Finding]:
     """Return a warning with a remedy if OpenHA runs on this node, or would start at boot."""
     # `our_daemon_runs`: our daemon runs too. If it does not, OpenHA manages the services, and must keep
     # running.
     if programs and not our_daemon_runs:
-        text = "OpenHA runs this node, and our daemon must not start beside it: move it by hbmgr migrate"
-        return [Alarm("openha-runs", text)]
-    warnings: list[Alarm] = []
+        return [Finding.of("openha-runs/alone", ERROR, command("hbmgr", "migrate"))]
+    warnings: list[Finding] = []
     if programs:
         pid, name = programs[0]
-        pids_text = " ".join(str(process_id) for process_id, _ in programs)
-        text = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
-        remedy = "end its daemons, which stops no service:"
-        warnings.append(Alarm("openha-runs", f"{text}: {remedy}", f"kill {pids_text}"))
+        fix = command("kill", *(str(process_id) for process_id, _ in programs))
+        warnings.append(Finding.of("openha-runs", ERROR, fix, program=name, pid=pid))
     links: list[Path] = []
     for pattern in INIT_GLOBS:
         links += sorted(root.top.glob(pattern))
     program_dirs = program_directories(root)
     enabled_dirs = [directory for directory in program_dirs if has_executable_daemon(directory)]
     if links and enabled_dirs:
-        text = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
-        command = f"cd {enabled_dirs[0]} && chmod a-x hb service nmond heart*"
-        warnings.append(Alarm("openha-starts-at-boot", text, command))
+        fix = Fix(quoted=f"cd {shlex.quote(str(enabled_dirs[0]))} && chmod a-x hb service nmond heart*")
+        warnings.append(Finding.of("openha-starts-at-boot", ERROR, fix, link=links[0]))
     elif links and not program_dirs:
-        text = (
-            f"OpenHA starts at boot ({links[0]}), and would start services a second time: remove that link; "
-            "'systemctl disable' does it for a unit, but never with --now, which stops services"
-        )
-        warnings.append(Alarm("openha-starts-at-boot", text))
+        warnings.append(Finding.of("openha-starts-at-boot/link", ERROR, link=links[0]))
     return warnings
 
 
@@ -105,9 +98,9 @@ class OpenHaDetector:
     def __post_init__(self) -> None:
         self._lock = threading.Lock()
         self._scanned_at = -SCAN_CACHE_S
-        self._warnings: Sequence[Alarm] = ()
+        self._warnings: Sequence[Finding] = ()
 
-    def check(self) -> Sequence[Alarm]:
+    def check(self) -> Sequence[Finding]:
         """Return the result of `openha_warnings`, cached for a moment."""
         with self._lock:
             now = self.clock()
@@ -120,8 +113,8 @@ class OpenHaDetector:
                         log.error("%s", alarm.line)
             return self._warnings
 
-    def _find_warnings(self) -> Sequence[Alarm]:
+    def _find_warnings(self) -> Sequence[Finding]:
         try:
             return openha_warnings(self.root, self.programs())
         except OSError as error:
-            return [Alarm("openha-unknown", f"whether OpenHA runs here is unknown: {error}")]
+            return [Finding.of("openha-unknown", ERROR, reason=error)]

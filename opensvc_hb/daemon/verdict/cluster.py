@@ -22,7 +22,6 @@ from opensvc_hb.daemon.verdict.records import (
     Protection,
     ServiceReport,
     ServiceVerdict,
-    finding_of,
 )
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.encoding import encode_status
@@ -108,7 +107,7 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
         target = instance.target.state if instance.target is not None else None
         is_accepted = not evidence.accepted.isdisjoint((name, service.svcname))
         services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted)
-    findings = [finding_of(alarm, node) for alarm in alarms(inputs)]
+    findings = [alarm._replace(node=node) for alarm in alarms(inputs)]
     if state.phase is not Phase.RUNNING:
         facts = {"phase": state.phase.value}
         findings.append(

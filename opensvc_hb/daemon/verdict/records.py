@@ -8,23 +8,9 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.takeover_forecast import Answer, Readiness
-from opensvc_hb.daemon.alarms.alarm_input import Alarm
-from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.encoding import decode_reported, encode_reported
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.findings import HealthScope
-
-
-def finding_of(alarm: Alarm, node: str) -> Finding:
-    return Finding(
-        alarm.id,
-        alarm.severity,
-        alarm.service,
-        alarm.subject,
-        fix=fix_of_line(alarm.command),
-        node=node,
-        quoted=alarm.text,
-    )
 
 
 @dataclass(frozen=True)

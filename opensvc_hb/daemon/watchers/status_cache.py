@@ -21,11 +21,11 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.watchers.status_schedule import BATCH_MAX, MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.runner.client.api import STATUS_LIMIT_S, QueryFailed, StatusAnswer
 from opensvc_hb.runner.protocol.status_codec import decode_status, service_report
 
@@ -54,7 +54,7 @@ class _CachedStatus:
     timestamps_line: str
     began_at: float
     report: ResourcesReported  # the summary for the event loop
-    alarms: tuple[Alarm, ...] = ()  # problems that the service's resources report
+    alarms: tuple[Finding, ...] = ()  # problems that the service's resources report
     holds: Optional[list[str]] = None  # the resources that the service holds now; None if unknown
 
     def parse_json(self) -> Mapping[str, Any]:
@@ -138,9 +138,9 @@ class StatusCache:
         now = self.clock()
         return {name: FreshStatus(doc.parse_json(), max(0.0, now - doc.began_at)) for name, doc in documents}
 
-    def alarms(self) -> list[Alarm]:
+    def alarms(self) -> list[Finding]:
         """Return the problems that the resources of all services report."""
-        alarms: list[Alarm] = []
+        alarms: list[Finding] = []
         for _svcname, cached in sorted(self._snapshot.items()):
             alarms += cached.alarms
         return alarms

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from types import MappingProxyType
 from typing import Mapping, NamedTuple, Optional
@@ -14,6 +15,7 @@ __all__ = ["ERROR", "WARNING", "Finding", "Fix", "Severity", "command"]
 ERROR = Severity.ERROR
 WARNING = Severity.WARNING
 _SHELL_OPERATORS = ("&&", "|")
+_OPTIONAL_PART = r"<(?P<text>[^<>{]*\{(?P<name>\w+)\}[^<>]*)>"
 
 
 class Fix(NamedTuple):
@@ -52,6 +54,22 @@ class Finding(NamedTuple):
     is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
     quoted: str = ""  # a finished cause, such as a peer's; it is shown instead of the text of the ID
 
+    @classmethod
+    def of(
+        cls,
+        kind: str,
+        severity: Severity,
+        fix: Optional[Fix] = None,
+        /,
+        service: str = "",
+        subject: str = "",
+        **facts: object,
+    ) -> Finding:
+        """Make a finding of a kind that `texts.py` lists: "ID", or "ID/variant"."""
+        finding_id, _, variant = kind.partition("/")
+        values = MappingProxyType({name: str(value) for name, value in facts.items()})
+        return cls(finding_id, severity, service, subject, values, fix, variant)
+
     @property
     def key(self) -> tuple[str, str, str, str]:
         """While this value stays equal, it is the same finding."""
@@ -67,7 +85,9 @@ class Finding(NamedTuple):
         if self.quoted:
             return self.quoted
         template = TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
-        return template.format_map({"service": self.service, "subject": self.subject, **self.facts})
+        values = {"service": self.service, "subject": self.subject, **self.facts}
+        template = re.sub(_OPTIONAL_PART, lambda part: part["text"] if values[part["name"]] else "", template)
+        return template.format_map(values)
 
     @property
     def command(self) -> str:

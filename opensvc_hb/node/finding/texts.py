@@ -1,8 +1,342 @@
 """The words of each finding, by "ID" or "ID/variant".
 
 A text names the finding's facts, its {service} and its {subject}. If the finding has a fix, the command
-follows the text. No code reads these words, so they can be changed freely.
+follows the text. A part between < and > is left out if its first fact is empty. No code reads these words.
 """
+
+_RULE = "{problem}< ({detail})><: {outcome}>"
+_IF_OFF = "only if you know that {peer} is powered off:"
+# The cases of the alarms that a rule raises.
+_RULE_CASES = {
+    "": _RULE,
+    "/why": _RULE + "; why:",
+    "/look": _RULE + "; look:",
+    "/look-there": _RULE + "; look there:",
+    "/agent": _RULE + ";",
+    "/repair": _RULE + "; after the repair:",
+    "/repair-there": _RULE + "; after the repair, on {peer}:",
+    "/repair-link": _RULE + "; repair the link that fails:",
+    "/force": _RULE + "; to start it anyway:",
+    "/stop-one": _RULE + "; stop one of them, here:",
+    "/let-stop": _RULE + "; to let it stop:",
+    "/at-once": _RULE + "; at once:",
+    "/stop-rest": _RULE + "; stop what is left of it, or repair its stop, then:",
+    "/restart": _RULE + "; to have it started again:",
+    "/start": _RULE + "; to have it started:",
+    "/start-here": _RULE + "; to start it here:",
+    "/follow": _RULE + "; to have the service there, too:",
+    "/switch": _RULE + "; to have it where users reach it:",
+    "/confirm-dead": _RULE + "; " + _IF_OFF,
+    "/repair-or-confirm": _RULE + "; repair the networks of {peer}, or, " + _IF_OFF,
+    "/peer-writes": "{peer} is alive and may run it, only the networks have failed; look:",
+    "/peer-has-power": "{peer} has power and may run it ({detail}); repair the networks:",
+    "/never-written": (
+        "{peer} has never written its slot, so nothing proves that it does not run there; "
+        "if its daemon was never started, type there:"
+    ),
+}
+_RULES = {
+    **{f"service-rule{case}": "{state}: " + text for case, text in _RULE_CASES.items()},
+    **{f"start-failed{case}": text for case, text in _RULE_CASES.items()},
+    **{f"stop-failed{case}": text for case, text in _RULE_CASES.items()},
+}
+
+_STALL = "process {pid} ({program}) has accepted no waiting client on port {subject} for over {limit_s} s: "
+_STALL_REASONS = {
+    "clients-delayed/serving": "it serves other connections, and may be at its limit; look:",
+    "clients-not-accepted/stopped": "it hangs, because a signal has stopped it; to continue it:",
+    "clients-delayed/deserted": "the clients have given up; look:",
+    "clients-not-accepted/blocked": "the service waits in the kernel, perhaps for a disk; look:",
+    "clients-not-accepted/busy": "the service is busy, or hangs in a loop; look:",
+    "clients-not-accepted/starting": "it may still be starting; look:",
+    "clients-not-accepted/full": "it hangs, or idle connections fill its limit; look:",
+    "clients-not-accepted/idle": "it does no work, and seems to hang (docs/hangs.md); to end it:",
+}
+_HANGS = {kind: _STALL + text for kind, text in _STALL_REASONS.items()}
+
+_PEERS = {
+    "cannot-listen": "{subject} is not heard, because this node could not listen< ({reason})>; look:",
+    "configuration-differs": (
+        "{subject} has another configuration: compare /etc/opensvc/hb and services on both;"
+    ),
+    "configuration-differs/files": (
+        "{subject} has other files in /etc/opensvc/hb than this node: compare nodes and monitor, then on "
+        "both:"
+    ),
+    "configuration-differs/services": (
+        "{subject} has {services}, which this node does not have, and cannot take over; there:"
+    ),
+    "confirmation-not-written": "{subject} is confirmed dead, but {risk}; look:",
+    "duplicate-node": "another machine sends heartbeats as {subject}: rename it; first type there:",
+    "duplicate-node/blocking": (
+        "another machine uses the name {subject} ({evidence}), so nothing starts here: rename one of the "
+        "two; first type there:"
+    ),
+    "duplicate-node/peer": (
+        "two machines use the name {subject}: rename the one that runs nothing; first type there:"
+    ),
+    "lease-on-one-device": (
+        "while {subject} is away, what runs here is stopped if {device} hangs or fails; once {subject} is "
+        "powered off, this prevents it:"
+    ),
+    "link-down": (
+        "{peer} is not heard on {subject}<, and never was: a firewall or a switch may stop UDP {ports} on "
+        "the way here>; look:"
+    ),
+    "peer-dead": "{subject} is known to be dead: find out why it fell silent (hbmgr events), then boot it",
+    "peer-key-differs": (
+        "heartbeats of {subject} arrive, but the key here cannot read them ({reason}): copy "
+        "/etc/opensvc/hb/key from one node to the other, then there:"
+    ),
+    "peer-lacks-key": (
+        "{subject} cannot read this node's heartbeats, because it lacks the newest key: copy "
+        "/etc/opensvc/hb/key there, then there:"
+    ),
+    "peer-left": "{subject} left cleanly, and takes nothing over until its daemon runs again; type there:",
+    "peer-left/off": "{subject} left cleanly, and is known to be off; after the work, type there:",
+    "peer-never-heard": (
+        "{subject} was not heard since this daemon started; if its daemon does not run, type there:"
+    ),
+    "peer-never-heard/fence": (
+        "{subject} was not heard since this daemon started: its device is asked whether it is off; if its "
+        "daemon does not run, type there:"
+    ),
+    "peer-never-heard/slot": (
+        "{subject} was not heard since this daemon started: its slot tells what may start here; if its "
+        "daemon does not run, type there:"
+    ),
+    "peer-never-heard/wait": (
+        "{subject} was not heard since this daemon started: waiting for it for another {left_s} s; if its "
+        "daemon does not run, type there:"
+    ),
+    "peer-one-way": (
+        "{subject} is heard but does not hear this node: check this node's links and its firewall; look:"
+    ),
+    "peer-runs-openha": (
+        "{subject} runs OpenHA, which protocol = native does not understand. It believes that this node is "
+        "dead, and starts what runs here; set protocol = both in hb.conf, then:"
+    ),
+    "peer-silent": "{subject} is silent on every link: check its power and networks; there:",
+    "peer-silent/fence-waits": (
+        "{subject} is silent on every link: check its power and networks; it is powered off in {left_s} s, "
+        "not earlier ({reason}); there:"
+    ),
+    "peer-unreadable": (
+        "messages of {subject} cannot be read ({reason}), so its state is unknown; install the same release "
+        "on all nodes, then there:"
+    ),
+    "removed-node-runs": (
+        "{subject} was removed, but its daemon runs, and starts services if its networks fail; there:"
+    ),
+    "states-not-sent": "the other nodes do not learn the states of this node's services: {reason}; look:",
+    "takeover-unnoticed/here": (
+        "{subject} had taken over, so what ran here was ended {age_s} s ago: this node was paused, or "
+        "brought back from a snapshot, and did not notice; check the data, and find out why the machine was "
+        "paused"
+    ),
+    "takeover-unnoticed/reset": (
+        "{subject} had taken over, so this node was reset, and began {age_s} s ago: it was paused, or "
+        "brought back from a snapshot, and did not notice; check the data, and find out why the machine was "
+        "paused"
+    ),
+    "takeover-unnoticed/there": (
+        "{subject} came back {age_s} s ago, and still ran what runs here: it was told to end it; check the "
+        "data, and whether the machine was stalled or its stop took too long"
+    ),
+}
+
+_GUARDS = {
+    "etcd-differs": (
+        "{subject} is alive, but does not write to the etcd at {device}: neither node could take over from "
+        "the other: both must use the same etcd. Type hbmgr check on both"
+    ),
+    "fence-device-fails": (
+        "{subject} could not be powered off, so nothing would be taken over from it ({answer}): fix that, "
+        "then:"
+    ),
+    "fence-device-fails/some": (
+        "{subject} can be powered off, but not by all of its devices ({answer}): fix that, then:"
+    ),
+    "replica-split-brain": (
+        "its copies on {here} and {peer} have both changed and stay disconnected (split brain); what saves "
+        "the data of both, and what ends this:"
+    ),
+    "replica-unusable": "it could not start here: {reason}",
+    "replica-writes-wait": (
+        "its writes wait: the copy on {peer} is not connected, and that node not known to be off; repair "
+        "the networks: hbmgr links; only if you know that {peer} is powered off:"
+    ),
+    "reservation-contested": (
+        "it is frozen here, because a host outside this cluster keeps taking its disks ({reason}): keep "
+        "that host from them, then type here:"
+    ),
+    "reservation-lost": (
+        "it was stopped here, and stays stopped until {peers} and this node hear each other, or its disks "
+        "are given back ({reason}): repair the networks:"
+    ),
+    "reservation-lost/several-silent": (
+        "it was stopped here, and stays stopped until {peers} and this node hear each other, or its disks "
+        "are given back ({reason}): repair the networks: hbmgr links; only if you know that each of {peers} "
+        "is powered off:"
+    ),
+    "reservation-lost/silent": (
+        "it was stopped here, and stays stopped until {peers} and this node hear each other, or its disks "
+        "are given back ({reason}): repair the networks: hbmgr links; only if you know that {peers} is "
+        "powered off:"
+    ),
+    "reservation-uncertain": "its disks may not be reserved for this node: {reason}",
+}
+
+_NODE = {
+    "agent-slow": (
+        "the agent of this node is slow, and so are its starts and stops: {reason}; see what else runs:"
+    ),
+    "agent-unusable": "this node can start nothing: {reason}; look:",
+    "cannot-fork": "{reason}; look:",
+    "configuration-error": "{reason}",
+    "daemon-crashed": (
+        "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why; to end "
+        "this alarm:"
+    ),
+    "disk-full": "programs cannot write their files here, and services may fail to start: {reason}",
+    "guardian-unresponsive": "the guardian does not answer, nothing starts: {reason}; look:",
+    "journal-unwritable": "the event journal cannot be written: {reason}; look:",
+    "link-unusable": "{subject}: DOWN here, and tried again: {reason}; look:",
+    "metrics-outdated": "metrics are out of date: {reason}: fix metrics_directory in hb.conf, then:",
+    "node-stalled": (
+        "this node was stalled for {stalled_s} s, {age_s} s ago: it was paused, or is swapping; look:"
+    ),
+    "node-was-reset": "{reason}; what happened before:",
+    "notify-fails": "the command of notify fails<, {lost} events reached nobody>: {reason}: try it by hand:",
+    "openha-runs": (
+        "OpenHA runs here ({program}, process {pid}), and starts services a second time: end its daemons, "
+        "which stops no service:"
+    ),
+    "openha-runs/alone": "OpenHA runs this node, and our daemon must not start beside it: move it by",
+    "openha-starts-at-boot": (
+        "OpenHA starts at boot ({link}), and would start services a second time: switch it off:"
+    ),
+    "openha-starts-at-boot/link": (
+        "OpenHA starts at boot ({link}), and would start services a second time: remove that link; "
+        "'systemctl disable' does it for a unit, but never with --now, which stops services"
+    ),
+    "openha-state-outdated": "OpenHA's state files are out of date: {reason}",
+    "openha-unknown": "whether OpenHA runs here is unknown: {reason}",
+    "peer-degraded": "services may fail to start on {subject}, so it says; there:",
+    "store-damaged": (
+        "the states stored here could not be read when the daemon started ({reason}): check which services "
+        "are frozen here:"
+    ),
+    "store-in-memory": (
+        "states are kept in memory alone, and a power cut would undo what is ordered now: {reason}; look:"
+    ),
+    "store-unwritable": "states are not stored, so none is announced and nothing starts: {reason}; look:",
+}
+
+_SERVICES = {
+    "action-slow": (
+        "its {subject} has run for {running_s} s<, and waits for {program}>; it is ended in {left_s} s "
+        "({subject}_timeout); at once:"
+    ),
+    "cannot-start/status": "it could not start here: {reason}",
+    "check-failed": "{subject} {result} here ({detail})",
+    "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then type here:",
+    "frozen-by-monitor": "{reason}, so the resource monitor stopped it: repair that, then type here:",
+    "frozen-everywhere": "its target is on, but it is frozen on all its nodes; to start it here:",
+    "peer-start-failed-earlier": (
+        "its last start on {subject} failed (see hbmgr status there), so a takeover may fail; after the "
+        "repair, test a start with:"
+    ),
+    "relation-ignored/awaited": (
+        "a relation is ignored: no node has a heartbeat service {subject}, and a takeover would wait for "
+        "it: correct the name"
+    ),
+    "relation-ignored/cycle": (
+        "a relation is ignored: {cycle} is a circle in parents and hard_affinity, or in children: keep one "
+        "direction"
+    ),
+    "relation-ignored/openha": "a relation is ignored: {subject} runs OpenHA",
+    "relation-ignored/unknown": (
+        "a relation is ignored: no node has a heartbeat service {subject}: correct the name"
+    ),
+    "resource-danger": "{subject}: {reason}",
+    "resource-failed": "{rid} is {status}< ({detail})>: {decision}< ({obstacles})>",
+    "resource-failed/restarting": "{rid} is down< ({detail})>: it is being restarted here",
+    "service-file-unreadable": (
+        "it ran here when this daemon started, and its file cannot be read: the guardian stops it when the "
+        "lease expires. Fix the file, then check the service"
+    ),
+    "service-stays": "{reason}",
+    "service-unmanaged": (
+        "its file is gone, or has no heartbeat section any more, and it was {state} here: it is unmanaged "
+        "now. Put the file back; or, if it has ended or has another name now:"
+    ),
+    "standby-down": (
+        "{subject}: down, but must stay up on this node without the service (always_on); to start it:"
+    ),
+    "start-failed-earlier": (
+        "its last start here failed< ({detail})>, so a takeover may fail; after the repair, test a start "
+        "with:"
+    ),
+    "start-retried": (
+        "its start failed here< ({detail})>, tried {times}; the next try in {left_s} s; at once:"
+    ),
+    "start-retried/blocked": "its start failed here< ({detail})>, tried {times}; not now: {reason}; at once:",
+    "start-retried/standby": (
+        "its start failed here< ({detail})>, tried {times}; a node in standby does not try again; to end "
+        "the standby:"
+    ),
+    "status-unknown": "whether it runs here is unknown< ({detail})>, so this node does not take it over:",
+    "up-though-stopped": (
+        "it is stopped here, but {extent} of it is up: if the other node runs it, both write to its data; "
+        "svcmgr -s {svcname} print status shows what is up; to stop it here:"
+    ),
+    "up-though-stopped/stray": (
+        "it is stopped here, but a part of it is up ({parts}): if the other node runs it, both use that "
+        "part; release it by hand, or stop the service here:"
+    ),
+}
+
+_SERVICE_FILES = {
+    "node-not-listed": (
+        "{subject} also has this service, but the file here does not name that node. Only one of the two "
+        "runs it: name both nodes in both files, or remove one file; compare:"
+    ),
+    "peer-action-failed/start": (
+        "its start failed on {subject}, which may fail to take it over; after the repair there:"
+    ),
+    "peer-action-failed/stop": (
+        "its stop failed on {subject}, which does not take it over; after the repair there:"
+    ),
+    "peer-cannot-start": "{subject} cannot start it: {reason}; there:",
+    "peer-check-failed": "on {subject} {reason}",
+    "peer-lacks-service": (
+        "{subject} does not have {file}, or has it disabled, and cannot take it over: send it with:"
+    ),
+    "peer-lacks-service/line": (
+        "{subject} does not know it, and cannot take it over: compare /etc/opensvc/hb/services"
+    ),
+    "peer-replica-outdated": "{subject} cannot take it over: {reason}",
+    "peer-status-unknown": (
+        "{subject} does not know whether it runs there, so it does not take it over; there:"
+    ),
+    "service-file-differs/fetch": (
+        "{subject} has {age} version of {file}< (there {time_there}, here {time_here})>; if that is right:"
+    ),
+    "service-file-differs/line": "{subject} has another line for it: compare /etc/opensvc/hb/services",
+    "service-file-differs/send": (
+        "{subject} has {age} version of {file}< (there {time_there}, here {time_here})>; if the one here is "
+        "right:"
+    ),
+    "service-file-differs/send-and-apply": (
+        "{subject}, where it runs, has {age} version of {file}< (there {time_there}, here {time_here})>; if "
+        "the one here is right:"
+    ),
+    "service-file-differs/sync-there": (
+        "{subject}, where it runs, has {age} version of {file}< (there {time_there}, here {time_here})>; if "
+        "that is right, there:"
+    ),
+}
 
 _VERDICT = {
     "needs-repair/unknown-accepted": (
@@ -16,4 +350,4 @@ _VERDICT = {
     "node-not-reporting/unheard": "the daemon of {subject} has ended, restarts, or was not heard yet",
 }
 
-TEXTS = {**_VERDICT}
+TEXTS = {**_RULES, **_HANGS, **_PEERS, **_GUARDS, **_NODE, **_SERVICES, **_SERVICE_FILES, **_VERDICT}

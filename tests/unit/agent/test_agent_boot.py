@@ -53,7 +53,7 @@ def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts
     app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
     site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
     (alarm,) = resource_alarms("svc1", "svc", background_status(site.loader, "svc"))
-    assert (alarm.text[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
+    assert (alarm.cause[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
     notices = DaemonProblems(resources=[alarm])
     for state, age_s, is_told in [
         (State.STOPPED, 60, True),

@@ -1,6 +1,7 @@
 """docs/alarms.md lists each alarm of the code once, with its severity and a link to its remedy."""
 
 import ast
+import functools
 import re
 import sys
 from pathlib import Path
@@ -8,32 +9,41 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 from documented import TOP, sections
 
+from opensvc_hb.node.finding.texts import TEXTS
+
 ROW = re.compile(r"^\| \[`([^`]+)`\]\S+ \| ((?:error|warning|note)[a-z, ]*) \|", re.MULTILINE)
 
 
-def literals(node):
-    """Return the strings that an argument can be; it is a literal, or a choice between literals."""
-    if isinstance(node, ast.IfExp):
-        return literals(node.body) + literals(node.orelse)
-    assert isinstance(node, ast.Constant), f"line {node.lineno}: an alarm's ID must be a literal"
-    return [node.value]
+@functools.cache
+def finding_calls():
+    """Return the calls that make a finding of a literal kind. A driver's `Finding` begins with a sentence."""
+    calls = []
+    for path in (TOP / "opensvc_hb").rglob("*.py"):
+        source = path.read_text()
+        for node in ast.walk(ast.parse(source)) if "finding.record import" in source else ():
+            is_finding = isinstance(node, ast.Call) and ast.unparse(node.func) in ("Finding", "Finding.of")
+            if is_finding and node.args and isinstance(node.args[0], ast.Constant):
+                calls.append(node)
+    return calls
 
 
 def alarms_in_code():
-    """Return the severities of each ID; a severity that is computed counts as error and warning."""
+    """Return the severities of each ID that is an error or a warning."""
     found = {}
-    for path in (TOP / "opensvc_hb").rglob("*.py"):
-        source = path.read_text()
-        for node in ast.walk(ast.parse(source)) if "Alarm(" in source else ():
-            if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Alarm":
-                given = [*node.args[5:], *(each.value for each in node.keywords if each.arg == "severity")]
-                name = ast.unparse(given[0]).rpartition(".")[2] if given else "ERROR"
-                severities = (
-                    {name.lower()} if name.isidentifier() and name.isupper() else {"error", "warning"}
-                )
-                for alarm_id in literals(node.args[0]):
-                    found.setdefault(alarm_id, set()).update(severities)
+    for call in finding_calls():
+        severity = ast.unparse(call.args[1]).rpartition(".")[2]
+        if severity in ("ERROR", "WARNING"):
+            found.setdefault(call.args[0].value.partition("/")[0], set()).add(severity.lower())
     return found
+
+
+def test_each_finding_has_a_text_and_the_facts_that_it_names():
+    calls = [call for call in finding_calls() if isinstance(call.func, ast.Attribute)]
+    assert len(calls) > 50
+    for call in calls:
+        kind = call.args[0].value
+        given = {"service", "subject", *(keyword.arg for keyword in call.keywords)}
+        assert set(re.findall(r"\{(\w+)", TEXTS[kind])) <= given, kind
 
 
 def test_documentation_lists_each_alarm_once_with_its_severity():

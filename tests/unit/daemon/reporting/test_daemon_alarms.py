@@ -27,10 +27,11 @@ from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.core.storage.reservations import BY_WATCH
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.alarms.commands import rule_advice
+from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.service_files import newer_copies
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters
+from opensvc_hb.node.finding.record import ERROR, Finding
 
 HERE, THERE = NODES
 OTHER = b"another!"
@@ -52,9 +53,9 @@ def test_config_error_alarm_is_identified_by_service_or_file_and_not_by_line_num
     assert subjects == ["web", "db", "/etc/opensvc/hb/hb.conf"]
 
 
-def advice(*arguments):
+def advice(state, name, rule, detail=""):
     """The text of a rule's alarm, with its command."""
-    return " ".join(rule_advice(*arguments)).rstrip()
+    return with_rule_advice(Finding("start-failed", ERROR, name), state, rule, detail).line
 
 
 @pytest.mark.parametrize(
@@ -309,7 +310,7 @@ def test_lost_scsi_reservation_alarm_lists_only_silent_nodes_as_possible_holders
         away = make_instance(State.FROZEN_STOP, freeze=Freeze(BY_WATCH, "deb3 has its disks", ""))
         found = alarms(AlarmInput(make_node(config, [away], peers=peers), NOW))
         (alarm,) = [each for each in found if each.id == "reservation-lost"]
-        assert f"until {' and '.join(silent)} and this node hear each other" in alarm.text
+        assert f"until {' and '.join(silent)} and this node hear each other" in alarm.cause
         assert alarm.command == " && ".join(
             f"hbmgr confirm-dead {node} --reason 'powered off'" for node in silent
         )

@@ -8,7 +8,7 @@ from core_builders import make_config
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha
 from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.openha.beside import (
     PROGRAM_DIRECTORIES,
     OpenHaDetector,
@@ -16,6 +16,7 @@ from opensvc_hb.daemon.openha.beside import (
     program_directories,
     running_daemons,
 )
+from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.paths import Root
 
 UNIT_LINK = "etc/systemd/system/multi-user.target.wants/opensvc-openha.service"
@@ -138,7 +139,7 @@ def test_scan_for_running_openha_processes_is_cached(place, caplog):
 
 def test_running_openha_raises_daemon_alarm():
     """Whoever looks at the status sees it, with what to do."""
-    alarm = Alarm("openha-runs", "OpenHA runs here (nmond, process 17)")
+    alarm = Finding("openha-runs", ERROR, quoted="OpenHA runs here (nmond, process 17)")
     state = new_node(make_config())
     assert alarm in alarms(AlarmInput(state, 0.0, DaemonProblems(openha=[alarm])))
     assert alarm not in alarms(AlarmInput(state, 0.0))
