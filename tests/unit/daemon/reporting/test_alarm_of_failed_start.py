@@ -65,7 +65,7 @@ def test_failed_start_alarm_stays_until_start_is_attempted_again_on_that_node(li
     """None of these tries a start on deb2."""
     cluster = Cluster()
     before = cluster.alarms("deb2")
-    assert "it fails here" in before[0].text
+    assert "it fails here" in before[0].cause
     host = cluster.world.hosts["deb2"]
     host.stored = decode_copy(encode_copy(host.stored, 1, copy_size_for(1))).stored
     cluster.do(*lines)
