@@ -25,8 +25,6 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 from opensvc_hb.node.comparison_records import (
-    DATA_WARNING,
-    CheckFinding,
     Description,
     Differences,
     Endpoint,
@@ -39,8 +37,8 @@ from opensvc_hb.node.comparison_records import (
     encode_document,
     encode_tasks,
 )
-from opensvc_hb.node.finding.edge import fix_of_line
-from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
+from opensvc_hb.node.finding.checks import short_line, without_fix
+from opensvc_hb.node.finding.record import ERROR, Finding, Severity
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -143,8 +141,8 @@ class NodeComparer:
         documents = self._live_node_documents(state)
         for node, document in documents.items():
             for svcname, findings in document.checked.items():
-                checked[node, svcname] = [_check_finding(node, finding) for finding in findings]
-            for svcname, text in document.observed:
+                checked[node, svcname] = [finding._replace(node=node) for finding in findings]
+            for svcname, text, _ in document.observed:
                 finding = Finding("undeclared-use", Severity.UNKNOWN, quoted=text, node=node)
                 checked.setdefault((node, svcname), []).append(finding)
             for svcname, result in document.all_results().items():
@@ -161,14 +159,16 @@ class NodeComparer:
         for node, received in self._peer_documents.items():
             if node not in state.peers or documents.get(node, _NO_DOCUMENT) is not _NO_DOCUMENT:
                 continue
-            for svcname, text in received.document.observed:
-                if text.startswith(DATA_WARNING):
+            for svcname, text, is_data in received.document.observed:
+                if is_data:
                     cause = f"the last report of {node} named {text}"
                     yield svcname, Finding("undeclared-use", Severity.UNKNOWN, quoted=cause, node=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
         """Return the answer to the request `compare`, by the kinds of `Differences`."""
-        lines = {"warnings": [ReplyLine(svcname, "", text) for svcname, text in self._own_document.observed]}
+        lines = {
+            "warnings": [ReplyLine(svcname, "", text) for svcname, text, _ in self._own_document.observed]
+        }
         documents = self._live_node_documents(state)
         remedy = (
             "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
@@ -293,8 +293,8 @@ class NodeComparer:
         errors: dict[str, str] = {}
         for svcname, findings in results.checked.items():
             for finding in findings:
-                if svcname and finding.severity == "error":
-                    errors.setdefault(svcname, finding.short_text)
+                if svcname and finding.prevents:
+                    errors.setdefault(svcname, short_line(finding))
         changed = {svcname for svcname, _ in errors.items() ^ self.start_errors.items()}
         self.start_errors = errors
         if changed:
@@ -412,8 +412,8 @@ def _spare_node_texts(
     no_result = Differences(unknown=f"{node} was not compared with the running node: {remedy}")
     yield from document.results.get(svcname, no_result).by_kind().items()
     for finding in document.checked.get(svcname, ()):
-        if finding.severity == "error" and not _is_ruled_out(state, name, node):
-            yield "errors", f"a start on {node} would fail: {finding.cause}"
+        if finding.prevents and not _is_ruled_out(state, name, node):
+            yield "errors", f"a start on {node} would fail: {without_fix(finding).cause}"
 
 
 def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
@@ -421,32 +421,6 @@ def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
     if node == state.config.node:
         return bool(state.instances[name].health.missing_prerequisite)
     return bool(state.peers[node].table[name].problem)
-
-
-def _check_finding(node: str, found: CheckFinding) -> Finding:
-    cause = f"{found.cause}:" if found.fix else found.cause
-    if found.severity == "error":
-        return Finding(
-            "cannot-start", ERROR, subject=found.subject, fix=fix_of_line(found.fix), node=node, quoted=cause
-        )
-    if found.severity == "warning":
-        return Finding(
-            "needs-repair",
-            WARNING,
-            subject=found.subject,
-            fix=fix_of_line(found.fix),
-            node=node,
-            quoted=cause,
-            is_advisory=found.is_advisory,
-        )
-    return Finding(
-        "not-checked",
-        Severity.UNKNOWN,
-        quoted=cause,
-        fix=fix_of_line(found.fix),
-        subject=found.subject,
-        node=node,
-    )
 
 
 def _difference_findings(node: str, differences: Differences) -> Iterator[Finding]:

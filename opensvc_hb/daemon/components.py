@@ -479,7 +479,7 @@ class Components:
             agent=self._agent.failure_text(self._status_cache.common_error),
             slow_agent=self._agent.slow_status_text(self._status_cache.common_error),
             store_damage=self._store.damaged,
-            services=tuple(dict.fromkeys((*self.board.loaded.problems, *self._file_check.errors))),
+            services=(*self.board.loaded.problems, *self._file_check.errors),
             former_links=self._former,
             processes=self._health.processes,
             journal=backlog_text if journal_stats.is_backlogged else "",

@@ -50,9 +50,9 @@ class PublishedState:
 
     def set_configuration(self, loaded: Loaded) -> None:
         """Publish a new configuration to other threads, and log its new errors."""
-        for line in loaded.problems:
-            if line not in self.loaded.problems:
-                log.error("%s", line)
+        for finding in loaded.problems:
+            if finding not in self.loaded.problems:
+                log.error("%s", finding.line)
         self.loaded = loaded
 
     def note_many_actions(self) -> None:

@@ -9,13 +9,14 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
+from opensvc_hb.node.finding.checks import check_finding, without_fix
+from opensvc_hb.node.finding.edge import facts_of_old_check, is_old_data_warning
+from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
-
-DATA_WARNING = "data that will not move to another node"  # how an observation of such data begins
 
 
 class DescribedFact(NamedTuple):
@@ -42,6 +43,7 @@ class Observation(NamedTuple):
 
     svcname: str
     text: str
+    is_data: bool = False  # True for data that stay on the node; they matter even while it is away
 
 
 @dataclass(frozen=True)
@@ -75,24 +77,6 @@ class Differences:
 
 
 @dataclass(frozen=True)
-class CheckFinding:
-    """One thing that a node lacks, or could not check."""
-
-    severity: str  # "error" or "warning"; any other word means unknown
-    subject: str
-    cause: str
-    fix: str
-    is_advisory: bool = False  # True for a warning that fails no command; 0.4.0 does not send it
-
-    @property
-    def short_text(self) -> str:
-        """The cause and the fix without the place in the file, for which a heartbeat has no room."""
-        _, subject, rest = self.cause.partition(f" {self.subject}: ")
-        cause = (subject + rest).lstrip() or self.cause
-        return f"{cause}: {self.fix}" if self.fix else cause
-
-
-@dataclass(frozen=True)
 class RoundTasks:
     """What a worker is to do in one round, by svcname."""
 
@@ -109,7 +93,7 @@ class RoundResults:
 
     descriptions: Mapping[str, Description] = field(default_factory=dict)
     differences: Mapping[str, Differences] = field(default_factory=dict)
-    checked: Mapping[str, Sequence[CheckFinding]] = field(default_factory=dict)
+    checked: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
     observed: Sequence[Observation] = ()
     cpu_s: float = 0.0
 
@@ -130,7 +114,7 @@ class NodeDocument:
     key: object = None  # the ID of the cluster key behind the digests; None before the first round
     descriptions: Mapping[str, Description] = field(default_factory=dict)
     observed: Sequence[Observation] = ()
-    checked: Mapping[str, Sequence[CheckFinding]] = field(default_factory=dict)
+    checked: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
     results: Mapping[str, Differences] = field(default_factory=dict)
     kept: Mapping[str, Differences] = field(default_factory=dict)  # former results without a description
 
@@ -175,7 +159,7 @@ def encode_results(results: RoundResults) -> dict[str, object]:
         "running": _map_values(_encode_description, results.descriptions),
         "described": _map_values(Differences.by_kind, results.differences),
         "checked": _map_values(_encode_findings, results.checked),
-        "local": results.observed,
+        **_encode_observations(results.observed, "local"),
         "cpu_s": results.cpu_s,
     }
 
@@ -185,7 +169,7 @@ def decode_results(encoded: Any) -> RoundResults:
         descriptions=_map_values(_decode_description, encoded.get("running", {})),
         differences=_map_values(_decode_differences, encoded.get("described", {})),
         checked=_map_values(_decode_findings, encoded.get("checked", {})),
-        observed=[Observation(*row) for row in encoded.get("local", ())],
+        observed=_decode_observations(encoded, "local"),
         cpu_s=encoded.get("cpu_s", 0.0),
     )
 
@@ -198,7 +182,7 @@ def encode_document(document: NodeDocument) -> dict[str, object]:
         "served": document.served,
         "key": document.key,
         "descriptions": _map_values(_encode_description, document.descriptions),
-        "observed": document.observed,
+        **_encode_observations(document.observed, "observed"),
         "checked": _map_values(_encode_findings, document.checked),
         "results": _map_values(Differences.by_kind, document.results),
         "kept": _map_values(Differences.by_kind, document.kept),
@@ -213,7 +197,7 @@ def decode_document(encoded: Any) -> Optional[NodeDocument]:
             served=dict(encoded.get("served", {})),
             key=encoded.get("key"),
             descriptions=_map_values(_decode_description, encoded.get("descriptions", {})),
-            observed=[Observation(*row) for row in encoded.get("observed", ())],
+            observed=_decode_observations(encoded, "observed"),
             checked=_map_values(_decode_findings, encoded.get("checked", {})),
             results=_map_values(_decode_differences, encoded.get("results", {})),
             kept=_map_values(_decode_differences, encoded.get("kept", {})),
@@ -253,16 +237,41 @@ def _decode_differences(encoded: Any) -> Differences:
     return Differences(encoded.get("errors", ""), encoded.get("warnings", ""), "; ".join(others))
 
 
-def _encode_findings(findings: Sequence[CheckFinding]) -> object:
-    rows = [asdict(finding) for finding in findings]
-    for row in rows:
-        if not row["is_advisory"]:  # a heartbeat has little room
-            del row["is_advisory"]
+def _encode_findings(findings: Sequence[Finding]) -> object:
+    rows = []
+    for finding in findings:
+        row: dict[str, object] = {
+            "severity": finding.severity.value,
+            "subject": finding.subject,
+            "cause": without_fix(finding).cause,
+            "fix": finding.command,
+            "facts": dict(finding.facts),
+        }
+        if finding.is_advisory:  # a heartbeat has little room
+            row["is_advisory"] = True
+        rows.append(row)
     return rows
 
 
-def _decode_findings(encoded: Any) -> Sequence[CheckFinding]:
-    return [
-        CheckFinding(row["severity"], row["subject"], row["cause"], row["fix"], bool(row.get("is_advisory")))
-        for row in encoded
-    ]
+def _decode_findings(encoded: Any) -> Sequence[Finding]:
+    findings = []
+    for row in encoded:
+        severity = Severity(row["severity"]) if row["severity"] in ("error", "warning") else Severity.UNKNOWN
+        facts = row.get("facts") or facts_of_old_check(row["subject"], row["cause"])
+        finding = check_finding("", row["subject"], severity, facts["reason"], row["fix"]).with_facts(**facts)
+        findings.append(finding._replace(is_advisory=bool(row.get("is_advisory"))))
+    return findings
+
+
+def _encode_observations(observations: Sequence[Observation], key: str) -> dict[str, object]:
+    """A row has only the two columns that 0.4.0 accepts, so the third has a key of its own."""
+    encoded: dict[str, object] = {key: [(each.svcname, each.text) for each in observations]}
+    if observations:
+        encoded["is_data"] = [each.is_data for each in observations]
+    return encoded
+
+
+def _decode_observations(encoded: Any, key: str) -> list[Observation]:
+    rows = encoded.get(key, ())
+    flags = encoded.get("is_data") or [is_old_data_warning(text) for _, text in rows]
+    return [Observation(svcname, text, flags[index]) for index, (svcname, text) in enumerate(rows)]

@@ -21,7 +21,6 @@ from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
-    CheckFinding,
     Description,
     Differences,
     Observation,
@@ -30,6 +29,7 @@ from opensvc_hb.node.comparison_records import (
     decode_tasks,
     encode_results,
 )
+from opensvc_hb.node.finding.record import Finding
 
 Result = TypeVar("Result")
 ApplicationsOf = Callable[[str], Mapping[str, Belongings]]
@@ -40,7 +40,7 @@ _NOT_OBSERVED = "its processes were not observed: see whether its file is valid,
 def run_comparisons(
     loader: Loader,
     applications_of: ApplicationsOf,
-    findings_of: Callable[[str], Sequence[CheckFinding]],
+    findings_of: Callable[[str], Sequence[Finding]],
 ) -> dict[str, object]:
     """Do the tasks that the daemon has left in a file, and return the encoded results."""
     tasks = decode_tasks(json.loads((loader.root.run / "hb.comparison").read_text()))
@@ -97,7 +97,7 @@ class _Round:
             holdings = self._tasks.holdings.get(svcname, ())
             config = comparison.config
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
-                self.local_data.append(Observation(svcname, text))
+                self.local_data.append(Observation(svcname, text, is_data=True))
             return comparison.describe()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))
@@ -110,7 +110,10 @@ class _Round:
         unknown = f"it may have left data on {self._loader.node}: see its file, and {self._root.local_data}"
         observed = []
         for svcname in svcnames:
-            observed += [Observation(svcname, text) for text in warnings.get(svcname, [unknown])]
+            observed += [
+                Observation(svcname, text, is_data=svcname in warnings)
+                for text in warnings.get(svcname, [unknown])
+            ]
         return observed
 
     def _left_by(self, svcname: str) -> list[str]:

@@ -21,6 +21,7 @@ from opensvc_hb.agent.service.relations import read_relations
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind, seconds
@@ -51,8 +52,13 @@ class Declarations:
     """
 
     services: tuple[Declaration, ...]
-    errors: tuple[str, ...]
+    findings: tuple[Finding, ...]
     disabled: tuple[str, ...] = ()
+
+    @property
+    def errors(self) -> tuple[str, ...]:
+        """A line for each finding, to be shown."""
+        return tuple(finding.line for finding in self.findings)
 
 
 def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:

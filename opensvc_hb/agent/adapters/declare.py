@@ -46,6 +46,13 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.file_errors import (
+    distinct_errors,
+    file_error,
+    located_errors,
+    raised_errors,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING
 from opensvc_hb.node.run_history import NEVER_RAN, NO_HB_MARK, ConflictRank, RunRecord
 from opensvc_hb.parsing.ini import Configuration
@@ -66,7 +73,7 @@ class _Declarer:
     def __init__(self, loader: Loader) -> None:
         self._loader = loader
         self._history = run_history.read(loader.root)
-        self._errors = [str(error) for error in loader.node_configuration.errors]
+        self._errors = located_errors(loader.node_configuration.errors)
         self._declarations: dict[str, Declaration] = {}
         self._claimants: dict[str, Claimant] = {}
         self._built: dict[str, tuple[ResolvedConfig, Service]] = {}
@@ -75,16 +82,19 @@ class _Declarer:
     def read_files(self) -> None:
         root = self._loader.root
         svcnames = list_services(root)
-        self._errors.extend(map(str, duplicate_files(root, svcnames)))
         for svcname in svcnames:
+            self._errors += located_errors(duplicate_files(root, [svcname]), [svcname])
             try:
                 config = self._loader.read_config(svcname)
                 declaration = read_declaration(config)
             except HbError as error:
-                self._errors.extend(error.each_line())
+                self._errors.extend(raised_errors(error, svcname, [svcname]))
                 continue
             except DRIVER_ERRORS as error:  # a bad file must not hide the other services
-                self._errors.append(f"{service_file(root, svcname)}: cannot be read: {format_fault(error)}")
+                path = str(service_file(root, svcname))
+                self._errors.append(
+                    file_error(path, f"{path}: cannot be read: {format_fault(error)}", [svcname])
+                )
                 continue
             if declaration is None:
                 self._errors.extend(_inactive_hb_errors(self._loader, config))
@@ -109,7 +119,9 @@ class _Declarer:
             problems.insert(0, f"{config.file.path}: its drivers fail: {format_fault(error)}")
             self._claimants[svcname] = make_claimant(config.file, svcname, None, declaration.name, run_rank)
             self._declarations[svcname] = _with_resources(declaration, None, problems)
-        self._errors.extend(problems)
+        # Only the first finding of a message is kept, so those with a line come first.
+        self._errors += located_errors(validation.errors, [svcname])
+        self._errors += [file_error(config.file.path, problem, [svcname]) for problem in problems]
 
     def query_managers(self, timeout_s: float) -> None:
         answers = _query_managers(self._loader, self._declarations, self._built, timeout_s)
@@ -127,7 +139,7 @@ class _Declarer:
         for config in self._without_heartbeat:
             claimants += _rival(self._loader, config, claims, None, self._history)
         for conflict in find_conflicts(claimants):
-            self._errors.append(conflict.text)
+            self._errors.append(file_error(conflict.refused[-1], conflict.text, conflict.refused))
             for svcname in conflict.refused:
                 declaration = self._declarations.get(svcname)
                 if declaration is not None and not declaration.obstacle:
@@ -136,7 +148,7 @@ class _Declarer:
     def result(self) -> Declarations:
         return Declarations(
             services=_unique_by_name(self._loader, self._declarations, self._history),
-            errors=tuple(dict.fromkeys(self._errors)),  # an error in node.conf is found for every service
+            findings=distinct_errors(self._errors),  # an error in node.conf is found for every service
             disabled=tuple(config.svcname for config in self._without_heartbeat if is_hb_disabled(config)),
         )
 
@@ -294,11 +306,11 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
     return with_relations(declaration, config)
 
 
-def _inactive_hb_errors(loader: Loader, config: ResolvedConfig) -> list[str]:
+def _inactive_hb_errors(loader: Loader, config: ResolvedConfig) -> list[Finding]:
     """Return the errors of an invalid file that lists this node and has an inactive hb section."""
     if not any(section.partition("#")[0] == "hb" for section in config.file.sections):
         return []
     validation = loader.check_file(config.svcname, config.file)
-    problems = [str(error) for error in validation.errors]
+    problems = located_errors(validation.errors, [config.svcname])
     # if the file is valid, or is for other nodes, its inactive hb section is intended
     return problems if validation.service is None and config.node in (*config.nodes, *config.drpnodes) else []

@@ -32,7 +32,8 @@ from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.agent.support.lock import LockSnapshot, lock_if_unused, lock_snapshot
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, probes_of, still_up, summary
+from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, still_up, summary
+from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking import started_flag
@@ -175,7 +176,7 @@ class EmbeddedAgent:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
         is_started = started_flag.is_started(self._root, svcname)
-        probe_reports = probes_of(status_document(svc_status, 0.0))
+        probe_reports = read_status(status_document(svc_status, 0.0)).probes
         health = health_of(probe_reports, is_started)
         probe_result = _probe_result(service, health, is_started, VERIFY_PROBE_LIMIT_S)
         if health.avail is Avail.MIXED:
@@ -231,9 +232,9 @@ class EmbeddedAgent:
             return ProbeResult(Avail.UNKNOWN)
         status_doc = {**status_document(svc_status, started_at), **holdings_fields(service)}
         if service.checks:
-            status_doc["checks"] = None  # they have not run here, so their last results still hold
+            status_doc.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         has_started_flag = was_started or started_flag.is_started(self._root, svcname)
-        health = health_of(probes_of(status_doc), has_started_flag)
+        health = health_of(read_status(status_doc).probes, has_started_flag)
         probe_result = replace(_probe_result(service, health, has_started_flag), document=status_doc)
         if not was_started or not health.down:
             return probe_result

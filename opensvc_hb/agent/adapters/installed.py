@@ -36,7 +36,8 @@ from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import ScriptExit, run_program
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import ProbeResult, health_of, probes_of, still_up, summary
+from opensvc_hb.core.queries.health import ProbeResult, health_of, still_up, summary
+from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
@@ -294,8 +295,8 @@ class InstalledAdapter(InstalledServices):
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
         status_doc = self._augment(svcname, status_doc, external_use)
-        status_doc["checks"] = None  # they have not run here, so their last results still hold
-        health = health_of(probes_of(status_doc), has_started_flag)
+        status_doc.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
+        health = health_of(read_status(status_doc).probes, has_started_flag)
         unready = health.down if awaits else ()
         awaited = tuple((report.rid, self._ready_within_s(svcname, report.rid)) for report in unready)
         # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
@@ -304,7 +305,11 @@ class InstalledAdapter(InstalledServices):
             result = external_use.probe_leftovers(self._root, svcname)
         if result.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
-        up_text = f"{still_up(probes_of(status_doc))}; " if health.avail is Avail.MIXED and not awaits else ""
+        up_text = (
+            f"{still_up(read_status(status_doc).probes)}; "
+            if health.avail is Avail.MIXED and not awaits
+            else ""
+        )
         return ProbeResult(
             result.avail, result.because or up_text + summary(health.failed), awaited, status_doc
         )
@@ -327,18 +332,21 @@ class InstalledAdapter(InstalledServices):
         lock_path = self._agent.action_lock(svcname)
         is_busy = _is_locked(lock_path)
         status_doc = self._status(svcname)
-        status_doc["in_hand"] = is_busy or _is_locked(lock_path)  # a resource in transition has not failed
+        is_busy = is_busy or _is_locked(lock_path)
+        status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
         loader = self.loader(asks_agent=False)
-        if not status_doc["in_hand"] and not started_flag.is_started(self._root, svcname):
+        if not is_busy and not started_flag.is_started(self._root, svcname):
             with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad file or driver
-                status_doc["lacks"] = Prerequisites(loader, loader.service(svcname)).first_obstacle()
-        elif not status_doc["in_hand"]:
+                status_doc.update(
+                    DaemonKeys(lacks=Prerequisites(loader, loader.service(svcname)).first_obstacle())
+                )
+        elif not is_busy:
             with contextlib.suppress(*DRIVER_ERRORS):
                 installed_recovery.add_causes(status_doc, loader.service(svcname))
         with contextlib.suppress(HbError):  # `declare` reports an unreadable file
             checks, _ = loader.checks(loader.read_config(svcname))
             if checks:
-                status_doc["checks"] = status_checks(loader, svcname, checks)
+                status_doc.update(DaemonKeys(checks=status_checks(loader, svcname, checks)))
         status_doc = self._augment(svcname, status_doc, self.look_up(svcname))
         mark_hung_resources(status_doc, self._root, svcname, partial(self._rids_to_restart, svcname))
         return status_doc
@@ -349,7 +357,9 @@ class InstalledAdapter(InstalledServices):
     def _augment(self, svcname: str, status_doc: dict[str, Any], external_use: ExternalUse) -> dict[str, Any]:
         """Add what the daemon watches, and note what a running service holds: its file may lose a section."""
         with contextlib.suppress(HbError):  # `declare` reports an unreadable file
-            status_doc["restarted"] = [app.rid for app in monitoring_of(self._read_config(svcname)).resources]
+            status_doc.update(
+                DaemonKeys(restarted=[app.rid for app in monitoring_of(self._read_config(svcname)).resources])
+            )
         if started_flag.is_started(self._root, svcname):
             saved_holdings = (holding for holding in external_use.holdings if holding.kind in _KINDS_TO_SAVE)
             former_holdings.record(str(self._root.run), svcname, saved_holdings)

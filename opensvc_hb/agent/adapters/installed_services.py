@@ -28,6 +28,13 @@ from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+    located_errors,
+    raised_errors,
+    service_error,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -71,10 +78,11 @@ class InstalledServices:
         """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
         self._require_agent()
         by_name: dict[str, Declaration] = {}
-        errors: list[str] = []
+        errors: list[Finding] = []
         if self._agent.etc.resolve() != self._root.etc.resolve():
             problem_text = f"has its services in {self._agent.etc}, where this daemon does not look"
-            errors.append(f"{self._agent.name} {problem_text}: make {self._root.etc} a link to it")
+            message = f"{self._agent.name} {problem_text}: make {self._root.etc} a link to it"
+            errors.append(file_error(str(self._agent.etc), message))
         # If two services have the same heartbeat name, prefer the service that has already run on this node.
         ran_here = {service.svcname for service in run_history.read(self._root).values()}
         for svcname in sorted(
@@ -89,22 +97,27 @@ class InstalledServices:
                 _, at, namespace = svcname.partition("@")
                 service = replace(service, name=service.name.removesuffix(at + namespace) + at + namespace)
             except HbError as error:
-                errors.extend(error.each_line())
+                errors.extend(raised_errors(error, svcname, [svcname]))
                 continue
             except DRIVER_ERRORS as error:  # a bad file must not hide the other services
-                errors.append(f"{svcname}: its file cannot be read: {format_fault(error)}")
+                errors.append(service_error(svcname, f"its file cannot be read: {format_fault(error)}"))
                 continue
             if service.name in by_name:
                 other_svcname = by_name[service.name].svcname
-                errors.append(f"{svcname}: its hb name {service.name} is already {other_svcname}'s")
+                errors.append(
+                    service_error(svcname, f"its hb name {service.name} is already {other_svcname}'s")
+                )
                 continue
             obstacle = self._unknown_service_reason(config) or service.obstacle
-            errors.extend(filter(None, (obstacle, self._autostart_error(config), *self._skip_errors(config))))
+            if obstacle:
+                errors.append(file_error(config.file.path, obstacle, [svcname]))
+            errors += located_errors((*self._autostart_errors(config), *self._skip_errors(config)), [svcname])
             by_name[service.name] = replace(self._with_holdings(service, config), obstacle=obstacle)
             try:
                 by_name[service.name] = replace(by_name[service.name], monitoring=monitoring_of(config))
             except ConfigurationError as error:
-                errors.append(f"{error}; no resource of {svcname} is watched")
+                message = f"{error}; no resource of {svcname} is watched"
+                errors.append(file_error(error.path, message, [svcname], error.line))
             by_name[service.name] = self._with_checks(by_name[service.name], config, errors)
         tasks = {name: functools.partial(self.look_up, service.svcname) for name, service in by_name.items()}
         for name, external_use in run_limited(tasks, lookup_limit_s).items():
@@ -160,10 +173,12 @@ class InstalledServices:
         evaluate = functools.cache(self._agents_value) if asks_agent else None
         return InstalledLoader(self._root, self._node, self._run_query, read_file, evaluate)
 
-    def _with_checks(self, service: Declaration, config: ResolvedConfig, errors: list[str]) -> Declaration:
+    def _with_checks(
+        self, service: Declaration, config: ResolvedConfig, errors: list[Finding]
+    ) -> Declaration:
         """Add the valid [check#N] to a declaration; `errors` collects what is wrong with the others."""
         checks, check_errors = self.loader(asks_agent=False).checks(config)
-        errors.extend(map(str, check_errors))
+        errors.extend(located_errors(check_errors, [config.svcname]))
         return replace(
             service,
             required_checks=tuple(check.rid for check in checks if not check.optional),
@@ -190,22 +205,22 @@ class InstalledServices:
             reason = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
             raise ConfigurationError(config_file.path, entry.line, f"{DEFAULT}.orchestrate", reason)
 
-    def _autostart_error(self, config: ResolvedConfig) -> str:
-        """Return an error if agent 1.5 starts a service at boot in spite of the heartbeat."""
+    def _autostart_errors(self, config: ResolvedConfig) -> Iterator[ConfigurationError]:
+        """Report that agent 1.5 starts a service at boot in spite of the heartbeat."""
         entry = config.file.lookup(DEFAULT, "autostart_node")
         if entry is None or not entry.value.strip() or not installed_commands.is_1_5(self._agent):
-            return ""
+            return
         problem = f"{self._agent.name} starts it at boot, though another node may have it: remove this line"
-        return str(ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
+        yield ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem)
 
-    def _skip_errors(self, config: ResolvedConfig) -> Iterator[str]:
+    def _skip_errors(self, config: ResolvedConfig) -> Iterator[ConfigurationError]:
         """Report disk sections in the older syntax, which agent 2.1 ignores at a start."""
         for section, line in config.file.section_lines.items():
             family, _, section_index = section.partition("#")
             kind = OLD_DISK_SECTIONS.get(family)
             if self._agent.family is Family.V2 and kind:
                 problem = f"{self._agent.name} ignores it: write [disk#{section_index}] and type = {kind}"
-                yield str(ConfigurationError(config.file.path, line, section, problem))
+                yield ConfigurationError(config.file.path, line, section, problem)
 
     def _with_holdings(self, service: Declaration, config: ResolvedConfig) -> Declaration:
         """Add the service's holdings to a declaration, and time for address checks to its start limit."""

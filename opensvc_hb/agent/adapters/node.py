@@ -45,6 +45,13 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking import busy, started_flag
 from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.node.finding.file_errors import (
+    concerned_services,
+    file_error,
+    located_errors,
+    raised_errors,
+)
+from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -78,33 +85,37 @@ class NodeAdapter:
         lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_LIMIT_S
         errors = self._unusable_agent_errors()
         if errors and not isinstance(self._agent, NoAgent):  # a new agent has replaced the one in use
-            raise NoAgentError("\n".join(errors))
+            raise NoAgentError("\n".join(error.line for error in errors))
         of_agent = self._agent.declare(lookup_s)
         ordered = self._join_services_file(of_agent)
-        errors += of_agent.errors
-        errors += ordered.errors
+        errors += of_agent.findings
+        errors += ordered.findings
         return Declarations(
             self._with_script_holdings(ordered.services, lookup_s), tuple(errors), of_agent.disabled
         )
 
-    def _unusable_agent_errors(self) -> list[str]:
+    def _unusable_agent_errors(self) -> list[Finding]:
         choice = choose_agent(self._root)
         if choice.driver is not Driver.NONE or choice.agent is None:
             return []
-        return [str(notice) for notice in failover_notices(self._root, choice.reason)]
+        notices = failover_notices(self._root, choice.reason)
+        return [
+            file_error(notice.path, str(notice), [Path(notice.path).stem], notice.line) for notice in notices
+        ]
 
     def _join_services_file(self, of_agent: Declarations) -> Declarations:
         """Return the services of that file and then the agent's other ones, with the errors of that file."""
         ordered: dict[str, Declaration] = {}
         service_lines, line_errors, _ = read_checked(services_path(self._root))
-        errors = [str(error) for error in line_errors]
+        errors = located_errors(line_errors)
         by_hb_name = {declaration.name: declaration for declaration in of_agent.services}
         by_svcname = {declaration.svcname: declaration for declaration in of_agent.services}
         for line in service_lines:
             try:
                 declaration = self._declare_line(line, by_hb_name, by_svcname)
             except HbError as error:
-                errors.extend(error.each_line())
+                svcname = linked_service(line.script) or line.name
+                errors += raised_errors(error, svcname, [svcname])
                 declaration = by_hb_name.get(line.name)
             if declaration is not None:
                 if declaration.file and check_script_of(line, isinstance(self._agent, EmbeddedAgent)):
@@ -137,13 +148,12 @@ class NodeAdapter:
             return self._agent.look_up(svcname)
         return ExternalUse((), {})
 
-    def keep_units(self, declarations: Declarations) -> tuple[str, ...]:
+    def keep_units(self, declarations: Declarations) -> tuple[Finding, ...]:
         """Write the drop-ins that let only the cluster start the services' units; return any error."""
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
-        services = {service.svcname: service for service in declarations.services}
         owners = {}
-        for service in services.values():
+        for service in declarations.services:
             for held in service.holds:
                 if held.kind in UNIT_KINDS:
                     owners[held] = service.svcname
@@ -154,17 +164,21 @@ class NodeAdapter:
             if held.kind is HoldingKind.UNIT or held.name not in units
         }
 
-        def are_units_known(svcname: str) -> bool:
-            service = services.get(svcname)
-            if service is None:
-                return not any(svcname in error for error in declarations.errors)
-            return not service.obstacle and UNKNOWN_HOLDING not in service.holds
-
         try:
-            DropIns(str(self._root.run), run_tool).sync(owners, are_units_known)
+            DropIns(str(self._root.run), run_tool).sync(owners, partial(self.are_units_known, declarations))
         except (HbError, OSError) as error:
-            return (f"others than the cluster may start {', '.join(sorted(units_of(owners)))}: {error}",)
+            units_text = ", ".join(sorted(units_of(owners)))
+            return (Finding.of("configuration-error/units", ERROR, subject=units_text, reason=error),)
         return ()
+
+    def are_units_known(self, declarations: Declarations, svcname: str) -> bool:
+        """Tell whether the declarations list all units of a service; a removed service has none."""
+        for service in declarations.services:
+            if service.svcname == svcname:
+                return not service.obstacle and UNKNOWN_HOLDING not in service.holds
+        if any(svcname in concerned_services(finding) for finding in declarations.findings):
+            return False
+        return not read_checked(services_path(self._root)).may_name(svcname)
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         """Start the service as the heartbeat does, if `may_begin` agrees; return the exit status.

@@ -7,7 +7,6 @@ which adds the advice and what the daemon learns from the statuses. Changes noth
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, replace
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Iterable, Iterator, Optional
@@ -25,7 +24,8 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
-from opensvc_hb.agent.resource import Finding, Names, Occasion, Severity
+from opensvc_hb.agent.resource import Finding as DriverFinding
+from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.service.declared_keywords import STONITH_SECTION
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.loader import Loader
@@ -35,81 +35,54 @@ from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import permission_notices
+from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node.comparison_records import CheckFinding
+from opensvc_hb.node.finding.checks import HINT, as_advice, check_finding
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 from opensvc_hb.parsing.ini import DEFAULT, parse
 from opensvc_hb.parsing.printable import printable
 
-UNIT_NEEDS_TEXT = "is missing, and its unit needs it"
 NODE_ITSELF = ""  # stands for a service's name in the findings that concern all services
 SYSTEMD_LIMIT_S = 10.0
 CAUSE_CHARS_MAX = 1000
 _ACCEPTABLE = (Severity.UNKNOWN, Severity.WARNING)
 
 
-@dataclass(frozen=True)
-class NodeFinding:
-    """A finding with its place in the files."""
-
-    svcname: str
-    subject: str  # a stable ID such as `fs#1.dev`; `accept_differences` takes it
-    severity: Severity
-    cause: str  # one line that begins with the file and the line, if there are any
-    fix: str = ""
-    is_hint: bool = False  # True for a note that `hbmgr check` shows even without --all
-    is_advisory: bool = False  # True for a warning that fails no command
-
-    @property
-    def text(self) -> str:
-        return f"{self.cause}: {self.fix}" if self.fix else self.cause
-
-    @property
-    def prevents(self) -> bool:
-        """Whether a takeover here would fail because of it, or harm the data."""
-        return self.severity in (Severity.ERROR, Severity.DANGER)
-
-
-def node_findings(loader: Loader) -> tuple[NodeFinding, ...]:
+def node_findings(loader: Loader) -> tuple[Finding, ...]:
     """Return the findings of all services and of the node, except the errors of invalid files."""
     checker = _NodeChecker(loader, Occasion.CHECK)
-    findings: list[NodeFinding] = []
+    findings: list[Finding] = []
     for svcname in (*checker.svcnames(), NODE_ITSELF):
         with contextlib.suppress(HbError):
             findings += checker.findings(svcname)
     return tuple(findings)
 
 
-def round_findings(loader: Loader, svcname: str) -> list[NodeFinding]:
+def round_findings(loader: Loader, svcname: str) -> list[Finding]:
     """Return the errors, unknowns and warnings of a service, or of `NODE_ITSELF`."""
     try:
         findings = _NodeChecker(loader, Occasion.ROUND).findings(svcname)
     except HbError as error:
-        return [NodeFinding(svcname, "file", Severity.ERROR, str(error).partition("\n")[0])]
+        return [check_finding(svcname, "file", Severity.ERROR, str(error).partition("\n")[0])]
     return [finding for finding in findings if finding.severity not in (Severity.ADVICE, Severity.DANGER)]
 
 
-def round_document(loader: Loader, svcname: str) -> list[CheckFinding]:
+def round_document(loader: Loader, svcname: str) -> list[Finding]:
     """Return `round_findings` as a worker sends them to the daemon."""
+    findings = round_findings(loader, svcname)
     return [
-        CheckFinding(
-            finding.severity.value,
-            finding.subject,
-            printable(finding.cause, CAUSE_CHARS_MAX),
-            finding.fix,
-            finding.is_advisory,
-        )
-        for finding in round_findings(loader, svcname)
+        finding.with_facts(reason=printable(finding.facts["reason"], CAUSE_CHARS_MAX)) for finding in findings
     ]
 
 
-def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[NodeFinding, ...]:
+def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[Finding, ...]:
     """Return the embedded agent's findings for a file that is not written yet."""
     service = loader.check_text(svcname, path, text).service
     if service is None:
@@ -118,20 +91,20 @@ def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) ->
     return tuple(_ServiceChecker(loader, service, config, Occasion.CHECK).findings())
 
 
-def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[NodeFinding]:
+def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[Finding]:
     """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
     try:
         shown = run(["systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb"], SYSTEMD_LIMIT_S)
         # The search asks systemd about every unit, which is too slow for each round.
         cycle = ordering_cycle(run) if occasion is Occasion.CHECK else ""
     except HbError as error:
-        yield NodeFinding(NODE_ITSELF, "boot", Severity.UNKNOWN, f"the next boot was not checked: {error}")
+        yield check_finding(NODE_ITSELF, "boot", Severity.UNKNOWN, f"the next boot was not checked: {error}")
         return
     if {"ActiveState=active", "UnitFileState=disabled"} <= set(shown.stdout.split()):
         cause = "the daemon would not start at the next boot"
-        yield NodeFinding(NODE_ITSELF, "boot", Severity.WARNING, cause, "systemctl enable opensvc-hb")
+        yield check_finding(NODE_ITSELF, "boot", Severity.WARNING, cause, "systemctl enable opensvc-hb")
     if cycle:
-        yield NodeFinding(NODE_ITSELF, "boot.order", Severity.WARNING, cycle)
+        yield check_finding(NODE_ITSELF, "boot.order", Severity.WARNING, cycle)
 
 
 def program_problem(program: str) -> str:
@@ -171,7 +144,7 @@ class _NodeChecker:
             return ""
         return "" if declaration is None else declaration.name
 
-    def findings(self, svcname: str) -> list[NodeFinding]:
+    def findings(self, svcname: str) -> list[Finding]:
         """Return the findings of a service or of the node; raises HbError if its file cannot be used."""
         if svcname == NODE_ITSELF:
             has_systemd = self._root.top == Path("/") and Path("/run/systemd/system").is_dir()
@@ -183,27 +156,29 @@ class _NodeChecker:
             return list(self._of_script_service(line))
         return [self._unless_accepted(finding, [svcname]) for finding in self._of_file(self._config(svcname))]
 
-    def _of_our_driver(self) -> Iterator[NodeFinding]:
+    def _of_our_driver(self) -> Iterator[Finding]:
         agent = self._choice.active
         if agent is None or not any(map(self._hb_name, installed_svcnames(self._root, agent))):
             return
         for finding in driver_findings(agent, self._loader.run):
-            yield NodeFinding(NODE_ITSELF, "agent.driver", finding.severity, finding.cause, finding.fix)
+            yield check_finding(NODE_ITSELF, "agent.driver", finding.severity, finding.cause, finding.fix)
 
-    def _of_agents_tools(self, service: Service) -> Iterator[NodeFinding]:
+    def _of_agents_tools(self, service: Service) -> Iterator[Finding]:
         agent = self._choice.active
         is_own_machine = self._root.top == Path("/")
         if agent is None or not is_own_machine:
             return
         for finding in tool_findings(agent, service, self._root.top):
             subject = f"agent.{finding.keyword}"
-            cause = f"{service.name}: {subject}: {finding.cause}"
-            yield NodeFinding(service.name, subject, finding.severity, cause, finding.fix, is_hint=True)
+            located = check_finding(
+                service.name, subject, finding.severity, finding.cause, finding.fix, place=service.name
+            )
+            yield as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located
 
     def _config(self, svcname: str) -> ResolvedConfig:
         return self._loader.read_config(svcname)
 
-    def _unless_accepted(self, finding: NodeFinding, svcnames: Iterable[str]) -> NodeFinding:
+    def _unless_accepted(self, finding: Finding, svcnames: Iterable[str]) -> Finding:
         """Turn a finding that one of these services accepts into advice, or say how to accept it."""
         if finding.severity not in _ACCEPTABLE:
             return finding
@@ -212,26 +187,25 @@ class _NodeChecker:
             with contextlib.suppress(HbError):  # a service without a readable file accepts nothing
                 accepted += read_paths(self._config(svcname), self._settings_section, "accept_differences")
         if any(fnmatch(finding.subject, pattern) for pattern in accepted):
-            return replace(finding, severity=Severity.ADVICE)
-        if finding.fix or finding.svcname == NODE_ITSELF:
+            return as_advice(finding)
+        if finding.fix or finding.service == NODE_ITSELF:
             return finding
         line = f"accept_differences = {' '.join((*accepted, finding.subject))}"
-        advice = f"To accept that, write  {line}  into [{self._settings_section}]"
-        return replace(finding, cause=f"{finding.cause}. {advice}")
+        return finding.with_facts(acceptance=line, section=self._settings_section)
 
-    def _of_script_service(self, line: ServiceLine) -> Iterator[NodeFinding]:
+    def _of_script_service(self, line: ServiceLine) -> Iterator[Finding]:
         yield from self._of_column(line.name, line, "script", line.script)
         yield from self._of_column(line.name, line, "check_script", line.check_script)
         if self._occasion.wants_dangers:
             yield from _undeclared_work(line.name, script_use(self._root, line.script))
 
-    def _of_column(self, svcname: str, line: ServiceLine, column: str, script: str) -> Iterator[NodeFinding]:
+    def _of_column(self, svcname: str, line: ServiceLine, column: str, script: str) -> Iterator[Finding]:
         finding = program_finding(script)
         if finding is not None:
-            cause = f"{services_path(self._root)}:{line.line}: {column}: {finding.cause}"
-            yield NodeFinding(svcname, column, Severity.ERROR, cause, finding.fix)
+            place = f"{services_path(self._root)}:{line.line}"
+            yield check_finding(svcname, column, Severity.ERROR, finding.cause, finding.fix, place=place)
 
-    def _of_file(self, config: ResolvedConfig) -> list[NodeFinding]:
+    def _of_file(self, config: ResolvedConfig) -> list[Finding]:
         if self._choice.driver is Driver.NONE:
             raise HbError(self._choice.reason)
         misspelling = _misspelt_node(config)
@@ -246,20 +220,20 @@ class _NodeChecker:
             return []
         findings = self._of_resources(config)
         if not has_heartbeat:
-            return [replace(finding, severity=Severity.ADVICE) for finding in findings]
+            return [as_advice(finding, finding.id == HINT) for finding in findings]
         findings += (_located(config, DEFAULT, finding) for finding in relation_findings(config))
         for line in lines:
             findings += self._of_column(svcname, line, "check_script", line.check_script)
         return findings
 
-    def _of_resources(self, config: ResolvedConfig) -> list[NodeFinding]:
+    def _of_resources(self, config: ResolvedConfig) -> list[Finding]:
         svcname = config.svcname
         service = self._loader.service(svcname)
         try:
             findings = list(_ServiceChecker(self._loader, service, config, self._occasion).findings())
         except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
-            return [NodeFinding(svcname, "drivers", Severity.ERROR, cause)]
+            return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
         if self._choice.active is not None and self._occasion.wants_dangers:
             adapter = InstalledAdapter(self._root, self._loader.node, self._choice.active)
@@ -278,7 +252,7 @@ class _ServiceChecker:
         self._occasion = occasion
         self._prerequisites = Prerequisites(loader, service)
 
-    def findings(self) -> Iterator[NodeFinding]:
+    def findings(self) -> Iterator[Finding]:
         for member in self._service.enabled:
             yield from self._of_member(member)
         yield from self._left_out_here()
@@ -293,11 +267,11 @@ class _ServiceChecker:
         if self._occasion is Occasion.CHECK:
             yield from self._check_results()
             for notice in permission_notices(self._service, self._config.file):
-                yield NodeFinding(self._service.name, "permissions", Severity.ADVICE, str(notice))
+                yield check_finding(self._service.name, "permissions", Severity.ADVICE, str(notice))
         else:  # `hbmgr check` examines these commands with the other fencing devices
             yield from self._of_fence_commands()
 
-    def _of_member(self, member: ServiceResource) -> Iterator[NodeFinding]:
+    def _of_member(self, member: ServiceResource) -> Iterator[Finding]:
         member.resource.is_started_here = is_started(self._loader.root, self._service.name)
         findings = self._prerequisites.findings(member, self._occasion)
         for finding in (*findings, *self._unit_needs(member), *self._unwatched_dangers(member)):
@@ -306,13 +280,13 @@ class _ServiceChecker:
                 continue
             if finding.keyword == "monitor":
                 if not member.monitor and self._service.of_group("hb"):
-                    yield replace(located, severity=Severity.ADVICE, is_hint=True)
+                    yield as_advice(located, is_hint=True)
             elif member.optional and located.prevents:
-                yield replace(located, severity=Severity.ADVICE)  # the file says that it may fail
+                yield as_advice(located)  # the file says that it may fail
             else:
                 yield located
 
-    def _left_out_here(self) -> Iterator[NodeFinding]:
+    def _left_out_here(self) -> Iterator[Finding]:
         """Report what only other nodes would start, unless this node has as many resources of that group."""
         service = self._service
         disabled = [it for it in service.members if it.disable and it.group not in ("hb", "sync")]
@@ -328,10 +302,12 @@ class _ServiceChecker:
                 rids = _needed_rids(version, member.group)
                 if member.rid in rids and len(rids) > own_count:
                     cause = f"{version.node} runs the service with this resource, and this node without it"
-                    yield _located(self._config, member.rid, Finding(cause, "", Severity.UNKNOWN, "disable"))
+                    yield _located(
+                        self._config, member.rid, DriverFinding(cause, "", Severity.UNKNOWN, "disable")
+                    )
                     break
 
-    def _unwatched_dangers(self, member: ServiceResource) -> Iterator[Finding]:
+    def _unwatched_dangers(self, member: ServiceResource) -> Iterator[DriverFinding]:
         """Yield the dangers that no status asks for: beside an installed agent, and of an idle script."""
         resource = member.resource
         is_idle_script = member.group == "app" and not (resource.tells_elsewhere or resource.is_started_here)
@@ -342,7 +318,7 @@ class _ServiceChecker:
             if finding.severity is Severity.DANGER:
                 yield finding._replace(severity=Severity.WARNING)
 
-    def _unit_needs(self, member: ServiceResource) -> Iterator[Finding]:
+    def _unit_needs(self, member: ServiceResource) -> Iterator[DriverFinding]:
         facts = []
         with contextlib.suppress(HbError):  # the driver reports that systemd does not answer
             for unit in units_of(member.resource.holds()):
@@ -350,15 +326,15 @@ class _ServiceChecker:
         for fact in facts:
             if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
                 continue
-            cause = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}"
+            cause = f"{fact.kind} {fact.name} is missing, and its unit needs it"
             remedy = KINDS[fact.kind].fix.format(name=fact.name, owner="a node that has it")
             if fact.kind in ("user", "group"):
-                finding = Finding(cause, remedy, keyword="unit")
+                finding = DriverFinding(cause, remedy, keyword="unit", kind=FindingKind.UNIT_NEED)
             else:
-                finding = Finding(f"{cause}: {remedy}", keyword="unit")
+                finding = DriverFinding(f"{cause}: {remedy}", keyword="unit", kind=FindingKind.UNIT_NEED)
             yield self._prerequisites.qualify(member, finding, fact.name)
 
-    def _of_fence_commands(self) -> Iterator[NodeFinding]:
+    def _of_fence_commands(self) -> Iterator[Finding]:
         keyword = STONITH_SECTION.by_name["cmd"]
         for section in self._config.file.sections:
             if section.partition("#")[0] != STONITH:
@@ -368,30 +344,30 @@ class _ServiceChecker:
                 for finding in self._prerequisites.presence.findings(named_in(keyword, argv), self._occasion):
                     yield _located(self._config, section, finding)
 
-    def _of_check_lines(self) -> Iterator[NodeFinding]:
+    def _of_check_lines(self) -> Iterator[Finding]:
         for check in filter(finds_own_shell, self._service.checks):
             cause = f"pgrep -f in {check.rid} always finds the shell of this line: write '[n]ame' for name"
-            finding = Finding(cause, "", Severity.WARNING, "check", is_advisory=True)
+            finding = DriverFinding(cause, "", Severity.WARNING, "check", is_advisory=True)
             yield _located(self._config, check.rid, finding)
 
-    def _check_results(self) -> Iterator[NodeFinding]:
+    def _check_results(self) -> Iterator[Finding]:
         for rid, status, detail in run_checks(self._service.checks):
             severity = Severity.ERROR if status == "unknown" else Severity.ADVICE
             cause = printable(f"{CHECK_RESULTS[status]} here ({detail})", CAUSE_CHARS_MAX)
-            located = _located(self._config, rid, Finding(cause, "", severity, "check"))
-            yield replace(located, is_hint=status == "down")
+            located = _located(self._config, rid, DriverFinding(cause, "", severity, "check"))
+            yield as_advice(located, is_hint=True) if status == "down" else located
 
 
 def _needed_rids(service: Service, group: str) -> list[str]:
     return [member.rid for member in service.of_group(group) if not (member.disable or member.optional)]
 
 
-def _undeclared_work(svcname: str, use: ExternalUse) -> Iterator[NodeFinding]:
+def _undeclared_work(svcname: str, use: ExternalUse) -> Iterator[Finding]:
     for rid, text in use.dangers():
-        yield NodeFinding(svcname, rid, Severity.DANGER, f"{svcname}: {rid}: {text}")
+        yield check_finding(svcname, rid, Severity.DANGER, text, place=svcname)
 
 
-def _misspelt_node(config: ResolvedConfig) -> Optional[Finding]:
+def _misspelt_node(config: ResolvedConfig) -> Optional[DriverFinding]:
     """Report a service whose `nodes` lists this node's name with a missing or different domain."""
     node = config.node
     if node in config.nodes:
@@ -399,7 +375,7 @@ def _misspelt_node(config: ResolvedConfig) -> Optional[Finding]:
     for name in config.nodes:
         if name.partition(".")[0] == node.partition(".")[0]:
             cause = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
-            return Finding(cause, keyword="nodes")
+            return DriverFinding(cause, keyword="nodes")
     return None
 
 
@@ -415,11 +391,13 @@ def _place(config: ResolvedConfig, rid: str, keyword: str) -> str:
     return f"{config.file.path}:{line}" if line else config.file.path
 
 
-def _located(config: ResolvedConfig, rid: str, finding: Finding) -> NodeFinding:
+def _located(config: ResolvedConfig, rid: str, finding: DriverFinding) -> Finding:
     subject = f"{_section_of(config, rid)}.{finding.keyword}" if finding.keyword else rid
     is_general = finding.severity is Severity.ADVICE and not finding.keyword
     place = config.svcname if is_general else _place(config, rid, finding.keyword)
-    cause = f"{place}: {subject}: {finding.cause}"
-    return NodeFinding(
-        config.svcname, subject, finding.severity, cause, finding.fix, is_advisory=finding.is_advisory
+    located = check_finding(
+        config.svcname, subject, finding.severity, finding.cause, finding.fix, place=place
     )
+    if finding.kind is not None:
+        located = located.with_facts(kind=finding.kind.value)
+    return located._replace(is_advisory=finding.is_advisory)

@@ -23,6 +23,7 @@ from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import comparable_names
@@ -40,20 +41,20 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     is_locked = is_locked or is_svc_busy(root, svcname)
     document = {
         **status_document(service_status, started_at),
-        "in_hand": is_locked,
+        **DaemonKeys(in_hand=is_locked),
         **holdings_fields(service),
     }
     if not is_locked and service_status.totals.avail not in (Status.UP, Status.WARN):
-        document["lacks"] = Prerequisites(loader, service).first_obstacle()
+        document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
     elif not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     mark_hung_resources(document, root, svcname, partial(embedded_rids_to_restart, service))
     if service.checks:
-        document["checks"] = status_checks(loader, svcname, service.checks)
+        document.update(DaemonKeys(checks=status_checks(loader, svcname, service.checks)))
     return document
 
 
-def holdings_fields(service: Service) -> dict[str, Any]:
+def holdings_fields(service: Service) -> DaemonKeys:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
     with contextlib.suppress(*DRIVER_ERRORS):  # the status itself reports a failing driver or manager
         restarted_rids = [resource.rid for resource in auto_restart_resources(service)]

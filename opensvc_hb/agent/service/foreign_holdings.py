@@ -13,6 +13,7 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import all_holdings
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ALARM_PREFIX, ProbeResult
+from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock, wait_for_release
 from opensvc_hb.linux.tracking.belongings import Belongings
@@ -49,7 +50,7 @@ class ExternalUse(NamedTuple):
         for rid, warning in (*self.dangers(), *crash_reports):
             if warning and rid in document["resources"]:
                 document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
-        return {**document, "holds": comparable_names(self.holdings)}
+        return {**document, **DaemonKeys(holds=comparable_names(self.holdings))}
 
     def probe_leftovers(self, root: Root, svcname: str) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""

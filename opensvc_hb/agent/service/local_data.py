@@ -30,7 +30,6 @@ from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below
 from opensvc_hb.linux.tracking.process_tags import TagReader
 from opensvc_hb.linux.tracking.used_places import UsedPlace
 from opensvc_hb.node.atomic_file import WriteError
-from opensvc_hb.node.comparison_records import DATA_WARNING
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes, names_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT
@@ -161,7 +160,8 @@ def local_data_warnings(
         advice = f"To use them in place of the other nodes' files, type  {command}  on {config.node}."
     paths = " ".join((*read_paths(config, section, "node_paths"), *(place.path for place in places)))
     return [
-        f"{DATA_WARNING}: {', '.join(map(str, places))}. They are on {where}. {advice} "
+        f"data that will not move to another node: {', '.join(map(str, places))}. "
+        f"They are on {where}. {advice} "
         f"If each node keeps its own, write  node_paths = {paths}  into [{section}]"
     ]
 

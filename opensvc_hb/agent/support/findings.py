@@ -3,24 +3,9 @@
 from __future__ import annotations
 
 import enum
-import re
-from typing import NamedTuple
+from typing import NamedTuple, Optional
 
-# A remedy at the end of a message that can be typed as it stands.
-_FINAL_COMMAND = (
-    r"(.*): ((?:(?:apt|dnf) install|chmod|drbdadm adjust|vgimport|systemctl (?:unmask|enable))"
-    r"(?: [\w@./+-]+){1,2})"
-)
-
-
-class Severity(enum.Enum):
-    """How much a finding matters. All but advice keep the cluster from saying that all is well."""
-
-    DANGER = "danger"  # the data are at risk even without a start: an alarm of the resource's status
-    ERROR = "error"  # a start here would fail, or harm the data
-    UNKNOWN = "unknown"  # whether a start would work could not be checked
-    WARNING = "warning"  # a start works, but something needs repair
-    ADVICE = "advice"  # only `hbmgr check --all` shows it
+from opensvc_hb.node.finding.severity import Severity
 
 
 class Occasion(enum.Enum):
@@ -41,14 +26,24 @@ class Occasion(enum.Enum):
         return self in (Occasion.STATUS, Occasion.CHECK)
 
 
+class FindingKind(enum.Enum):
+    """The findings that `hbmgr add` does not take at their severity."""
+
+    UNIT_NEED = "unit-need"  # a unit needs something that is missing
+    UNDECLARED = "undeclared"  # work, or a tie to another unit, that the service's file does not declare
+    SETTLED_BY_ADD = "settled-by-add"  # the steps of that command repair it
+    COMPOSE_FILE = "compose-file"  # compose cannot use its file
+
+
 class Finding(NamedTuple):
-    """One thing that is wrong on this node."""
+    """What a driver says of one thing that is wrong. `preflight` adds its service and its place."""
 
     cause: str  # one line; advice in prose stands at its end
     fix: str = ""  # a command that repairs it when it is typed on this node; "" if there is none
     severity: Severity = Severity.ERROR
     keyword: str = ""  # the keyword whose line is cited; "" for the whole section
     is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
+    kind: Optional[FindingKind] = None  # set if a command treats this finding specially
 
     @property
     def text(self) -> str:
@@ -57,7 +52,7 @@ class Finding(NamedTuple):
     @classmethod
     def from_message(cls, message: str, severity: Severity = Severity.ERROR, keyword: str = "") -> Finding:
         """Make a finding of a line that may end in its fix, as the errors of actions do."""
-        match = re.fullmatch(_FINAL_COMMAND, message)
-        if match is None:
-            return cls(str(message), "", severity, keyword)
-        return cls(match[1], match[2], severity, keyword)
+        from opensvc_hb.node.finding.edge import split_driver_message  # imported late for speed
+
+        cause, fix = split_driver_message(message)
+        return cls(cause, fix, severity, keyword)

@@ -81,46 +81,9 @@ def _avail_of(probes: list[ResourceProbe], was_started: Optional[bool]) -> Avail
     return Avail.DOWN if needed_statuses <= {AgentStatus.DOWN, AgentStatus.NOTHING} else Avail.UNKNOWN
 
 
-_STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
-    "up": AgentStatus.UP,
-    "stdby up": AgentStatus.UP,
-    "down": AgentStatus.DOWN,
-    "stdby down": AgentStatus.DOWN,
-    "n/a": AgentStatus.NOTHING,
-    "undef": AgentStatus.NOTHING,
-}
 # A resource's message with this prefix raises an alarm on the node, but does not affect the status.
 ALARM_PREFIX = "alarm: "
 CHECK_RESULTS = {"up": "passes", "down": "fails", "unknown": "cannot be run"}  # text for each probe status
-_IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
-
-
-def probes_of(status_json: Mapping[str, Any]) -> tuple[ResourceProbe, ...]:
-    """Return the resources in the agent's status document, except disabled, hb, sync, stonith, task."""
-    unknown_rids = status_json.get("unknown", ())
-    return tuple(
-        ResourceProbe(
-            rid=rid,
-            status=AgentStatus.UNKNOWN
-            if rid in unknown_rids
-            else _STATUS_BY_TEXT.get(str(resource.get("status")), AgentStatus.WARNS),
-            needed=not resource.get("optional"),
-            standby=bool(resource.get("standby")) or str(resource.get("status")).startswith("stdby"),
-            detail=first_message(str(resource.get("log", ""))),
-            cause=cause_of(resource),
-        )
-        for rid, resource in status_json.get("resources", {}).items()
-        if not resource.get("disable") and not rid.startswith(_IGNORED_GROUPS)
-    )
-
-
-def first_message(log_text: str) -> str:
-    """Return the first message of a resource in a status document, without its level."""
-    return next((text for text in _log_messages(log_text) if not text.startswith(ALARM_PREFIX)), "")
-
-
-def cause_of(resource_json: Mapping[str, Any]) -> Optional[Cause]:
-    return Cause(resource_json["cause"]) if "cause" in resource_json else None
 
 
 def down_status(cause: Optional[Cause]) -> ProbeStatus:
@@ -134,20 +97,6 @@ def has_lost_storage(probes: Iterable[ResourceProbe]) -> bool:
     """Tell whether a service has file systems, and its programs can save their data on none of them."""
     causes = {probe.cause for probe in probes if probe.rid.startswith(("fs#", "volume#"))}
     return bool(causes) and causes <= STORAGE_FAULTS
-
-
-def alarms_of(status_json: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
-    """Return the rid and the text of each alarm that a resource reports, whatever its status."""
-    logs = {rid: str(resource.get("log", "")) for rid, resource in status_json.get("resources", {}).items()}
-    messages = []
-    for rid, log_text in logs.items():
-        for text in _log_messages(log_text):
-            messages.append((rid, text))
-    return tuple((rid, text[len(ALARM_PREFIX) :]) for rid, text in messages if text.startswith(ALARM_PREFIX))
-
-
-def _log_messages(log_text: str) -> list[str]:
-    return [line.partition(": ")[2] for line in log_text.split("\n")]
 
 
 def check_result_text(check: ResourceReport) -> str:

@@ -47,7 +47,7 @@ class DaemonProblems:
     agent: str = ""  # why the installed agent can start nothing; "" if it can, or is not in use
     slow_agent: str = ""  # a warning that the installed OpenSVC agent answers slowly, or ""
     store_damage: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
-    services: Sequence[str] = ()  # one line per service whose file cannot be read
+    services: Sequence[Finding] = ()  # the errors of the configuration files
     journal: str = ""  # why the journal cannot be written, "" when it can
     has_crashed: bool = False  # whether the previous daemon of this boot ended without being asked to
     realtime: str = ""

@@ -103,7 +103,7 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
 
 
 def _advised(alarm: Finding, variant: str, fix: Optional[Fix], **facts: str) -> Finding:
-    return alarm._replace(variant=variant, fix=fix, facts={**alarm.facts, **facts})
+    return alarm._replace(variant=variant, fix=fix).with_facts(**facts)
 
 
 def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.node.finding.file_errors import distinct_errors
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, command
 
 STALL_ALARM_S = 600.0  # how long the alarm about a stall of this node is shown
@@ -51,15 +52,8 @@ def crash_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def file_problems(inputs: AlarmInput) -> Iterator[Finding]:
     """Report files that cannot be read or written; these problems delay nothing."""
     problems = inputs.problems
-    for error in problems.services:  # each error begins with a file or service name, and a colon
-        error_source = error.partition(":")[0]
-        name = error_source.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
-        yield Finding.of(
-            "configuration-error",
-            ERROR,
-            subject=error_source if "/hb/" in error_source else name,
-            reason=error,
-        )
+    # A reload and the periodic check of the files may have found the same error.
+    yield from distinct_errors(problems.services)
     if problems.journal:
         fix = command("df", "-h", "/var/log/opensvc")
         yield Finding.of("journal-unwritable", WARNING, fix, reason=problems.journal)

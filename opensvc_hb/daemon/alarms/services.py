@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Mapping
+from typing import Iterator
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
@@ -13,12 +13,11 @@ from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import (
     CHECK_RESULTS,
     AgentStatus,
-    alarms_of,
-    probes_of,
     summary,
 )
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import is_unknown
+from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.monitor_table import MonitorVerdict
 from opensvc_hb.core.rules.retry import failed_lately
@@ -240,13 +239,13 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
             yield alarm
 
 
-def resource_alarms(name: str, svcname: str, status_document: Mapping[str, Any]) -> Iterator[Finding]:
-    """Report the dangers in a service's status document, and its `always_on` resources that are down."""
-    for rid, alarm_text in alarms_of(status_document):
+def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
+    """Report the dangers in a service's status, and its `always_on` resources that are down."""
+    for rid, alarm_text in status.dangers:
         yield Finding.of("resource-danger", ERROR, service=name, subject=rid, reason=alarm_text)
-    standby_probes = (probe for probe in probes_of(status_document) if probe.standby)
+    standby_probes = (probe for probe in status.probes if probe.standby)
     down = ", ".join(probe.rid for probe in standby_probes if probe.status is AgentStatus.DOWN)
-    if down and not status_document.get("in_hand"):
+    if down and not status.is_in_action:
         fix = command("svcmgr", "-s", svcname, "startstandby")
         yield Finding.of("standby-down", ERROR, fix, service=name, subject=down)
 

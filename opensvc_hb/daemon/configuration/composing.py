@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import math
 import os
-import re
 import zlib
 from dataclasses import dataclass, field
 from typing import Callable, Mapping, Optional
@@ -25,9 +24,16 @@ from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.fencing.device import power_off_limit_s
 from opensvc_hb.links.cluster_files import shared_digest
 from opensvc_hb.links.openha.limits import check_services
+from opensvc_hb.node.finding.file_errors import (
+    concerned_services,
+    file_error,
+    first_of_each_file,
+    service_error,
+)
+from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.printable import limit_per_file
 from opensvc_hb.runner.client.api import DeclaredServices, ListingAnswer, QueryFailed
 
 
@@ -37,7 +43,7 @@ class Loaded:
 
     config: Config
     files: ClusterFiles
-    problems: tuple[str, ...]  # one line for each error in the current files
+    problems: tuple[Finding, ...]  # the errors in the current files
     refused: bool = False  # the cluster files on disk are invalid, so the previous ones stay in force
     answered: bool = True  # the agent has listed the services
     complete: bool = True  # the agent has also read every service's file
@@ -48,6 +54,7 @@ class Loaded:
     # by service name: the time since which the service's file is missing
     gone_since: Mapping[str, float] = field(default_factory=dict)
     losses: tuple[str, ...] = ()  # protections that the refused files would remove
+    refusal: tuple[Finding, ...] = ()  # those of `problems` for which the files were refused
     listing: DirectoryState = frozenset()  # the state of the services' files just before they were read
 
 
@@ -68,13 +75,15 @@ def combine(
     old_holdings = previous_config.holdings if previous_config is not None else {}
     if isinstance(answer, QueryFailed):
         config = compose_config(node, files, tuple(in_force.values()))
-        return Loaded(config, files, (answer.reason,), answered=False, complete=False, holdings=old_holdings)
+        failure = file_error("agent", answer.reason)
+        return Loaded(config, files, (failure,), answered=False, complete=False, holdings=old_holdings)
     errors = _errors_by_name(answer)
     facts = FileFacts(
         file_error=lambda svcname: errors.get(svcname) or _services_file_error(files, svcname),
         exists=lambda svcname: _has_file(root, svcname) or _in_services_file(node, files, svcname),
         disabled=answer.disabled,
         nodes=files.nodes,
+        is_needed_for_stop=choose_agent(root).active is not None,
     )
     gone_since = previous_config.gone_since if previous_config is not None else {}
     merged = merge_services({} if is_final else in_force, answer.services, facts, now, gone_since, forget_s)
@@ -83,23 +92,24 @@ def combine(
     declared_names = {service.svcname for service in answer.services}
     reported = {name for name in declared_names & set(holdings) if name in answer.held or name not in errors}
     holdings.update((name, answer.held.get(name, ())) for name in reported)
-    problems = (*unread_notes(root), *files.settings.late, *limit_per_file(answer.errors), *merged.problems)
+    problems = (
+        *unread_notes(root),
+        *files.settings.late,
+        *first_of_each_file(answer.findings),
+        *merged.problems,
+    )
     problems = (*problems, *unmanaged_service_notes(files, merged.services))
     config = compose_config(node, files, merged.services)
     # At the daemon's start a service's file may still appear, so its stored state is not dropped yet.
-    complete = previous_config is not None and not answer.errors and not merged.gone_since
+    complete = previous_config is not None and not answer.findings and not merged.gone_since
     return Loaded(config, files, problems, complete=complete, holdings=holdings, gone_since=merged.gone_since)
-
-
-_ERROR_FILE_PREFIX = re.compile(r"(?:[^:\s]*/)?(?P<svcname>[^/\s:]+?)(?:\.env|\.conf)?:")
 
 
 def _errors_by_name(agent_answer: DeclaredServices) -> dict[str, str]:
     error_by_name: dict[str, str] = {}
-    for line in agent_answer.errors:
-        match = _ERROR_FILE_PREFIX.match(line)
-        if match:
-            error_by_name.setdefault(match["svcname"], line)
+    for finding in agent_answer.findings:
+        for svcname in concerned_services(finding):
+            error_by_name.setdefault(svcname, finding.line)
     return error_by_name
 
 
@@ -171,8 +181,8 @@ def _config_digest(files: ClusterFiles, services: Mapping[str, Service]) -> byte
     return digest
 
 
-def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) -> tuple[str, ...]:
-    """Return one line for each declared service that cannot be managed."""
+def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) -> tuple[Finding, ...]:
+    """Return a finding for each declared service that cannot be managed."""
     notes = []
     for service in services:
         unknown_nodes = [name for name in service.nodes if name not in files.nodes]
@@ -180,12 +190,10 @@ def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) 
             keyword = "DEFAULT.nodes"
             if any(line.name == service.name and line.nodes == service.nodes for line in files.service_lines):
                 keyword = "/etc/opensvc/hb/services"
-            notes.append(
-                f"{service.svcname}: {keyword}: {', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: "
-                "the heartbeat does not care for it"
-            )
+            problem = f"{keyword}: {', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes"
+            notes.append(service_error(service.svcname, f"{problem}: the heartbeat does not care for it"))
     for line in files.service_lines:
         if not set(line.nodes) & set(files.nodes):
             problem = f"{', '.join(line.nodes)} not in /etc/opensvc/hb/nodes: nobody runs it"
-            notes.append(f"{line.name}: /etc/opensvc/hb/services: {problem}")
+            notes.append(service_error(line.name, f"/etc/opensvc/hb/services: {problem}"))
     return tuple(notes)

@@ -23,6 +23,10 @@ from pathlib import Path
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.locks import restrict_folder
 from opensvc_hb.node.atomic_file import sync_directory
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.log_permissions import own_folder
 from opensvc_hb.node.paths import OWN_DIR, SHARED, Root
@@ -68,7 +72,7 @@ def _make_symlink(own_dir: Path, standard_dir: Path) -> None:
             standard_dir.symlink_to(os.path.relpath(own_dir, standard_dir.parent.resolve()))
 
 
-def unread_notes(root: Root) -> tuple[str, ...]:
+def unread_notes(root: Root) -> tuple[Finding, ...]:
     """Return a warning if etc/opensvc/hb is not in use and has files that differ from those in use."""
     unused_dir = root.etc / "hb"
     if unused_dir.resolve() == root.hb.resolve() or not unused_dir.is_dir():
@@ -79,7 +83,8 @@ def unread_notes(root: Root) -> tuple[str, ...]:
         return ()
     file_names = ", ".join(str(path.relative_to(unused_dir)) for path in differing_files)
     problem = f"not read, since {root.hb} is in force, and otherwise there: {file_names}"
-    return (f"{unused_dir}: {problem}; move there what is meant, then: rm -r {unused_dir}; hbmgr reload",)
+    message = f"{unused_dir}: {problem}; move there what is meant, then: rm -r {unused_dir}; hbmgr reload"
+    return (file_error(str(unused_dir), message),)
 
 
 def _same_file(path: Path, other_path: Path) -> bool:

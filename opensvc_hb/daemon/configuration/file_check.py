@@ -12,10 +12,13 @@ import threading
 from opensvc_hb.daemon.configuration.composing import compose_config
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.protection import lost_protections
-from opensvc_hb.daemon.configuration.reloading import ConfigReloader, LostProtectionError
+from opensvc_hb.daemon.configuration.reloading import ConfigReloader, LostProtectionError, refusal_findings
 from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.errors import HbError
-from opensvc_hb.parsing.printable import limit_per_file
+from opensvc_hb.node.finding.file_errors import (
+    located_errors,
+)
+from opensvc_hb.node.finding.record import Finding
 
 CHECK_INTERVAL_S = 10.0
 
@@ -25,10 +28,10 @@ class ConfigFileChecker(threading.Thread):
 
     def __init__(self, configuration: ConfigReloader) -> None:
         super().__init__(name="file-check", daemon=True)
-        self.errors: tuple[str, ...] = ()  # only errors seen twice in a row: a file may be half written
+        self.errors: tuple[Finding, ...] = ()  # only those seen twice in a row: a file may be half written
         self.closing = threading.Event()
         self._configuration = configuration
-        self._last_errors: tuple[str, ...] = ()
+        self._last_errors: tuple[Finding, ...] = ()
         self._last_files_state: object = None
 
     def check(self) -> None:
@@ -45,9 +48,9 @@ class ConfigFileChecker(threading.Thread):
             if lost:
                 raise LostProtectionError(lost)
         except HbError as error:
-            errors = tuple(limit_per_file(error.each_line()))
+            errors = refusal_findings(root, error)
         else:
-            errors = tuple(map(str, (*files.settings.late, *files.services.errors[:1])))
+            errors = (*files.settings.late, *located_errors(files.services.errors[:1]))
             files_state = (directory_state(root), loaded.refused)
             if files_state not in ((loaded.listing, False), self._last_files_state):
                 # If the cluster files are unchanged, a full reload only clears the alarm of a refused edit.

@@ -32,9 +32,14 @@ from opensvc_hb.fencing.device import Device
 from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+    first_of_each_file,
+    raised_errors,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import comparable_names
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.printable import limit_per_file
 from opensvc_hb.runner.client.api import ListingAnswer, QueryFailed, Runner
 
 log = logging.getLogger("configuration")
@@ -84,6 +89,12 @@ class LostProtectionError(HbError):
 
 class RefusedFenceError(HbError):
     """A fence agent is missing, or rejects its settings in hb.conf; detected now, not at a takeover."""
+
+
+def refusal_findings(root: Root, error: HbError) -> tuple[Finding, ...]:
+    """Return the findings of an error for which the cluster's files are refused."""
+    source = str(root.hb / "hb.conf") if isinstance(error, RefusedFenceError) else "/etc/opensvc/hb/"
+    return tuple(first_of_each_file(raised_errors(error, source)))
 
 
 @dataclass(eq=False)
@@ -173,7 +184,13 @@ class ConfigReloader:
             on_done(self.loaded)
         except Exception:
             log.exception("the configuration could not be read again; the last one stays in force")
-            on_done(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
+            on_done(
+                replace(
+                    self.loaded,
+                    problems=(file_error("reload", "failed, see the daemon's log"),),
+                    refused=True,
+                )
+            )
 
     def _next_reload_s(self) -> Optional[float]:
         """Return the seconds until the next automatic reload; None for never."""
@@ -217,7 +234,9 @@ class ConfigReloader:
         needs_restart = waiting_for_restart(files.settings, self._startup_settings)
         loaded = replace(loaded, needs_restart=needs_restart, listing=dir_listing)
         if only_services and old.refused:
-            loaded = replace(loaded, problems=old.problems, refused=True, losses=old.losses)
+            loaded = replace(
+                loaded, problems=old.problems, refusal=old.refusal, refused=True, losses=old.losses
+            )
         links: Optional[Links] = None
         if _get_link_settings(files) != _get_link_settings(old.files):
             # No heartbeat is sent until the new links exist, so wait only briefly for a hung disk's thread.
@@ -246,7 +265,10 @@ class ConfigReloader:
 
     def _refuse_reload(self, error: HbError, lost_texts: tuple[str, ...] = ()) -> None:
         log.error("nothing was changed: %s", error)
-        service_problems = (line for line in self.loaded.problems if "etc/opensvc/hb/" not in line)
-        problems = (*service_problems, *limit_per_file(error.each_line()))
-        self.loaded = replace(self.loaded, problems=problems, refused=True, losses=lost_texts)
+        refusal = refusal_findings(self.root, error)
+        replaced = (*self.loaded.refusal, *refusal)
+        others = [finding for finding in self.loaded.problems if finding not in replaced]
+        self.loaded = replace(
+            self.loaded, problems=(*others, *refusal), refusal=refusal, refused=True, losses=lost_texts
+        )
         self.on_changed(self.loaded)

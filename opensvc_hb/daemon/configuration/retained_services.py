@@ -15,7 +15,10 @@ from types import MappingProxyType
 from typing import AbstractSet, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.node.agent_wording import TO_REMOVE
+from opensvc_hb.node.finding.file_errors import (
+    service_error,
+)
+from opensvc_hb.node.finding.record import Finding, command
 
 # A stopped service is forgotten this long after its file disappears; editing or moving a file is quicker.
 FORGET_S = 60.0
@@ -34,6 +37,7 @@ class FileFacts:
     # the services whose files disable management by the heartbeat daemon
     disabled: AbstractSet[str] = frozenset()
     nodes: tuple[str, ...] = ()  # the cluster's nodes; () skips the check of a service's nodes
+    is_needed_for_stop: bool = False  # True beside an installed agent, which stops nothing without the file
 
 
 @dataclass(frozen=True)
@@ -41,7 +45,7 @@ class ManagedServices:
     """The services that are managed."""
 
     services: tuple[Service, ...]
-    problems: tuple[str, ...] = ()  # one line for each service whose file is not applied as written
+    problems: tuple[Finding, ...] = ()  # one for each service whose file is not applied as written
     # by service name: the time since which the service's file is missing, in clock seconds
     gone_since: Mapping[str, float] = field(default_factory=dict)
 
@@ -58,7 +62,7 @@ def merge_services(
     # `forget_s`: how long after its file is gone a service is forgotten; infinite if it may run here.
     by_svcname = {service.svcname: service for service in current_services.values()}
     services: dict[str, Service] = {}
-    problems: list[str] = []
+    problems: list[Finding] = []
     for service in declared_services:
         old = by_svcname.get(service.svcname)
         if old is not None:
@@ -83,28 +87,36 @@ def merge_services(
                 del missing_since[name]
                 continue
             reason = "its file is gone: put it back"
-        # forgetting a running service would end its lease, and another node would start it too
-        remedy = _FORCE_HINT if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
-        obstacle_text = f"{old.svcname}: {reason}"
-        problems.append(f"{obstacle_text}; until then it stays as it was, and is not started; {remedy}")
-        services[name] = replace(old, obstacle=obstacle_text)
+        problems.append(_retained_finding(old, reason, forget_s(name) == math.inf, files))
+        services[name] = replace(old, obstacle=f"{old.svcname}: {reason}")
     return ManagedServices(tuple(services.values()), tuple(problems), missing_since)
 
 
-def _merge_service(old: Service, service: Service, cluster: Sequence[str], problems: list[str]) -> Service:
+def _retained_finding(service: Service, reason: str, may_run: bool, files: FileFacts) -> Finding:
+    finding = service_error(service.svcname, reason)
+    if not may_run:
+        return finding._replace(variant="retained", fix=command("hbmgr", "reload", "--force"))
+    # Forgetting a running service would end its lease, and another node would start it too.
+    variant = "retained-by-agent" if files.is_needed_for_stop else "retained-running"
+    return finding._replace(variant=variant, fix=command("hbmgr", "off", service.name))
+
+
+def _merge_service(
+    old: Service, service: Service, cluster: Sequence[str], problems: list[Finding]
+) -> Service:
     """Return a service as now declared, but keep its old name and nodes if a change is unsafe."""
     if old.name != service.name:
         text = f"its name in the heartbeat is {service.name} now, and stays {old.name}"
-        problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
+        problems.append(service_error(service.svcname, f"{text}; {_FORCE_HINT}"))
         service = replace(service, name=old.name)
     unknown_nodes = [node for node in service.nodes if cluster and node not in cluster]
     lost_nodes = [node for node in old.nodes if node not in service.nodes]
     if unknown_nodes:
         text = f"{', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: it stays on {', '.join(old.nodes)}"
-        problems.append(f"{service.svcname}: DEFAULT.nodes: {text}")
+        problems.append(service_error(service.svcname, f"DEFAULT.nodes: {text}"))
     elif lost_nodes:
         text = f"DEFAULT.nodes has no {', '.join(lost_nodes)} any more, which may run it: it stays its node"
-        problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
+        problems.append(service_error(service.svcname, f"{text}; {_FORCE_HINT}"))
     if unknown_nodes or lost_nodes:
         service = replace(service, nodes=old.nodes)
     if service.obstacle and not (service.fences or service.reserves or service.replicates):

@@ -26,6 +26,10 @@ from opensvc_hb.fencing.device import Device, is_device_section, read_device, re
 from opensvc_hb.links.etcd import credentials
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access, read_access
 from opensvc_hb.linux.user_lookup import LookupTimedOutError, gid_of, uid_of
+from opensvc_hb.node.finding.file_errors import (
+    located_errors,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.findings import HealthScope
 from opensvc_hb.node.installed_agent import AUTO, Driver
 from opensvc_hb.parsing.ini import Keywords, read
@@ -63,7 +67,7 @@ class Settings:
     fences: tuple[Device, ...] = ()  # the devices that power other nodes off
     etcd: Access = NO_ACCESS  # the credentials for etcd
     # one error for each user, group or certificate that is unavailable now, but may appear later
-    late: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    late: tuple[Finding, ...] = field(default=(), compare=False, repr=False)
     # Errors that do not stop the daemon: a keyword that a file has twice with different values (the last one
     # counts), and fence devices that prove nothing, and so are never used.
     nonfatal_errors: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -327,7 +331,9 @@ def read_settings(directory: Path, under_root: bool = False, allows_late: bool =
     fence_devices = reject_shared_devices(values["fences"])
     contradictions += (device.refusal for device in fence_devices if device.wrong)
     values["resets_at_once"] = _resets_at_once(values["reset"], values["watchdog"])
-    values.update(fences=fence_devices, nonfatal_errors=tuple(contradictions), late=tuple(map(str, late)))
+    values.update(
+        fences=fence_devices, nonfatal_errors=tuple(contradictions), late=tuple(located_errors(late))
+    )
     return _build_record(Settings, {**values, "policies": _build_record(Policies, values)})
 
 

@@ -424,7 +424,8 @@ def _reload_result(loaded: Loaded) -> Mapping[str, object]:
         return {"ok": True, "text": f"read again: {summary_text}"}
     outcome_text = "nothing was changed" if loaded.refused else f"the rest was read again: {summary_text}"
     exit_code = ExitCode.REFUSED if loaded.losses else ExitCode.CONFIGURATION
-    return error_answer(exit_code, "\n".join((*loaded.problems, outcome_text)))
+    lines = [finding.line for finding in loaded.problems]
+    return {**error_answer(exit_code, "\n".join((*lines, outcome_text))), "applied": not loaded.refused}
 
 
 _QUERY_HANDLERS: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, object]], dict[str, Any]]] = {

@@ -21,6 +21,7 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.status_record import UnreadableStatusError, read_status
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.watchers.status_schedule import BATCH_MAX, MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.clock import boottime
@@ -191,13 +192,13 @@ class StatusCache:
         began_at = self._schedule.on_result(answer.svcname, self.clock(), retry_alone)
         if began_at is None:
             return
-        name = self._name_by_svcname[answer.svcname]
         if isinstance(answer, QueryFailed):
-            if answer.svcname not in self._probe_errors:
-                self.log.warning("%s could not be evaluated: %s", answer.svcname, answer.reason)
-            self._probe_errors[answer.svcname] = answer.reason
-            self._update_common_error()
-            self._pending_reports.append(ResourcesReported(name, Avail.UNKNOWN))
+            self._report_failure(answer.svcname, answer.reason)
+            return
+        try:
+            cached_doc = self._read_answer(answer.svcname, answer.text, began_at - answer.age_s)
+        except UnreadableStatusError as error:
+            self._report_failure(answer.svcname, str(error))
             return
         if began_at - answer.age_s < self._invalidated_at.pop(answer.svcname, -math.inf):
             # The runner has answered with the status of an action that ended before the change.
@@ -205,22 +206,30 @@ class StatusCache:
         if self._probe_errors.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
-        old = self._statuses.get(answer.svcname)
-        (document_text, _, timestamps) = answer.text.partition("\n")
-        if old is not None and (old.content, old.report.service) == (document_text, name):  # nothing changed
-            cached_doc = replace(old, timestamps_line=timestamps, began_at=began_at - answer.age_s)
-        else:
-            document = decode_status(answer.text)
-            cached_doc = _CachedStatus(
-                *(document_text, timestamps, began_at - answer.age_s, service_report(name, document)),
-                alarms=tuple(resource_alarms(name, answer.svcname, document)),
-                holds=document.get("holds"),
-            )
         self._statuses[answer.svcname] = cached_doc
         if cached_doc.holds is not None:
             self.on_holdings(answer.svcname, cached_doc.holds)
         self._is_snapshot_stale = True
         self._pending_reports.append(cached_doc.report)
+
+    def _read_answer(self, svcname: str, text: str, began_at: float) -> _CachedStatus:
+        name = self._name_by_svcname[svcname]
+        old = self._statuses.get(svcname)
+        content, _, timestamps = text.partition("\n")
+        if old is not None and (old.content, old.report.service) == (content, name):  # nothing changed
+            return replace(old, timestamps_line=timestamps, began_at=began_at)
+        status = read_status(decode_status(text))
+        alarms = tuple(resource_alarms(name, svcname, status))
+        return _CachedStatus(
+            content, timestamps, began_at, service_report(name, status), alarms, status.holds
+        )
+
+    def _report_failure(self, svcname: str, reason: str) -> None:
+        if svcname not in self._probe_errors:
+            self.log.warning("%s could not be evaluated: %s", svcname, reason)
+        self._probe_errors[svcname] = reason
+        self._update_common_error()
+        self._pending_reports.append(ResourcesReported(self._name_by_svcname[svcname], Avail.UNKNOWN))
 
     def _update_common_error(self) -> None:
         failure_reasons = [self._probe_errors.get(svcname, "") for svcname in self._name_by_svcname]

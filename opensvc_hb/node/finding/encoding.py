@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.node.finding.edge import cause_in_old_status, fix_of_line
+from opensvc_hb.node.finding.edge import cause_in_old_status, finding_of_error_line, fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, Severity
 from opensvc_hb.node.status_types import AlarmStatus, FindingStatus, FixStatus
 
@@ -83,6 +83,13 @@ def decode_reported(fields: Mapping[str, Any], node: str) -> Finding:
         is_advisory=bool(fields.get("is_advisory")),
         quoted=str(fields["cause"] or fields["id"]),
     )
+
+
+def decode_declared(document: Mapping[str, Any]) -> list[Finding]:
+    """Return the findings of a runner's list of services. After a downgrade, the runner sends only lines."""
+    if "findings" not in document:
+        return [finding_of_error_line(line) for line in document["errors"]]
+    return [decode_reported(fields, "") for fields in document["findings"]]
 
 
 def _encode_fix(fix: Optional[Fix]) -> Optional[FixStatus]:

@@ -70,6 +70,14 @@ class Finding(NamedTuple):
         values = MappingProxyType({name: str(value) for name, value in facts.items()})
         return cls(finding_id, severity, service, subject, values, fix, variant)
 
+    def with_facts(self, **facts: str) -> Finding:
+        return self._replace(facts=MappingProxyType({**self.facts, **facts}))
+
+    @property
+    def prevents(self) -> bool:
+        """Whether a start would fail because of it, or harm the data."""
+        return self.severity in (ERROR, Severity.DANGER)
+
     @property
     def key(self) -> tuple[str, str, str, str]:
         """While this value stays equal, it is the same finding."""
@@ -86,7 +94,9 @@ class Finding(NamedTuple):
             return self.quoted
         template = TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
         values = {"service": self.service, "subject": self.subject, **self.facts}
-        template = re.sub(_OPTIONAL_PART, lambda part: part["text"] if values[part["name"]] else "", template)
+        template = re.sub(
+            _OPTIONAL_PART, lambda part: part["text"] if values.get(part["name"]) else "", template
+        )
         return template.format_map(values)
 
     @property

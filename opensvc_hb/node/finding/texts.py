@@ -187,13 +187,21 @@ _GUARDS = {
     "reservation-uncertain": "its disks may not be reserved for this node: {reason}",
 }
 
+_RETAINED = "{subject}: {reason}; until then it stays as it was, and is not started; "
 _NODE = {
     "agent-slow": (
         "the agent of this node is slow, and so are its starts and stops: {reason}; see what else runs:"
     ),
     "agent-unusable": "this node can start nothing: {reason}; look:",
     "cannot-fork": "{reason}; look:",
-    "configuration-error": "{reason}",
+    "configuration-error": "{reason}< (and {more} more in this file)>",
+    "configuration-error/retained": _RETAINED + "to take it as it stands there:",
+    "configuration-error/retained-running": _RETAINED + "to remove it, first:",
+    "configuration-error/retained-by-agent": (
+        _RETAINED + "the agent needs that even for a stop; to remove it, do that, then:"
+    ),
+    "configuration-error/units": "others than the cluster may start {subject}: {reason}",
+    "configuration-error/service": "{subject}: {reason}",
     "daemon-crashed": (
         "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why; to end "
         "this alarm:"
@@ -338,6 +346,13 @@ _SERVICE_FILES = {
     ),
 }
 
+_CHECK = "<{place}: {subject}: >{reason}<. To accept that, write  {acceptance}  into [{section}]>"
+_CHECK_IDS = ("resource-danger", "cannot-start", "needs-repair", "not-checked", "advice", "hint")
+_CHECKS = {
+    **{f"{finding_id}/check": _CHECK for finding_id in _CHECK_IDS},
+    **{f"{finding_id}/check-with-fix": _CHECK + ":" for finding_id in _CHECK_IDS},
+}
+
 _VERDICT = {
     "needs-repair/unknown-accepted": (
         "accept_unprotected in hb.conf names {subject}, which is no service: correct that, and then type"
@@ -350,4 +365,14 @@ _VERDICT = {
     "node-not-reporting/unheard": "the daemon of {subject} has ended, restarts, or was not heard yet",
 }
 
-TEXTS = {**_RULES, **_HANGS, **_PEERS, **_GUARDS, **_NODE, **_SERVICES, **_SERVICE_FILES, **_VERDICT}
+TEXTS = {
+    **_RULES,
+    **_HANGS,
+    **_PEERS,
+    **_GUARDS,
+    **_NODE,
+    **_SERVICES,
+    **_SERVICE_FILES,
+    **_CHECKS,
+    **_VERDICT,
+}

@@ -24,6 +24,8 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.node.finding.encoding import decode_declared
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import Holding, without_tags
 from opensvc_hb.runner.client.supervisor import CloseCommand, Commands, Submit, Supervisor
 from opensvc_hb.runner.protocol.messages import Awaits, Evaluated, Finished, Request, Void
@@ -44,7 +46,7 @@ class DeclaredServices:
     """The services with an hb resource of type OpenHA, and one error line per unreadable service."""
 
     services: tuple[Service, ...]
-    errors: tuple[str, ...]
+    findings: tuple[Finding, ...]
     # by svcname: the resources that a service may hold on this node while it runs
     held: Mapping[str, tuple[Holding, ...]] = field(default_factory=dict)
     disabled: frozenset[str] = frozenset()  # the services whose files disable the heartbeat daemon's control
@@ -208,7 +210,7 @@ def _parse_service_list(run_result: Finished) -> ListingAnswer:
         by_service[service["svcname"]] = tuple(read_record(Holding, raw) for raw in service["holds"])
     return DeclaredServices(
         tuple(read_record(Service, service) for service in services),
-        tuple(run_result.document["errors"]),
+        tuple(decode_declared(run_result.document)),
         {svcname: holdings for svcname, holdings in by_service.items() if holdings},
         frozenset(run_result.document["disabled"]),
     )

@@ -13,20 +13,14 @@ from typing import Any, Mapping
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import (
-    cause_of,
+    AgentStatus,
+    ResourceProbe,
     down_status,
-    first_message,
     has_lost_storage,
     health_of,
-    probes_of,
 )
+from opensvc_hb.core.queries.status_record import StatusRecord
 
-_PROBE_STATUS_BY_TEXT: Mapping[str, ProbeStatus] = {
-    "up": ProbeStatus.UP,
-    "stdby up": ProbeStatus.UP,
-    "down": ProbeStatus.DOWN,
-    "stdby down": ProbeStatus.DOWN,
-}
 _TIMESTAMP_KEYS = ("mtime", "updated")
 FROZEN_TEXT = "the agent is frozen on this service (svcmgr thaw)"
 IN_ACTION_TEXT = "another action of the service was under way"
@@ -44,45 +38,35 @@ def decode_status(encoded_text: str) -> dict[str, Any]:
     return {**json.loads(fields_json), **json.loads(timestamps_json)}
 
 
-def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
-    probes = probes_of(document)
-    health = health_of(probes)
-    is_in_action = document.get("in_hand")
-    reports = resource_reports(document)
-    failures = None if is_in_action else health.failed
-    missing = None if is_in_action else str(document.get("lacks", ""))
-    check_rows = document.get("checks", ())
-    checks = None
-    if check_rows is not None:
-        checks = tuple(ResourceReport(rid, ProbeStatus(result), text) for rid, result, text in check_rows)
+def service_report(service: str, status: StatusRecord) -> ResourcesReported:
+    health = health_of(status.probes)
     return ResourcesReported(
         service,
         health.avail,
-        reports,
-        failed=failures,
+        resource_reports(status),
+        failed=None if status.is_in_action else health.failed,
         all_up=health.all_up,
-        missing=missing,
-        checks=checks,
-        has_lost_storage=has_lost_storage(probes),
+        missing=None if status.is_in_action else status.missing_prerequisite,
+        checks=status.checks,
+        has_lost_storage=has_lost_storage(status.probes),
     )
 
 
-def resource_reports(status_doc: Mapping[str, Any]) -> tuple[ResourceReport, ...]:
-    """Return the status of each monitored resource; UNKNOWN where the document is inconclusive."""
-    caveat = FROZEN_TEXT if status_doc.get("frozen") else IN_ACTION_TEXT if status_doc.get("in_hand") else ""
-    unknown_rids = status_doc.get("unknown", ())
-    rid_reports = []
-    for rid, resource in status_doc.get("resources", {}).items():
-        if not (resource.get("monitor") or rid in status_doc.get("restarted", ())) or resource.get("disable"):
-            continue
-        status = _PROBE_STATUS_BY_TEXT.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
-        detail_text = first_message(str(resource.get("log", "")))
-        status = down_status(cause_of(resource)) if status is ProbeStatus.DOWN else status
-        if rid in unknown_rids:
-            status = ProbeStatus.UNKNOWN
-        elif caveat and status is not ProbeStatus.UP:
-            status = ProbeStatus.UNKNOWN
-            detail_text = caveat
-        cause = cause_of(resource) if status is ProbeStatus.DOWN else None
-        rid_reports.append(ResourceReport(rid, status, detail_text, cause))
-    return tuple(rid_reports)
+def resource_reports(status: StatusRecord) -> tuple[ResourceReport, ...]:
+    """Return the status of each monitored resource; UNKNOWN where the record is inconclusive."""
+    return tuple(_resource_report(probe, status) for probe in status.monitored)
+
+
+def _resource_report(probe: ResourceProbe, status: StatusRecord) -> ResourceReport:
+    if probe.status is AgentStatus.UP:
+        return ResourceReport(probe.rid, ProbeStatus.UP, probe.detail)
+    if probe.status is not AgentStatus.UNKNOWN and (status.is_frozen or status.is_in_action):
+        return ResourceReport(
+            probe.rid, ProbeStatus.UNKNOWN, FROZEN_TEXT if status.is_frozen else IN_ACTION_TEXT
+        )
+    if probe.status is not AgentStatus.DOWN:
+        return ResourceReport(probe.rid, ProbeStatus.UNKNOWN, probe.detail)
+    result = down_status(probe.cause)
+    return ResourceReport(
+        probe.rid, result, probe.detail, probe.cause if result is ProbeStatus.DOWN else None
+    )

@@ -22,6 +22,8 @@ from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError, plain_text
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
+from opensvc_hb.node.finding.encoding import encode_reported
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.runner.protocol.messages import Request
 from opensvc_hb.runner.protocol.start_permit import may_still_begin
 from opensvc_hb.runner.protocol.status_codec import encode_status
@@ -39,7 +41,7 @@ class DeclaredServiceList(Protocol):
     @property
     def services(self) -> Sequence[Service]: ...  # the services that the heartbeat manages
     @property
-    def errors(self) -> Sequence[str]: ...
+    def findings(self) -> Sequence[Finding]: ...
     @property
     def disabled(self) -> Sequence[str]: ...  # services whose files disable the heartbeat
 
@@ -64,7 +66,7 @@ class AgentAdapter(Protocol):
     @property
     def is_kept(self) -> bool: ...  # the last start left this process unchanged
     def declare(self, at_once: bool = False) -> DeclaredServiceList: ...  # lists the services to manage
-    def keep_units(self, declarations: DeclaredServiceList) -> Sequence[str]: ...
+    def keep_units(self, declarations: DeclaredServiceList) -> Sequence[Finding]: ...
     def start(self, svcname: str, may_begin: MayBegin = lambda: True) -> int: ...
     def prefetch(self, svcname: str) -> None: ...
     def stop(
@@ -101,8 +103,13 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
         return RunResult(WorkerReport(), all(status_successes))
     if verb is ActionVerb.DECLARE:
         declarations = adapter.declare(request.at_once)
-        errors = (*declarations.errors, *adapter.keep_units(declarations))
-        document = {"services": declarations.services, "errors": errors, "disabled": declarations.disabled}
+        findings = (*declarations.findings, *adapter.keep_units(declarations))
+        document = {
+            "services": declarations.services,
+            "findings": [encode_reported(finding) for finding in findings],
+            "errors": [finding.line for finding in findings],  # for a daemon from before an upgrade
+            "disabled": declarations.disabled,
+        }
         return RunResult(WorkerReport(document=document))
     if verb is ActionVerb.COMPARE:
         return RunResult(WorkerReport(document=adapter.compare()))

@@ -14,6 +14,7 @@ from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.protocol.status_codec import service_report
 
@@ -50,7 +51,7 @@ def test_health_check_result_depends_only_on_exit_status(site, lines, status, de
     ((rid, found, text),) = run_checks(site.loader.service("svc").checks)
     assert (rid, found) == ("check#a", status)
     assert detail in text
-    (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.text]
+    (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.line]
     assert finding.prevents is (status == "unknown")
 
 
@@ -77,9 +78,9 @@ def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_se
     write(site, "[check#a]\ncheck = /bin/true\n")
     document = background_status(site.loader, "svc")
     assert "check#a" not in document["resources"]
-    assert [check.rid for check in service_report("svc", document).checks] == ["check#a"]
+    assert [check.rid for check in service_report("svc", read_status(document)).checks] == ["check#a"]
     site.answers["instance"]["wish"] = {"word": "off"}
-    assert service_report("svc", background_status(site.loader, "svc")).checks == ()
+    assert service_report("svc", read_status(background_status(site.loader, "svc"))).checks == ()
 
 
 def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
@@ -136,11 +137,11 @@ def test_health_check_examples_in_documentation_are_valid(site, name):
 def test_pgrep_that_finds_the_shell_of_its_own_check_is_a_warning(site, line, is_warned):
     """Such a check would always pass."""
     write(site, f"[check#a]\ncheck = {line}\n")
-    assert any("finds the shell" in finding.text for finding in node_findings(site.loader)) is is_warned
+    assert any("finds the shell" in finding.line for finding in node_findings(site.loader)) is is_warned
 
 
 def test_status_after_a_start_does_not_clear_a_failed_check(site):
     """That status runs no check, and no result is no pass."""
     write(site, "[check#a]\ncheck = /bin/false\n")
     document = NodeAdapter(site.root, site.node, site.loader).examine("svc", True).document
-    assert service_report("svc", document).checks is None
+    assert service_report("svc", read_status(document)).checks is None

@@ -169,7 +169,7 @@ def test_check_reports_missing_program_and_user_of_systemd_unit_that_never_ran(n
     """No description is needed for that."""
     run = nodes.has_unit(f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
     nodes.configure("[app#1]\nunit = shop")
-    errors = [each.text for each in node_findings(Loader(nodes.root, "n1", run)) if each.prevents]
+    errors = [each.line for each in node_findings(Loader(nodes.root, "n1", run)) if each.prevents]
     assert any(f"program {nodes.top}/shop is missing" in text for text in errors)
     assert any(text.endswith("useradd --system no-such-user") for text in errors)
 

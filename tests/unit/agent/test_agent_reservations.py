@@ -205,8 +205,8 @@ def test_scsi_reservation_problems_on_this_node_are_reported_with_file_and_line(
     site.service("bad", "[DEFAULT]\n")
     site.service("svc", BASE + VG + "[vg#2]\nvgname = off\ndisable = true\n")
     place = f"{site.root.etc}/svc.env:5: vg#1.vgname"
-    assert [it.text for it in node_findings(site.loader)] == [
+    assert [it.line for it in node_findings(site.loader)] == [
         f"{place}: vgs: command not found: apt install lvm2"
     ]
     site.results["vgs"] = CommandResult((), 5, '{"report": [{"vg": []}]}', 'Volume group "web" not found')
-    assert [it.text for it in node_findings(site.loader)] == [f"{place}: volume group web not found"]
+    assert [it.line for it in node_findings(site.loader)] == [f"{place}: volume group web not found"]

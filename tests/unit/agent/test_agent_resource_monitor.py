@@ -308,5 +308,5 @@ def test_hint_to_enable_monitoring_appears_only_for_unmonitored_cluster_service(
     monkeypatch.setattr(
         Resource, "concerns", lambda one: (Concern("watch it", "monitor"),) * (one.group == "ip")
     )
-    found = [each for each in node_findings(site.loader) if each.text.endswith("ip#1.monitor: watch it")]
-    assert [(each.is_hint, each.prevents) for each in found] == [(True, False)] * hints
+    found = [each for each in node_findings(site.loader) if each.line.endswith("ip#1.monitor: watch it")]
+    assert [(each.id == "hint", each.prevents) for each in found] == [(True, False)] * hints

@@ -121,7 +121,7 @@ def test_start_reads_only_its_own_line_of_services_file(site, check_script, read
 
 def script_findings(site):
     findings = node_findings(Loader(site.root, "n1"))
-    return [finding.text for finding in findings if finding.subject in ("script", "check_script")]
+    return [finding.line for finding in findings if finding.subject in ("script", "check_script")]
 
 
 def test_check_command_reports_scripts_that_cannot_be_executed(site):

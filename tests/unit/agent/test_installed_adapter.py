@@ -26,6 +26,7 @@ from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.node import degraded_node_alarms
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
@@ -463,7 +464,9 @@ def _monitored(tmp_path):
 def test_status_probe_after_start_includes_monitored_resources(tmp_path):
     """The daemon takes its document for a status. A resource that is missing there would be an alarm."""
     document = _monitored(tmp_path).adapter.examine("web", was_started=True).document
-    assert [(each.rid, each.status) for each in resource_reports(document)] == [("ip#1", ProbeStatus.UP)]
+    assert [(each.rid, each.status) for each in resource_reports(read_status(document))] == [
+        ("ip#1", ProbeStatus.UP)
+    ]
 
 
 def test_service_found_already_running_gets_started_flag(tmp_path):

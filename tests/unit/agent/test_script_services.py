@@ -28,6 +28,9 @@ from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.retained_services import FORGET_S
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+)
 from opensvc_hb.node.services_table import read_checked, services_path
 from opensvc_hb.runner.client.api import DeclaredServices, Runner
 
@@ -309,7 +312,7 @@ def test_invalid_line_in_services_list_affects_only_that_service(site, adapter):
     here = tuple(Service(d.name, d.svcname, d.nodes) for d in declared.services)
     files = cluster_files(site)
     before = in_force(files, "registry", "gone", gone_since={"registry": 0.0, "gone": 0.0})
-    answer = DeclaredServices(here, declared.errors)
+    answer = DeclaredServices(here, declared.findings)
     loaded = combine(site.root, "n1", files, answer, before, FORGET_S, lambda _name: FORGET_S)
     assert {name: bool(one.obstacle) for name, one in loaded.config.services.items()} == {
         "busybox": False,
@@ -345,7 +348,13 @@ def test_service_with_broken_file_or_removed_heartbeat_section_stays_known_but_i
     for name in ("db", "db2"):
         site.service(name, BASE)
     error = f"{site.root.etc}/db2.env:3: hb#0.type: must be OpenHA"
-    loaded = combine(site.root, "n1", files, DeclaredServices((), (error,)), in_force(files, "db", "db2"))
+    loaded = combine(
+        site.root,
+        "n1",
+        files,
+        DeclaredServices((), (file_error("services", error),)),
+        in_force(files, "db", "db2"),
+    )
     assert {name: service.obstacle for name, service in loaded.config.services.items()} == {
         "db": "db: its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]",
         "db2": f"db2: fix its file ({error})",
@@ -359,7 +368,7 @@ def test_unknown_node_in_services_file_is_reported_with_file_name(site, adapter)
     files = cluster_files(site)
     declared = tuple(Service(d.name, d.svcname, d.nodes) for d in adapter.declare().services)
     loaded = combine(site.root, "n1", files, DeclaredServices(declared, ()))
-    assert loaded.problems == (
+    assert tuple(finding.line for finding in loaded.problems) == (
         "registry: /etc/opensvc/hb/services: n3 not in /etc/opensvc/hb/nodes: "
         "the heartbeat does not care for it",
     )

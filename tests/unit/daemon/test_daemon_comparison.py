@@ -14,7 +14,7 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon import comparison
 from opensvc_hb.daemon.comparison import NodeComparer
-from opensvc_hb.node.comparison_records import DATA_WARNING, decode_document, encode_document
+from opensvc_hb.node.comparison_records import decode_document, encode_document
 
 STATES = {"n1": State.STARTED, "n2": State.STOPPED}
 
@@ -211,13 +211,16 @@ def test_start_errors_follow_the_own_check(pair):
 def test_data_on_a_node_that_is_down_are_still_reported(pair):
     """Its other observations end with it, and its next report replaces the warning."""
     n1, n2 = pair
-    n1.observed = [["db", f"{DATA_WARNING}: /home/alice"], ["db", "a process is not declared"]]
+    n1.observed = [
+        ["db", "data that will not move to another node: /home/alice"],
+        ["db", "a process is not declared"],
+    ]
     n1.comparisons.refresh(lambda _reply: None)
     exchange(n1, n2)
     n2.peer.liveness = Liveness.LEFT
     n2.turn(n1)
     (finding,) = n2.comparisons.evidence(n2.state).checked["n1", "db"]
-    assert finding.cause == f"the last report of n1 named {DATA_WARNING}: /home/alice"
+    assert finding.cause == "the last report of n1 named data that will not move to another node: /home/alice"
     n2.peer.liveness = Liveness.ALIVE
     n1.observed = []
     n1.comparisons.refresh(lambda _reply: None)

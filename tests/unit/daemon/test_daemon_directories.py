@@ -66,6 +66,6 @@ def test_documented_config_path_still_works_after_directories_are_moved(tmp_path
     assert unread_notes(moved) == (), "it says the same"
     (documented / "monitor").write_text("n1 net eth1 239.131.50.10 5010 20")
     separate_from_agent(Root(tmp_path))
-    [line] = unread_notes(moved)
+    [line] = [finding.line for finding in unread_notes(moved)]
     assert f"{documented}: not read, since {moved.hb} is in force" in line
     assert "otherwise there: monitor; " in line

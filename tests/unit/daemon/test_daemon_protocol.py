@@ -232,7 +232,7 @@ def test_reload_that_removes_split_brain_protection_needs_confirmation(running):
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.ASK
     loaded = reload("takeover = automatic")
     assert (loaded.refused, len(loaded.losses)) == (True, 1)
-    assert "takeover = ask would be lost" in loaded.problems[-1]
+    assert "takeover = ask would be lost" in loaded.problems[-1].line
     assert inbox.empty()
     assert reload("takeover = automatic", is_final=True).losses == ()
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.AUTOMATIC
@@ -266,7 +266,7 @@ def test_broken_cluster_config_is_reported_even_if_nobody_reloads(running, spoil
     check.check()
     assert check.errors == ()
     check.check()
-    [error] = check.errors
+    [error] = [finding.line for finding in check.errors]
     assert expected in error
     assert reload.configuration.loaded is loaded
 
@@ -311,7 +311,9 @@ def test_reload_that_exceeds_openha_service_limit_changes_nothing(running):
     loaded = reload("protocol = both", count=129)
     assert loaded.refused
     assert len(loaded.config.services) == 2
-    assert "both carries 128 services, this node has 129" in "\n".join(loaded.problems)
+    assert "both carries 128 services, this node has 129" in "\n".join(
+        finding.line for finding in loaded.problems
+    )
     assert log == []
     assert inbox.empty()
 

@@ -41,10 +41,10 @@ def test_service_keeps_its_previous_definition_while_file_is_unusable(known, why
     """Nothing new is started meanwhile, and one line tells why."""
     found = merge_services(BEFORE, [], known, 5.0, forget_s=lambda _name: FORGET_S)
     assert found.services == (replace(WEB, obstacle=why),)
-    (line,) = found.problems
+    (line,) = [finding.line for finding in found.problems]
     assert line.startswith(f"{why}; until then it stays as it was")
     assert line.endswith(": hbmgr reload --force")
-    (running,) = merge_services(BEFORE, [], known, 5.0).problems
+    (running,) = [finding.line for finding in merge_services(BEFORE, [], known, 5.0).problems]
     assert running.endswith(": hbmgr off web"), "it is not forgotten while it runs"
     again = merge_services({"web": found.services[0]}, [WEB], known, 9.0, found.gone_since)
     assert (again.services, again.problems, again.gone_since) == ((WEB,), (), {})
@@ -75,7 +75,7 @@ def test_truncated_service_file_does_not_remove_nodes_or_rename_service():
     found = merge_services(BEFORE, [cut], files(), 0.0)
     assert found.services == (replace(WEB, stop_limit_s=7.0),)
     # an alarm ends with what can be typed as it stands
-    assert [line.rpartition(": ")[2] for line in found.problems] == ["hbmgr reload --force"] * 2
+    assert [finding.line.rpartition(": ")[2] for finding in found.problems] == ["hbmgr reload --force"] * 2
 
 
 def test_unknown_node_in_file_does_not_remove_service():
@@ -83,7 +83,9 @@ def test_unknown_node_in_file_does_not_remove_service():
     known = replace(files(), nodes=("n1", "n2"))
     found = merge_services(BEFORE, [replace(WEB, nodes=("n1", "m2"))], known, 0.0)
     assert found.services == (WEB,)
-    assert found.problems == ("web: DEFAULT.nodes: m2 not in /etc/opensvc/hb/nodes: it stays on n1, n2",)
+    assert tuple(finding.line for finding in found.problems) == (
+        "web: DEFAULT.nodes: m2 not in /etc/opensvc/hb/nodes: it stays on n1, n2",
+    )
 
 
 def test_older_service_file_wins_when_two_use_same_heartbeat_name():

@@ -179,7 +179,7 @@ def test_unknown_group_does_not_block_daemon_start(tmp_path):
     """Its directory server may be late after a power cut; nobody is let in meanwhile, as nobody's member."""
     (tmp_path / "hb.conf").write_text("[hb]\ncontrol_group = root\ncontrol_admin_group = no-such\n")
     settings = read_settings(tmp_path, allows_late=True)
-    [late] = settings.late
+    [late] = [finding.line for finding in settings.late]
     assert late.startswith(f"{tmp_path}/hb.conf:3: hb.control_admin_group: there is no group 'no-such'")
     rights = rights_of(settings.control_group, settings.control_admin_group)
     assert rights.groups == (0,)
@@ -208,7 +208,7 @@ def test_hung_group_lookup_does_not_delay_daemon_start(tmp_path, directory):
     (tmp_path / "hb.conf").write_text(text)
     settings = read_settings(tmp_path, allows_late=True)
     assert len(settings.late) == 3
-    assert "hb.conf:2: hb.control_group: group 'ops' has no rights yet" in settings.late[0]
+    assert "hb.conf:2: hb.control_group: group 'ops' has no rights yet" in settings.late[0].line
     assert rights_of(settings.control_group, settings.control_admin_group).groups == ()
     directory.set()
     wait_for(lambda: not read_settings(tmp_path, allows_late=True).late, "all names are known")

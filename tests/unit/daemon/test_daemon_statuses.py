@@ -10,7 +10,7 @@ from waiting import LIMIT_S
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import probes_of
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.status_schedule import StatusSchedule
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
@@ -269,6 +269,13 @@ def services(*svcnames):
     return [Service(f"hb-{svcname}", svcname, ("n1", "n2")) for svcname in svcnames]
 
 
+def test_unreadable_status_is_reported_as_unknown(bench):
+    bench.statuses.set_services(services("svc1"))
+    bench.next_question("svc1")(evaluated("svc1", {"resources": {"fs#1": {"state": "down"}}}))
+    assert bench.next_report() == ("hb-svc1", Avail.UNKNOWN)
+    assert bench.statuses.common_error == "its status cannot be read: 'status' is missing"
+
+
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
     """The monitor hears the hb name and avail; readers get the document, aged from its beginning."""
     bench.statuses.set_services(services("svc1"))
@@ -287,7 +294,7 @@ def test_resource_warning_raises_alarm(bench):
     """Whatever its status; it is no reason why the resource is down."""
     log = "info: alarm: /etc/fstab:3 mounts it\ninfo: not here\n"
     document = {**DOWN, "resources": {"fs#1": {"status": "down", "log": log}, "ip#1": {"status": "down"}}}
-    assert [part.detail for part in probes_of(document)] == ["not here", ""]
+    assert [part.detail for part in read_status(document).probes] == ["not here", ""]
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", document))
     bench.next_report()

@@ -21,6 +21,7 @@ from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.model.states import ProbeStatus as Answers
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager, package_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import (
@@ -558,7 +559,7 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
         unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
-    [told] = resource_reports({"resources": {"app#1": shown}})
+    [told] = resource_reports(read_status({"resources": {"app#1": shown}}))
     assert told.status is answer
     assert manager in told.detail
 

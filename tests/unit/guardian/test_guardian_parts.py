@@ -52,6 +52,9 @@ from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import service_processes as processes_module
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, flock_holders, service_of_cgroup
+from opensvc_hb.node.finding.file_errors import (
+    service_error,
+)
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed
@@ -821,8 +824,10 @@ def test_guardian_keeps_watching_resources_while_service_file_is_invalid(tmp_pat
     address = (Holding(HoldingKind.ADDRESS, "192.0.2.1"),)
     assert loaded(DeclaredServices((service,), (), {"svc1": address})) == {"svc1": address}
     assert loaded(DeclaredServices((service,), ())) == {"svc1": ()}
-    assert loaded(DeclaredServices((service,), ("svc1.env:3: fs#1.type: wrong",))) == {"svc1": mount}
-    assert loaded(DeclaredServices((), ("svc1.env:1: no INI",))) == {"svc1": mount}
+    assert loaded(DeclaredServices((service,), (service_error("svc1", "fs#1.type: wrong"),))) == {
+        "svc1": mount
+    }
+    assert loaded(DeclaredServices((), (service_error("svc1", "no INI"),))) == {"svc1": mount}
     assert loaded(QueryFailed("", "the agent hangs")) == {"svc1": mount}
 
 

@@ -60,7 +60,9 @@ def test_missing_etcd_credentials_file_does_not_block_daemon_start(tmp_path):
     """The link is DOWN until it is there, and that is said."""
     settings = settings_of(tmp_path, "ca = /no/such/file", allows_late=True)
     assert settings.etcd == Access(ca="/no/such/file")
-    assert settings.late == (f"{tmp_path}/hb.conf:4: etcd.ca: /no/such/file: No such file or directory",)
+    assert tuple(finding.line for finding in settings.late) == (
+        f"{tmp_path}/hb.conf:4: etcd.ca: /no/such/file: No such file or directory",
+    )
 
 
 @pytest.mark.parametrize("text", ["secret", "secret\n", "secret\r\n", "\ufeffsecret\r\n", "secret\n\n"])

@@ -159,6 +159,6 @@ def test_check_reports_untracked_processes_with_file_line_and_remedy(tmp_path):
     script.chmod(0o755)
     for line, count in (("", 1), ("untracked = tmux\n", 0)):
         site.service("svc", f"{BASE}[hb#0]\ntype = openha\n[app#1]\nscript = {script}\nstart = 1\n{line}")
-        found = [each for each in node_findings(site.loader) if "tmux" in each.text]
-        assert [(each.prevents, "svc.env:" in each.text) for each in found] == [(True, True)] * count
+        found = [each for each in node_findings(site.loader) if "tmux" in each.line]
+        assert [(each.prevents, "svc.env:" in each.line) for each in found] == [(True, True)] * count
         assert Holding(HoldingKind.UNSEEN, "tmux") in service_holdings(site.loader.service("svc"))

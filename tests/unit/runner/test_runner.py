@@ -25,7 +25,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import read_pid
-from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed, StatusEvaluated
+from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.messages import Finished, Printed, Ready
 from opensvc_hb.runner.protocol.status_codec import decode_status, encode_status
 
@@ -548,9 +548,9 @@ def test_service_list_from_agent_is_converted_to_daemon_services(world):
     )
     answers = queue.Queue()
     world.runner().declare(answers.put)
-    assert answers.get(timeout=LIMIT_S) == DeclaredServices(
-        (Service("hb1", "svc1", ("n1", "n2"), 5, 6.5),), ("svc2.env:1: no",)
-    )
+    declared = answers.get(timeout=LIMIT_S)
+    assert declared.services == (Service("hb1", "svc1", ("n1", "n2"), 5, 6.5),)
+    assert [(finding.subject, finding.line) for finding in declared.findings] == [("svc2", "svc2.env:1: no")]
 
 
 def test_failed_status_query_is_answered_with_reason(world):

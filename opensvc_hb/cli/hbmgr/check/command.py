@@ -36,6 +36,10 @@ from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
+from opensvc_hb.node.finding.checks import HINT
+from opensvc_hb.node.finding.file_errors import (
+    raised_errors,
+)
 from opensvc_hb.node.findings import WELL, finding_lines, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
@@ -138,7 +142,7 @@ class _ConfigChecker:
 
     def _check_configuration(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> None:
         """Check the configuration as a whole and, if requested, this machine against it."""
-        self._errors += unmanaged_service_notes(files, services)
+        self._errors += [finding.line for finding in unmanaged_service_notes(files, services)]
         config = compose_config(self._node, files, services)
         self._errors += map(str, protocol_errors(self._root, files, config))
         self._notes += permanent_warnings(config)
@@ -208,14 +212,14 @@ class _ConfigChecker:
         from opensvc_hb.agent.service.loader import Loader
 
         for finding in node_findings(Loader(self._root, self._node)):
-            endangers_node = finding.svcname == NODE_ITSELF and finding.severity is Severity.WARNING
+            endangers_node = finding.service == NODE_ITSELF and finding.severity is Severity.WARNING
             if finding.prevents or endangers_node:
-                self._obstacles.append(finding.text)
+                self._obstacles.append(finding.line)
             elif finding.severity is Severity.ADVICE:
-                self._notes.append(finding.text)
-                self._resource_hints += [finding.text] if finding.is_hint else []
+                self._notes.append(finding.line)
+                self._resource_hints += [finding.line] if finding.id == HINT else []
             else:
-                self._warnings.append(finding.text)
+                self._warnings.append(finding.line)
         reason = "its file disables it, or its heartbeat: it is not taken over here"
         self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
@@ -335,7 +339,7 @@ def local_declarations(root: Root, node: str) -> Declarations:
     try:
         return NodeAdapter(root, node).declare()
     except HbError as error:
-        return Declarations((), tuple(str(error).splitlines()))
+        return Declarations((), tuple(raised_errors(error, "agent")))
 
 
 def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:

@@ -183,7 +183,7 @@ def _lease_steps(context: GuardContext) -> list[GuardStep]:
         import opensvc_hb.links.etcd.carrier  # noqa: F401  # import now, outside the timed test
     files = context.files
     limit_s = lease_check_limit_s(context.config)
-    credentials = (files.keyring, files.settings.etcd, files.settings.late)
+    credentials = (files.keyring, files.settings.etcd, [finding.line for finding in files.settings.late])
     run_check = partial(check_lease, context.config, *credentials, context.status)
     name = f"lease, {lease_links[context.node].type.value} {lease_links[context.node].device}"
     return [GuardStep("lease", name, partial(_run_with_timeout, limit_s, run_check), limit_s)]

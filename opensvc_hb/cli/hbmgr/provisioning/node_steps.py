@@ -30,7 +30,7 @@ from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.cli.hbmgr.asking import query
+from opensvc_hb.cli.hbmgr.asking import DaemonRefused, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import discovery
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, File
 from opensvc_hb.cli.hbmgr.provisioning.joining import parse_rows
@@ -43,6 +43,7 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.printable import escape_document, printable, sanitize
 from opensvc_hb.parsing.text_file import MAX_BYTES
@@ -372,13 +373,14 @@ def _admit_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, 
     previous_files = _hb_files(root)
     try:
         _write_files(root, _request_files(request))
-        query(root, {"request": "reload"}, REPLY_TIMEOUT_S)
+        answer = query_daemon(root, {"request": "reload"}, REPLY_TIMEOUT_S)
+        if not was_reload_applied(answer):  # keep the files if only a service's file is invalid
+            raise DaemonRefused(answer)
     except DaemonDown:
         pass  # the daemon reads the files when it starts
-    except (HbError, OSError, KeyboardInterrupt) as error:
-        if "the rest was read again" not in str(error):  # keep the files if only a service's file is invalid
-            _restore_files(root, node, {**request, "before": previous_files})
-            raise
+    except (HbError, OSError, KeyboardInterrupt):
+        _restore_files(root, node, {**request, "before": previous_files})
+        raise
     return {}
 
 

@@ -15,7 +15,7 @@ from typing import Callable, Mapping, Optional
 
 from opensvc_hb.agent.adapters.declare import conflict_text
 from opensvc_hb.agent.adapters.installed_sections import value_of
-from opensvc_hb.agent.adapters.preflight import UNIT_NEEDS_TEXT, config_text_findings, round_findings
+from opensvc_hb.agent.adapters.preflight import config_text_findings, round_findings
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -27,6 +27,7 @@ from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, crea
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data
 from opensvc_hb.agent.service.relations import relation_errors
+from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory, maintenance
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
@@ -186,8 +187,8 @@ def _driver_findings(service: NewService, request: Request) -> tuple[list[str], 
     errors = []
     warnings = []
     for finding in config_text_findings(service.loader, service.name, service.path, service.text):
-        text = finding.text
-        if finding.prevents and UNIT_NEEDS_TEXT not in text:
+        text = finding.line
+        if finding.prevents and finding.facts.get("kind") != FindingKind.UNIT_NEED.value:
             if not text.endswith(harmless):
                 errors.append(text)
         elif not text.endswith(_DONE_BY_ADD) and not (is_compose_hidden and "compose cannot use" in text):
@@ -283,7 +284,7 @@ def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
 def _start_obstacles(root: Root, node: str, request: Request) -> Judgement:
     """Return why the start of a service would fail here."""
     findings = round_findings(Loader(root, node), request.service)
-    return Judgement(tuple(finding.text for finding in findings if finding.prevents))
+    return Judgement(tuple(finding.line for finding in findings if finding.prevents))
 
 
 def _describe_service(root: Root, node: str, request: Request) -> Parts:

@@ -9,6 +9,7 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.declaration import Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.node import NodeAdapter
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 TUTORIAL = Path(__file__).parents[3] / "data/tutorial"
@@ -178,6 +179,16 @@ def test_all_errors_in_service_file_are_reported_together(site):
         "fs#1.bar:",
         "fs#3.mnt:",
     ]
+
+
+def test_error_in_one_file_counts_for_no_service_with_a_similar_name(site):
+    """The units of a removed service are given back, and those of an unreadable one stay protected."""
+    site.service("web2", "this is no INI file\n")
+    adapter = NodeAdapter(site.root, site.node, site.loader)
+    declarations = adapter.declare()
+    assert {finding.subject for finding in declarations.findings} == {"web2"}
+    assert not adapter.are_units_known(declarations, "web2")
+    assert all(adapter.are_units_known(declarations, name) for name in ("web", "etc", "web22"))
 
 
 def test_disabled_heartbeat_section_stays_disabled_despite_other_errors_in_file(site):

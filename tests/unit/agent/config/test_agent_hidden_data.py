@@ -15,7 +15,7 @@ from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.service.early_processes import hidden_files_error
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.sync.apply_changes import apply_changes
-from opensvc_hb.core.queries.health import alarms_of
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.storage.hidden_data import stale_users
 from opensvc_hb.linux.tracking import started_flag
 
@@ -56,7 +56,7 @@ def test_process_with_files_under_future_mount_point_raises_alarm_and_service_st
     folder, program = data
     site = Site(tmp_path)
     site.service("svc", BASE + MOUNTED.format(mnt=folder))
-    ((_rid, alarm),) = alarms_of(background_status(site.loader, "svc"))
+    ((_rid, alarm),) = read_status(background_status(site.loader, "svc")).dangers
     assert f"process {program.pid} " in alarm
     assert f"below {folder}" in alarm
     run_action(site.loader, site.loader.service("svc"), "start", Options())

@@ -122,7 +122,7 @@ def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site,
 def test_warning_is_advisory_unless_something_would_fail(site, text, is_advisory):
     found(site, text)
     (finding,) = round_document(site.loader, "svc")
-    assert (finding.severity, finding.is_advisory) == ("warning", is_advisory)
+    assert (finding.severity.value, finding.is_advisory) == ("warning", is_advisory)
 
 
 def test_useless_relation_is_refused_only_when_it_is_written(site):
@@ -233,7 +233,9 @@ def test_script_of_the_services_file_is_checked(site):
 def test_running_daemon_whose_unit_is_disabled_is_reported(state, fixes):
     """After its next boot the node would take nothing over."""
     shown = f"Id=opensvc-hb.service\nActiveState={state}\nUnitFileState=disabled\n"
-    assert [it.fix for it in boot_findings(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""))] == fixes
+    assert [
+        it.command for it in boot_findings(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""))
+    ] == fixes
 
 
 def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):

@@ -156,7 +156,7 @@ def test_driver_failure_while_listing_active_resources_is_reported_as_error(site
 def test_check_command_covers_other_services_despite_broken_driver(site):
     """A driver that breaks its check is named, and so is what would fail elsewhere."""
     mistakes = "FsFlag.holds = FsFlag.concerns = FsFlag.programs = lambda self: {}['colour']\n"
-    found = [finding.text for finding in node_findings(site(mistakes))]
+    found = [finding.line for finding in node_findings(site(mistakes))]
     assert any("good.env" in text for text in found)
     assert any("site.env" in text and "'colour' is missing" in text for text in found)
 

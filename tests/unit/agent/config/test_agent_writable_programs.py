@@ -86,7 +86,7 @@ def test_service_check_warns_of_writable_start_script_trigger_and_service_file(t
     errors, notices = site.loader.validate("svc")
     assert errors == []
     assert [str(notice).partition("who thus")[0] for notice in notices] == wanted
-    found = [finding.text.partition("who thus")[0] for finding in node_findings(site.loader)]
+    found = [finding.line.partition("who thus")[0] for finding in node_findings(site.loader)]
     assert [text for text in found if "can be written" in text] == wanted
     (told,) = replaceable_scripts(site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)])
     assert told.startswith(f"{site.root.hb}/services:3: web: {what}")

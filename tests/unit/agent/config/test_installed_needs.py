@@ -25,7 +25,9 @@ MISSING = [(Severity.WARNING, "hbmgr agent install")]
 
 
 def found(root):
-    return [(finding.severity, finding.fix) for finding in round_findings(Loader(root, "n1"), NODE_ITSELF)]
+    return [
+        (finding.severity, finding.command) for finding in round_findings(Loader(root, "n1"), NODE_ITSELF)
+    ]
 
 
 @pytest.mark.patient

@@ -19,6 +19,9 @@ from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+)
 from opensvc_hb.node.paths import Root
 
 REPOSITORY = Path(__file__).resolve().parents[4]
@@ -140,7 +143,9 @@ class Nothing:
 
 
 def reloading(problems=(), refused=False, waiting=()):
-    loaded = Loaded(Nothing, None, problems, refused, needs_restart=waiting)
+    loaded = Loaded(
+        Nothing, None, [file_error("file", line) for line in problems], refused, needs_restart=waiting
+    )
     return RequestHandler(
         SimpleQueue(), Sources(None, None, None, None, None, lambda done, _is_final, _removed: done(loaded))
     ).handle

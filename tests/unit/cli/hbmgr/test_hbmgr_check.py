@@ -20,6 +20,7 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.node.finding.checks import without_fix
 from opensvc_hb.node.paths import Root
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -42,7 +43,9 @@ def site(tmp_path):
 
 def found(site):
     """What is said, without the folder, and whether it prevents a takeover."""
-    findings = [(it.cause.partition(". To accept")[0], it.prevents) for it in node_findings(site.loader)]
+    findings = [
+        (without_fix(it).cause.partition(". To accept")[0], it.prevents) for it in node_findings(site.loader)
+    ]
     return [(cause.replace(f"{site.root.etc}/", ""), prevents) for cause, prevents in findings]
 
 
@@ -191,4 +194,4 @@ def test_check_reports_running_daemon_whose_systemd_unit_is_disabled(monkeypatch
     shown = f"ActiveState={state}\nUnitFileState=disabled\n"
     monkeypatch.setattr(preflight, "ordering_cycle", lambda _run: "")
     findings = preflight.boot_findings(lambda argv, _limit_s: CommandResult(argv, 0, shown, ""))
-    assert sum(finding.fix == "systemctl enable opensvc-hb" for finding in findings) == count
+    assert sum(finding.command == "systemctl enable opensvc-hb" for finding in findings) == count

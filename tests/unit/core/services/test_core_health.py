@@ -6,7 +6,8 @@ import pytest
 
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.states import Avail, ProbeStatus
-from opensvc_hb.core.queries.health import AgentStatus, ResourceProbe, health_of, probes_of, summary
+from opensvc_hb.core.queries.health import AgentStatus, ResourceProbe, health_of, summary
+from opensvc_hb.core.queries.status_record import UnreadableStatusError, read_status
 
 UP, DOWN, WARNS, NOTHING, UNKNOWN = AgentStatus
 
@@ -90,10 +91,28 @@ def test_resource_statuses_are_parsed_from_status_document():
             "sync#i0": {"status": "down"},
         },
     }
-    assert probes_of(document) == (
+    assert read_status(document).probes == (
         ResourceProbe("app#1", UP, detail="first"),
         ResourceProbe("app#2", UNKNOWN, detail="check reports errors (5)"),
         ResourceProbe("fs#1", UP, needed=False, standby=True),
         ResourceProbe("ip#1", NOTHING),
         ResourceProbe("ip#2", WARNS),
     )
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"resource": {}},
+        {"resources": {"fs#1": {"state": "down"}}},
+        {"resources": {}, "checks": [["check#1"]]},
+    ],
+)
+def test_status_document_with_misspelt_key_is_refused(document):
+    with pytest.raises(UnreadableStatusError, match="its status cannot be read"):
+        read_status(document)
+
+
+def test_resource_with_unknown_status_word_does_not_count_as_up():
+    status = read_status({"resources": {"fs#1": {"status": "up"}, "app#1": {"status": "broken"}}})
+    assert health_of(status.probes).avail is Avail.UNKNOWN

@@ -31,6 +31,10 @@ from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.service_files import newer_copies
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters
+from opensvc_hb.node.finding.file_errors import (
+    file_error,
+    service_error,
+)
 from opensvc_hb.node.finding.record import ERROR, Finding
 
 HERE, THERE = NODES
@@ -47,7 +51,11 @@ def test_alarm_about_damaged_state_file_ends_after_an_hour():
 
 def test_config_error_alarm_is_identified_by_service_or_file_and_not_by_line_number():
     """A line number is no part of the subject, so an edit above the error sends no new notification."""
-    errors = ("/etc/opensvc/web.env:3: x", "db: its file is gone", "/etc/opensvc/hb/hb.conf:7: x")
+    errors = (
+        file_error("/etc/opensvc/web.env", "web.env:3: x", line=3),
+        service_error("db", "its file is gone"),
+        file_error("/etc/opensvc/hb/hb.conf", "hb.conf:7: x", line=7),
+    )
     found = alarms(AlarmInput(pair(State.STARTED), NOW, DaemonProblems(services=errors)))
     subjects = [alarm.subject for alarm in found if alarm.id == "configuration-error"]
     assert subjects == ["web", "db", "/etc/opensvc/hb/hb.conf"]

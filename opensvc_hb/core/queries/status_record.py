@@ -1,0 +1,119 @@
+"""Reads a service's status document into a record, which is all that decisions see of it.
+
+A document without its resources, or a resource without a known status, is never taken for a healthy one.
+Pure. Called by the agent after each action, and by the daemon for each evaluation.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Mapping, Optional, Sequence, TypedDict, cast
+
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.states import Cause, ProbeStatus
+from opensvc_hb.core.queries.health import ALARM_PREFIX, AgentStatus, ResourceProbe
+from opensvc_hb.errors import HbError, plain_text
+
+_STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
+    "up": AgentStatus.UP,
+    "stdby up": AgentStatus.UP,
+    "down": AgentStatus.DOWN,
+    "stdby down": AgentStatus.DOWN,
+    "warn": AgentStatus.WARNS,
+    "todo": AgentStatus.WARNS,
+    "n/a": AgentStatus.NOTHING,
+    "undef": AgentStatus.NOTHING,
+}
+_STANDBY_TEXTS = ("stdby up", "stdby down")
+_IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
+
+
+class DaemonKeys(TypedDict, total=False):
+    """The keys that we add to an agent's document. Write them through this type, so that mypy checks them."""
+
+    in_hand: bool  # whether an action of the service was under way
+    lacks: str  # what a start on this node would miss
+    unknown: Sequence[str]  # the resources that could not tell their status
+    restarted: Sequence[str]  # the resources that are monitored without `monitor = true`
+    checks: Optional[Sequence[Sequence[str]]]  # each check's rid, result and text; None if they have not run
+    holds: list[str]  # what the service holds now
+
+
+class UnreadableStatusError(HbError):
+    """A status document lacks a key, or has a value of the wrong kind."""
+
+
+@dataclass(frozen=True)
+class StatusRecord:
+    """A service on this node, as its agent found it."""
+
+    probes: tuple[ResourceProbe, ...]  # all resources but the disabled ones, and hb, sync, stonith, task
+    monitored: tuple[ResourceProbe, ...]
+    dangers: tuple[tuple[str, str], ...]  # the rid and the text of each danger, whatever the status
+    is_frozen: bool
+    is_in_action: bool
+    missing_prerequisite: str
+    checks: Optional[tuple[ResourceReport, ...]]  # None if the checks have not run
+    holds: Optional[list[str]]  # None if that is unknown
+
+
+def read_status(document: Mapping[str, Any]) -> StatusRecord:
+    """Return the record of a status document; raises UnreadableStatusError."""
+    try:
+        return _read_status(document)
+    except (LookupError, TypeError, ValueError, AttributeError) as error:
+        raise UnreadableStatusError(f"its status cannot be read: {plain_text(error)}") from error
+
+
+def _read_status(document: Mapping[str, Any]) -> StatusRecord:
+    ours = cast(DaemonKeys, document)
+    probes = []
+    monitored = []
+    dangers = []
+    for rid, resource in document["resources"].items():
+        messages, danger_texts = _split_log(resource.get("log", ""))
+        dangers += [(rid, text) for text in danger_texts]
+        if resource.get("disable"):
+            continue
+        status = _STATUS_BY_TEXT.get(resource["status"], AgentStatus.UNKNOWN)
+        probe = ResourceProbe(
+            rid=rid,
+            status=AgentStatus.UNKNOWN if rid in ours.get("unknown", ()) else status,
+            needed=not resource.get("optional"),
+            standby=bool(resource.get("standby")) or resource["status"] in _STANDBY_TEXTS,
+            detail=messages[0] if messages else "",
+            cause=Cause(resource["cause"]) if "cause" in resource else None,
+        )
+        if not rid.startswith(_IGNORED_GROUPS):
+            probes.append(probe)
+        if resource.get("monitor") or rid in ours.get("restarted", ()):
+            monitored.append(probe)
+    return StatusRecord(
+        probes=tuple(probes),
+        monitored=tuple(monitored),
+        dangers=tuple(dangers),
+        is_frozen=bool(document.get("frozen")),
+        is_in_action=ours.get("in_hand", False),
+        missing_prerequisite=ours.get("lacks", ""),
+        checks=_read_checks(ours.get("checks", ())),
+        holds=ours.get("holds"),
+    )
+
+
+def _read_checks(rows: Optional[Sequence[Sequence[str]]]) -> Optional[tuple[ResourceReport, ...]]:
+    if rows is None:
+        return None
+    return tuple(ResourceReport(rid, ProbeStatus(result), text) for rid, result, text in rows)
+
+
+def _split_log(log: str) -> tuple[list[str], list[str]]:
+    """Return the messages and the dangers in the agents' format of a log: `LEVEL: TEXT` on each line."""
+    messages = []
+    dangers = []
+    for line in log.split("\n"):
+        text = line.partition(": ")[2]
+        if text.startswith(ALARM_PREFIX):
+            dangers.append(text.removeprefix(ALARM_PREFIX))
+        else:
+            messages.append(text)
+    return messages, dangers

@@ -1,0 +1,43 @@
+"""The findings of a node's check of what its services need. Their severity decides their ID. Pure."""
+
+from __future__ import annotations
+
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
+
+HINT = "hint"  # the ID of advice that `hbmgr check` shows even without --all
+
+_BY_SEVERITY = {
+    Severity.DANGER: Finding("resource-danger", Severity.DANGER),
+    ERROR: Finding("cannot-start", ERROR),
+    WARNING: Finding("needs-repair", WARNING),
+    Severity.UNKNOWN: Finding("not-checked", Severity.UNKNOWN),
+    Severity.ADVICE: Finding("advice", Severity.ADVICE),
+}
+
+
+def check_finding(
+    svcname: str, subject: str, severity: Severity, reason: str, fix: str = "", **facts: str
+) -> Finding:
+    """Return a finding of a driver's words. `subject` is what `accept_differences` takes: `fs#1.dev`."""
+    return _BY_SEVERITY.get(severity, _BY_SEVERITY[Severity.UNKNOWN])._replace(
+        service=svcname,
+        subject=subject,
+        facts={"reason": reason, **facts},
+        fix=fix_of_line(fix),
+        variant="check-with-fix" if fix else "check",
+    )
+
+
+def as_advice(finding: Finding, is_hint: bool = False) -> Finding:
+    return finding._replace(id=HINT if is_hint else "advice", severity=Severity.ADVICE)
+
+
+def without_fix(finding: Finding) -> Finding:
+    return finding._replace(variant="check", fix=None)
+
+
+def short_line(finding: Finding) -> str:
+    """Return the words without the place in the file, for which a heartbeat has no room."""
+    line = finding.with_facts(place="").line
+    return f"{finding.subject}: {line}" if finding.facts.get("place") else line
