@@ -298,7 +298,7 @@ def test_resource_warning_raises_alarm(bench):
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", document))
     bench.next_report()
-    assert [alarm[:5] for alarm in bench.statuses.alarms()] == [
+    assert [(it.id, it.cause, it.command, it.service, it.subject) for it in bench.statuses.alarms()] == [
         ("resource-danger", "fs#1: /etc/fstab:3 mounts it", "", "hb-svc1", "fs#1")
     ]
 
