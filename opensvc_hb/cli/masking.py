@@ -16,8 +16,9 @@ import shlex
 from pathlib import Path
 from typing import Collection, Iterable, Iterator
 
+from opensvc_hb.cli.private_lines import private_lines
 from opensvc_hb.fencing.device import encodings
-from opensvc_hb.parsing.ini import Configuration, Entry, LineKind, classify_lines
+from opensvc_hb.parsing.ini import classify_lines
 
 MASK = "***"
 SECRET_CHARS_MIN = 4  # a shorter secret is not masked by its value, which would match ordinary words
@@ -36,12 +37,8 @@ _SECRET_PATTERNS = (  # in each regex, group 2 is the secret to mask
     r"(://[^\s/:@]*:)([^\s/]+)(?=@)",  # the password in a URL
     r"(PRIVATE KEY-----)([\w\s+/=\\]{64,})",
 )
-# The keywords whose value is a command line, a part of one, or the value of a variable.
-_PRIVATE_KEYWORD = re.compile(
-    r"(script|cmd|command|environment|args|entrypoint|options|opts|pre_monitor_action)$"
-    r"|^(check|start|stop|info|notify|comment)$"
-    r"|^(blocking_)?(pre|post)_|^ocf_"
-)
+# The words of our own messages: plain words, states, keywords, resources, rules, numbers, paths.
+_PROSE_WORD = re.compile(r"[A-Z]?[a-z_'-]+|[A-Z_]+|[\w.-]+#\d+(\.[a-z_]+)?|[A-Z]\d\d?|[\d.:-]+|/.*")
 _PLAIN_WORD = re.compile(r"[a-z]+")
 # Words of command lines that the logs need, and that are no passwords.
 _HARMLESS_WORDS = re.compile(
@@ -50,24 +47,40 @@ _HARMLESS_WORDS = re.compile(
 )
 
 
-def secrets_of(file: Configuration, public_names: Collection[str]) -> Iterator[str]:
-    """Yield the secrets of a configuration, and of the files that it names."""
+def secrets_of(text: str, public_names: Collection[str]) -> Iterator[str]:
+    """Yield the secrets in the text of a configuration, and in the files that it names."""
     # `public_names` are names of nodes and services, which the archive shows anyway.
-    for section in file.sections:
-        for entry in file.entries(section):
-            yield from _secrets_by_name(entry)
-            if _is_private(section, entry.key) and entry.keyword != "comment":
-                yield from (word for word in _words(entry.value) if not _is_harmless(word, public_names))
+    for line in classify_lines(text):
+        if line.key:
+            yield from _secrets_by_name(line.key.partition("@")[0], line.text)
+    for private in private_lines(text).values():
+        if private.key.partition("@")[0] == "comment":
+            continue
+        words = _words(private.text)
+        if not private.key:
+            words |= _words(private.text.lower())  # an error quotes an unknown key in lower case
+        yield from (word for word in words if not _is_harmless(word, public_names))
 
 
-def _secrets_by_name(entry: Entry) -> Iterator[str]:
-    line = f"{entry.keyword} = {entry.value}"
+def _secrets_by_name(keyword: str, value: str) -> Iterator[str]:
+    line = f"{keyword} = {value}"
     yield from named_secrets(line)
-    if re.fullmatch(rf"key|uuid|[\w-]*{_SECRET_NAME}", entry.keyword):
-        yield from (value.strip("\"'") for value in entry.value.splitlines())
+    if re.fullmatch(rf"key|uuid|[\w-]*{_SECRET_NAME}", keyword):
+        yield value.strip("\"'")
     if re.search(rf"(?i){_PW_WORDS}|credentials|identity|^key|env.file", line):
-        for path in re.findall(r"/[^\s,\"']+", entry.value):
+        for path in re.findall(r"/[^\s,\"']+", value):
             yield from secrets_in_file(Path(path))
+
+
+def possible_secrets(message: str, public_names: Collection[str]) -> Iterator[str]:
+    """Yield the words of a message that may be secrets; for a node whose configuration is unknown."""
+    is_argument = False
+    for quoted_word in message.split():
+        word = quoted_word.strip("\"'`()[],.:;")
+        is_suspect = is_argument or not _PROSE_WORD.fullmatch(word)
+        if is_suspect and not _is_harmless(word.removesuffix("'s"), public_names):
+            yield word
+        is_argument = word.startswith("-")
 
 
 def named_secrets(text: str) -> Iterator[str]:
@@ -88,11 +101,6 @@ def secrets_in_file(path: Path) -> list[str]:
         return []
     values = re.findall(r"(?m)^(?:key \d+ |[\w ]+=)(.+)", text)
     return [part.strip("\"' \t") for part in (*text.splitlines(), *values)]
-
-
-def _is_private(section: str, key: str) -> bool:
-    keyword = key.partition("@")[0].lower()
-    return section.lower() == "env" or _PRIVATE_KEYWORD.search(keyword) is not None
 
 
 def _words(line: str) -> set[str]:
@@ -119,15 +127,14 @@ def _is_harmless(word: str, public_names: Collection[str]) -> bool:
 def without_private_values(text: str) -> str:
     """Return a configuration without arguments, variables and unreadable lines; line numbers stay."""
     lines = text.split("\n")
-    for line in classify_lines(text):
-        is_private = bool(line.key) and _is_private(line.section, line.key)
-        if line.kind is LineKind.INVALID:
-            lines[line.number - 1] = MASK
-        elif is_private and line.kind is LineKind.CONTINUATION:
-            lines[line.number - 1] = f"    {MASK}"
-        elif is_private:
-            words = [word if _is_harmless(word, ()) else MASK for word in line.text.split()]
-            lines[line.number - 1] = f"{line.key} = {' '.join(words)}"
+    for number, private in private_lines(text).items():
+        words = " ".join(word if _is_harmless(word, ()) else MASK for word in private.text.split())
+        if private.is_continuation:
+            lines[number - 1] = f"    {words}"
+        elif private.key:
+            lines[number - 1] = f"{private.key} = {words}"
+        else:
+            lines[number - 1] = MASK
     return "\n".join(lines)
 
 

@@ -1,11 +1,13 @@
 """hbmgr support: one archive with the files, logs and status of all nodes, without keys and passwords.
 
-Each node masks its own secrets (`masking`). Files are chosen by name, so a key file is never packed.
+A node's journals and alarms quote the other nodes. So the node that writes the archive masks the secrets of
+all nodes in all texts (`masking`). Files are chosen by name, so a key file is never packed.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import io
 import json
 import re
@@ -14,12 +16,14 @@ import sys
 import tarfile
 import time
 from pathlib import Path
+from typing import Collection, Iterator, Mapping, NamedTuple, Optional
 
+from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.agent.support.remote import reason_of, ssh_argv
 from opensvc_hb.cli import masking
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_result
-from opensvc_hb.daemon.journal.format import wall_clock_s
+from opensvc_hb.daemon.journal.format import decode_record, wall_clock_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.linux.process.programs import (
@@ -27,9 +31,11 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.log_permissions import read_file_tail
 from opensvc_hb.node.paths import Root, node_name
-from opensvc_hb.parsing.ini import read_tolerant
+from opensvc_hb.node.services_table import read_checked, services_path
+from opensvc_hb.parsing import text_file
 
 FILE_BYTES_MAX = 5 << 20  # a longer file is cut to its end
 ANSWER_BYTES_MAX = 256 << 20
@@ -37,12 +43,22 @@ COMMAND_LIMIT_S = 30.0
 NODE_LIMIT_S = 600.0
 _OWN_COMMANDS = ("--version", "status --all", "status --format json", "links", "check --all", "agent")
 _SYSTEM_COMMANDS = ("uname -a", "cat /etc/os-release", "ip address", "journalctl -u opensvc-hb -n 5000")
+_STATUS_FILE = "commands/hbmgr-status-format-json.txt"
+
+
+class _NodeTexts(NamedTuple):
+    """What one node contributes to the archive."""
+
+    texts: dict[str, str]  # by file name; not yet masked
+    secrets: Optional[list[str]]  # None if the node is missing, or has a release that does not send them
 
 
 def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     """Write the archive; a node that does not answer is named, and makes the exit code 9."""
     if options.told:
-        print(f"\n{json.dumps(_collect_texts(root))}")  # the newline ends any output of a login script
+        own = _collect_local(root)
+        answer = own._asdict() if options.unmasked else _masked(root, {node_name(): own})[node_name()]
+        print(f"\n{json.dumps(answer)}")  # the newline ends any output of a login script
         return ExitCode.DONE
     stem = time.strftime(f"hbmgr-support-{node_name()}-%Y%m%d-%H%M%S")
     path = (options.output or Path(f"{stem}.tar.gz")).absolute()
@@ -55,13 +71,15 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     except HbError as error:
         nodes = {node_name()}
         missing = [f"the other nodes are missing: {error}"]
+    by_node = {}
+    for node in sorted(nodes):
+        try:
+            by_node[node] = _collect_local(root) if node == node_name() else _collect_remote(node)
+        except (OSError, ValueError, subprocess.TimeoutExpired) as error:
+            missing.append(f"{node} is missing ({error}): type hbmgr support there as root")
+            by_node[node] = _NodeTexts({"missing.txt": missing[-1]}, None)
     with tarfile.open(fileobj=tar_buffer, mode="w:gz") as archive:
-        for node in sorted(nodes):
-            try:
-                text_by_file = _collect_texts(root) if node == node_name() else _collect_remote(node)
-            except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-                missing.append(f"{node} is missing ({error}): type hbmgr support there as root")
-                text_by_file = {"missing.txt": missing[-1]}
+        for node, text_by_file in _masked(root, by_node).items():
             for file, text in text_by_file.items():
                 file_bytes = text.encode("utf-8", "replace")
                 member = tarfile.TarInfo(f"{stem}/{node}/{file}")
@@ -75,47 +93,108 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
     return ExitCode.PARTLY if missing else ExitCode.DONE
 
 
-def _collect_remote(peer: str) -> dict[str, str]:
-    argv = ssh_argv(peer, ("hbmgr", "support", "--told"))
-    ssh_result = Program(argv, output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
+def _masked(root: Root, by_node: Mapping[str, _NodeTexts]) -> dict[str, dict[str, str]]:
+    """Return each node's texts without the secrets of any node."""
+    known_nodes = [node for node, collected in by_node.items() if collected.secrets is not None]
+    public_names = _public_names(root)
+    secrets: set[str] = set()
+    for collected in by_node.values():
+        secrets.update(collected.secrets or ())
+        for text in collected.texts.values():
+            secrets.update(masking.named_secrets(text))
+        for message in set(_messages_of_other_nodes(collected.texts, known_nodes)):
+            secrets.update(masking.possible_secrets(message, public_names))
+    masked = {}
+    for node, collected in by_node.items():
+        masked[node] = {name: masking.mask_secrets(text, secrets) for name, text in collected.texts.items()}
+    return masked
+
+
+def _messages_of_other_nodes(texts: Mapping[str, str], known_nodes: Collection[str]) -> Iterator[str]:
+    """Yield the reasons in journals and the findings, except those of `known_nodes`."""
+    for name, text in texts.items():
+        if not Path(name).match("hb*.journal*"):
+            continue
+        for line in text.split("\n"):
+            record = decode_record(line.encode())
+            if record is not None and record.node not in known_nodes:
+                yield record.reason
+    with contextlib.suppress(LookupError, ValueError):  # no daemon has answered
+        for finding in findings_of(json.loads(texts[_STATUS_FILE])):
+            if finding["node"] and finding["node"] not in known_nodes:
+                yield finding["text"]
+
+
+def _collect_remote(peer: str) -> _NodeTexts:
+    command = ("hbmgr", "support", "--told")
+    for words in ((*command, "--unmasked"), command):
+        ssh_result = Program(ssh_argv(peer, words), output_bytes_max=ANSWER_BYTES_MAX).run(NODE_LIMIT_S)
+        if ssh_result.status != ExitCode.USAGE:  # an older release does not know the option
+            break
     if ssh_result.status:
         raise OSError(reason_of(ssh_result.stderr, status=ssh_result.status))
-    return dict(json.loads(ssh_result.stdout.rstrip().rpartition("\n")[2]))
+    answer = dict(json.loads(ssh_result.stdout.rstrip().rpartition("\n")[2]))
+    if "secrets" in answer:
+        return _NodeTexts(answer["texts"], answer["secrets"])
+    return _NodeTexts(answer, None)
 
 
-def _collect_texts(root: Root) -> dict[str, str]:
-    """Return this node's masked texts by file name; raises OSError if a secret cannot be read."""
-    conf_files: list[Path] = []
-    for folder in (root.hb, root.hb / "conf.d", root.etc, *root.etc.glob("namespaces/*/svc")):
-        conf_files += [*folder.glob("*.conf"), *folder.glob("*.env")]
-    texts = {**_read_files(root, conf_files), **_run_commands()}
-    public_names = {node_name(), *(path.stem for path in conf_files)}
+def _collect_local(root: Root) -> _NodeTexts:
+    """Return this node's texts and secrets; raises OSError if a secret cannot be read."""
+    public_names = _public_names(root)
     secrets: set[str] = set()
-    for path in conf_files:
-        configuration, _ = read_tolerant(path)
-        secrets.update(masking.secrets_of(configuration, public_names))
+    for path in (*_conf_files(root), *root.run.glob("*.as-started.*")):
+        with contextlib.suppress(FileNotFoundError):  # the service has just stopped
+            secrets.update(masking.secrets_of(_read_configuration(path), public_names))
     for path in root.hb.rglob("*"):
         if not re.search(r"^(nodes|monitor|services)|\.conf", path.name):
             secrets.update(masking.secrets_in_file(path))
-    for text in texts.values():
-        secrets.update(masking.named_secrets(text))
-    return {name: masking.mask_secrets(text, secrets) for name, text in texts.items()}
+    return _NodeTexts({**_read_files(root), **_run_commands()}, sorted(secrets))
 
 
-def _read_files(root: Root, conf_files: list[Path]) -> dict[str, str]:
-    tables = [root.hb / name for name in ("nodes", "monitor", "services")]
-    logs = [*root.log.glob("hb*.journal*"), *root.log.glob("*.log"), *root.outputs.glob("svc_*.log")]
-    logs = [path for path in logs if not path.is_symlink()]
-    texts = {}
-    for path in filter(Path.is_file, (*tables, *conf_files, *logs)):
-        with path.open("rb") as file:
-            text = read_file_tail(file, FILE_BYTES_MAX).decode("utf-8-sig", "replace")
-        if path in conf_files:
-            text = masking.without_private_values(text)
-        if path not in logs:
-            text = re.sub(r"(?<!\S)[#;].*", "#", text)  # people keep passwords in comments
-        texts[str(path.relative_to(root.top))] = text
-    return texts
+def _conf_files(root: Root) -> list[Path]:
+    paths: list[Path] = []
+    for folder in (root.hb, root.hb / "conf.d", root.etc, *root.etc.glob("namespaces/*/svc")):
+        paths += [*folder.glob("*.conf"), *folder.glob("*.env")]
+    return list(filter(Path.is_file, paths))
+
+
+def _public_names(root: Root) -> set[str]:
+    return {node_name(), *cluster_nodes(root), *(path.stem for path in _conf_files(root))}
+
+
+def _read_configuration(path: Path) -> str:
+    """Return the text of a file as the daemon reads it, or as far as a damaged file can be read."""
+    try:
+        return text_file.read(path).text
+    except HbError:
+        return _read_end(path).replace("\0", "")
+
+
+def _read_end(path: Path) -> str:
+    with path.open("rb") as file:
+        return read_file_tail(file, FILE_BYTES_MAX).decode("utf-8-sig", "replace")
+
+
+def _read_files(root: Root) -> dict[str, str]:
+    texts = {path: masking.without_private_values(_read_configuration(path)) for path in _conf_files(root)}
+    for path in filter(Path.is_file, (root.hb / "nodes", root.hb / "monitor")):
+        texts[path] = _read_configuration(path)
+    if services_path(root).is_file():
+        texts[services_path(root)] = _read_services_table(services_path(root))
+    for path, text in texts.items():
+        texts[path] = re.sub(r"(?<!\S)[#;].*", "#", text)  # people keep passwords in comments
+    for path in (*root.log.glob("hb*.journal*"), *root.log.glob("*.log"), *root.outputs.glob("svc_*.log")):
+        if path.is_file() and not path.is_symlink():
+            texts[path] = _read_end(path)
+    return {str(path.relative_to(root.top)): text for path, text in texts.items()}
+
+
+def _read_services_table(path: Path) -> str:
+    """Return the file without its invalid lines, in which somebody may have given a script arguments."""
+    invalid_numbers = {error.line for error in read_checked(path).errors}
+    numbered_lines = enumerate(_read_configuration(path).split("\n"), start=1)
+    return "\n".join(masking.MASK if number in invalid_numbers else line for number, line in numbered_lines)
 
 
 def _run_commands() -> dict[str, str]:
@@ -134,6 +213,7 @@ def _run_commands() -> dict[str, str]:
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_file(parser, "--output", "(hbmgr-support-NODE-TIME.tar.gz)")
     add_flag(parser, "--told", argparse.SUPPRESS)
+    add_flag(parser, "--unmasked", argparse.SUPPRESS)  # with --told: the node that asks does the masking
 
 
 COMMANDS = {"support": Command(write_archive, _add_options)}

@@ -11,6 +11,8 @@ import pytest
 from opensvc_hb.cli import masking
 from opensvc_hb.cli.hbmgr import support
 from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.daemon.journal.format import encode_record
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire import keyring
 
@@ -18,6 +20,7 @@ from opensvc_hb.links.wire import keyring
 FILES = {
     "etc/opensvc/hb/nodes": "n1\nn2\n",
     "etc/opensvc/hb/monitor": "n1 unicast eth1 10.0.1.2 5010 5\n",
+    "etc/opensvc/hb/services": "old /srv/old -w planted-column n1 n2 /bin/true\n",
     "etc/opensvc/hb/hb.conf": """[hb]
 takeover = ask
 # the card's login is planted-comment
@@ -113,7 +116,8 @@ def test_support_archive_of_two_nodes_contains_no_secrets(node):
     ]
     (node / "var/tmp/opensvc").mkdir(parents=True)
     (node / "var/tmp/opensvc/svc_web_1.log").write_text("\n".join(printed))
-    set_ssh(node, f"printf Welcome; OSVC_NODENAME=n2 {sys.executable} -m opensvc_hb.cli.hbmgr support --told")
+    hbmgr = f"OSVC_NODENAME=n2 {sys.executable} -m opensvc_hb.cli.hbmgr"
+    set_ssh(node, f"printf Welcome; for line; do :; done; {hbmgr} ${{line#hbmgr}}")
     code, texts = pack(node)
     assert code is ExitCode.DONE
     assert [(name, line) for name in texts for line in texts[name].splitlines() if "planted-" in line] == []
@@ -165,6 +169,16 @@ def test_text_that_only_resembles_a_secret_is_not_redacted(text):
         "[container#1]\nenv_files = TOP/variables",
         "[app#1]\nocf_login = Zq7-xK2mVw",
         "[env]\nword = Zq7-xK2mVw",
+        "[evn]\nword = Zq7-xK2mVw",
+        "[container#1]\nrun_arg = -e DB=Zq7-xK2mVw",
+        "[stonith#1]\npasword = Zq7-xK2mVw",
+        "[app#1]\nstart = /bin/sh \\\n-w Zq7-xK2mVw",
+        "[app#1]\nstart = /bin/sh \\\n-w Zq7-xK2mVw --host=db",
+        "[app#1]\ntimeout = 5\n  -w Zq7-xK2mVw",
+        "[app#1]\nstart = /bin/sh -w Zq7-xK2mVw\nstart = /bin/sh",
+        "[app#1]\rstart = /bin/sh -w Zq7-xK2mVw\r",
+        "[app#1]\nstart = /bin/sh -w Zq7-xK2mVw\n\0\0",
+        "start = /bin/sh -w Zq7-xK2mVw",
     ],
 )
 def test_argument_or_variable_is_masked_everywhere_whatever_its_name(node, section):
@@ -196,3 +210,46 @@ def test_argument_that_is_a_plain_word_spoils_no_other_word_and_no_key():
     text = '{"version":1,"lease":"release lease -please 10.0.0.2"}'
     masked = masking.mask_secrets(text, ["lease", "version 1", "10.0.0.2"])
     assert masked == '{"version":1,"lease":"release *** -p*** 10.0.0.2"}'
+
+
+@pytest.mark.usefixtures("no_commands")
+def test_each_nodes_secrets_are_masked_in_the_texts_of_the_other(node):
+    """Nothing but the other node's configuration shows that these words are secrets."""
+    (node / "var/log/opensvc/web.log").write_text("n2 said swordfish\n")
+    answer = {"texts": {"web.log": "n1 said planted-check"}, "secrets": ["swordfish"]}
+    set_ssh(node, f"echo '{json.dumps(answer)}'")
+    _, texts = pack(node)
+    assert texts["n1/var/log/opensvc/web.log"] == "n2 said ***\n"
+    assert texts["n2/web.log"] == "n1 said ***"
+    assert not any("swordfish" in text for text in texts.values())
+
+
+@pytest.mark.parametrize(
+    ("ssh", "code"),
+    [
+        ("exit 255", ExitCode.PARTLY),
+        ("""case "$*" in *--unmasked) exit 2;; esac; echo '{"a": "b"}'""", ExitCode.DONE),
+    ],
+)
+def test_possible_secrets_of_a_dead_or_older_node_are_masked(node, monkeypatch, ssh, code):
+    """The rest of the message stays readable."""
+    reason = "DB.APP#1 pre_start exited with 1: cannot connect with: -w {} as {}"
+    record = JournalRecord(
+        1.0, "", "n2", "db", "state", "", "start failed", reason.format("swordfish", "app/Zq7x")
+    )
+    (node / "var/log/opensvc/hb.n2.journal").write_bytes(encode_record(record))
+    status = json.dumps({"findings": [{"node": "n2", "text": "db.env:3: 'Kv9y' is no keyword"}]})
+    monkeypatch.setattr(support, "_run_commands", lambda: {"commands/hbmgr-status-format-json.txt": status})
+    set_ssh(node, ssh)
+    exit_code, texts = pack(node)
+    assert exit_code is code
+    assert json.loads(texts["n1/var/log/opensvc/hb.n2.journal"])["reason"] == reason.format("***", "***")
+    assert "'***' is no keyword" in texts["n1/commands/hbmgr-status-format-json.txt"]
+
+
+@pytest.mark.usefixtures("no_commands")
+def test_answer_to_an_older_node_is_masked(node, capsys):
+    """An older node packs the answer as it is."""
+    (node / "var/log/opensvc/web.log").write_text("said planted-check\n")
+    run(["support", "--told"])
+    assert json.loads(capsys.readouterr().out)["var/log/opensvc/web.log"] == "said ***\n"
