@@ -21,6 +21,7 @@ from opensvc_hb.linux.kernel_files import bytes_of, text_of
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, ORDER_LIMIT_S, Run
+from opensvc_hb.linux.managers.unit_quoting import condition_path, quoted_word
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.ownership import Holding, HoldingKind, timer_slack_of
 
@@ -72,8 +73,10 @@ class DropIns:
 
     def require_mounts(self, units: Sequence[str], mount_points: Sequence[str]) -> None:
         """Let the units of a service that is being removed start only while its data are mounted."""
-        escaped_paths = [path.replace("%", "%%") for path in mount_points]
-        rules = (f'RequiresMountsFor="{path}"\nConditionPathIsMountPoint={path}\n' for path in escaped_paths)
+        rules = []
+        for mount_point in mount_points:
+            rules.append(f"RequiresMountsFor={quoted_word(mount_point)}\n")
+            rules.append(f"ConditionPathIsMountPoint={condition_path(mount_point)}\n")
         drop_in_bytes = os.fsencode(_MOUNTS_DROP_IN + "".join(rules))
         for path in map(self.mounts_path, units):
             path.parent.mkdir(parents=True, exist_ok=True)

@@ -15,6 +15,7 @@ from typing import Sequence
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.daemon.openha.beside import DAEMON_NAMES, MONITOR
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.managers.unit_quoting import condition_path, quoted_word
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -47,7 +48,9 @@ def disable_openha(root: Root, program_dirs: Sequence[Path]) -> None:
         for program in _program_files(program_dir):
             _set_mode(program, program.stat().st_mode & 0o666)
     if program_dirs and _has_unit(root):
-        drop_in.install(root, UNIT, _DROP_IN_TEXT.format(program=program_dirs[0] / MONITOR))
+        drop_in.install(
+            root, UNIT, _DROP_IN_TEXT.format(program=condition_path(str(program_dirs[0] / MONITOR)))
+        )
 
 
 def enable_openha(root: Root, program_dirs: Sequence[Path]) -> None:
@@ -70,7 +73,7 @@ def start_openha(root: Root, init_script: Path) -> None:
     if uses_systemd:
         override_path = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
         override_path.parent.mkdir(parents=True, exist_ok=True)
-        override_path.write_text(_ONE_TIME_DROP_IN.format(script=init_script))
+        override_path.write_text(_ONE_TIME_DROP_IN.format(script=quoted_word(str(init_script))))
         drop_in.reload_systemd(root)
         command = ["systemctl", "restart", UNIT]
     # OpenHA's daemons inherit the streams: a pipe would block us, and a closed terminal would kill them.

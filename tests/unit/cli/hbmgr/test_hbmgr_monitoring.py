@@ -76,12 +76,12 @@ def test_advice_does_not_fail_the_status(fields, code, monkeypatch):
 
 
 def test_health_command_prints_one_line_in_checkmk_local_check_format(hb):
-    """The line has the state, the name, no figures, and the text."""
-    (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; echo b; exit 2\n")
+    """The line has the state, the name, no figures, and the text. No word of the text begins a new line."""
+    (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; printf %s 'b\\new'; exit 2\n")
     (hb / "hbmgr").chmod(0o755)
     environment = {"PATH": f"{hb}:/usr/bin:/bin"}
     line = subprocess.check_output([MAIL.with_name("checkmk-local")], env=environment, text=True, timeout=60)
-    assert line == '2 "OpenSVC HA" - CRITICAL: a\\nb\n'
+    assert line == '2 "OpenSVC HA" - CRITICAL: a\\nb\\ new\n'
 
 
 def test_health_is_critical_when_daemon_is_dead(capsys):
