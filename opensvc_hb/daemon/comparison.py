@@ -222,12 +222,8 @@ class NodeComparer:
             reply({"ok": True, "ports": self._endpoints(state), **self.findings(state)})
 
     def _decode_peer_documents(self) -> dict[str, _Received]:
-        received = {}
-        for node, (incarnation, encoded) in self.documents.received().items():
-            document = decode_document(encoded)
-            if document is not None:
-                received[node] = _Received(incarnation, document)
-        return received
+        received = self.documents.received(lambda _node, encoded: decode_document(encoded))
+        return {node: _Received(incarnation, document) for node, (incarnation, document) in received.items()}
 
     def _have_peers_answered(self, state: NodeState) -> bool:
         for node, document in self._live_node_documents(state).items():

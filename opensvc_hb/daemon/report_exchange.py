@@ -93,11 +93,9 @@ class ReportExchange:
 
     def _decode_reports(self, now: float) -> dict[str, _Received]:
         received = {}
-        for node, (incarnation, document) in self.documents.received().items():
-            report = decode_report(node, document)
+        for node, (incarnation, (report, renewal)) in self.documents.received(_decode).items():
             if report is None:
                 continue
-            renewal = document.get("renewal")
             renewed_at = now
             former = self._received.get(node)
             if former is not None and (former.incarnation, former.renewal) == (incarnation, renewal):
@@ -120,6 +118,14 @@ class ReportExchange:
                 logging.getLogger("daemon").exception("this node's findings were not sent")
             cpu_s = time.thread_time() - began_cpu_s
             time.sleep(min(RENEWAL_S, PAUSE_PER_CPU_S * cpu_s))
+
+
+def _decode(node: str, document: Any) -> Optional[tuple[Optional[NodeReport], object]]:
+    """Return the report in a document, and its renewal; None if the document is unreadable."""
+    if document == {}:  # the peer has no report to give
+        return None, None
+    report = decode_report(node, document)
+    return None if report is None else (report, document.get("renewal"))
 
 
 def poll_interval_s(service_count: int) -> float:

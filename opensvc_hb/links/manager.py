@@ -15,6 +15,7 @@ from typing import Callable, Collection, Iterable, Mapping, Optional, Sequence, 
 
 from opensvc_hb.core.model.config import Config, Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
 from opensvc_hb.links.disk.carrier import DiskCarrier
 from opensvc_hb.links.disk.dio import DioCarrier
@@ -190,7 +191,16 @@ class Links:
 
     def counters(self) -> tuple[LinkCounters, ...]:
         """Return the counters of each link, in the order of the monitor file."""
-        return tuple(thread.counters for thread in self._threads)
+        return tuple(map(self._counters_of, self._threads))
+
+    def _counters_of(self, thread: Union[Sender, Listener]) -> LinkCounters:
+        """Return a thread's counters, with the faults of the messages that all links of its node share."""
+        if isinstance(thread, Sender):
+            return replace(thread.counters, message_error=self._context.encoder.error)
+        if any(thread.link.node in documents.unreadable for documents in self._context.documents):
+            error = thread.counters.message_error or "a report in its heartbeats has an unknown form"
+            return replace(thread.counters, message_error=error)
+        return thread.counters
 
     def erase_later(self, link_ids: Collection[str]) -> None:
         """Mark our slots on removed links to be erased when they are closed.

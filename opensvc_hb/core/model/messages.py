@@ -17,6 +17,7 @@ from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.model.target import TargetOrder
 
 DIGEST_BYTES = 8
+SERVICE_NAME_MAX_BYTES = 63  # a peer refuses a whole table that has a longer name
 SERVICE_TAGS = 448  # the number of values of `service_tag`; a lease block has room for so many bits
 FILE_DIGEST_CHARS = 3  # base 64 characters; two versions of a file collide once in 262,144 times
 # With more than two nodes, a service without a file gets the digest of its line in the `services` file. This
@@ -155,6 +156,7 @@ class Beat:
     macs: bytes = b""
     standby: StandbyOrders = ()  # the nodes' standby orders; sent with `table`, and part of its digest
     fence_turn: Optional[FenceTurn] = None  # None if the sender powers nobody off, or is of an older release
+    table_error: Optional[str] = None  # why the table that came with this beat is unreadable; never sent
 
     def ack_for(self, node: str) -> Optional[Ack]:
         """Return the sender's acknowledgement for `node`; None if the beat has none."""

@@ -242,6 +242,7 @@ class Peer:
     table_digest: bytes = b""  # the digest of `table`; b"" before the first table
     standby: StandbyOrders = ()  # the standby orders that came with the peer's last table
     table_current: bool = False  # whether `table` is also the table of the newest beat
+    table_error: Optional[str] = None  # why a table newer than `table` was unreadable; None if none was
     services: Optional[frozenset[str]] = None  # the services in the peer's last complete table, if any
     ack: PeerAck = PeerAck()  # the peer's acknowledgement of our beats
     trusted_until: float = 0.0  # until then the peer's permissions hold: it cannot think us dead earlier

@@ -86,7 +86,8 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
         peer = duplicate_node.check_after_name_query(turn, peer)
     peer = _update_link(turn, peer, event)
     is_newest_beat = beat.sequence > peer.sequence
-    adds_table = beat.sequence == peer.sequence and beat.table is not None and not peer.table_current
+    has_table = beat.table is not None or beat.table_error is not None
+    adds_table = beat.sequence == peer.sequence and has_table and not peer.table_current
     if is_newest_beat or adds_table:
         peer = _apply_beat(turn, peer, beat)
     if peer.awaits_first_table and peer.table_digest:  # a long table may arrive after the first heartbeat
@@ -140,6 +141,7 @@ def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         is_replaying=False,
         heard_since=turn.now,
         table_current=False,
+        table_error=None,
         name_queries=duplicate_node.NO_QUERIES,
     )
 
@@ -174,6 +176,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         sequence=beat.sequence,
         settled_sequence=beat.sequence if is_current else peer.settled_sequence,
         table_current=is_current,
+        table_error=None if is_current else beat.table_error or peer.table_error,
         longest_timeout_s=beat.longest_timeout_s,
         knows_targets=beat.knows_targets,
         node_degraded=beat.node_degraded,

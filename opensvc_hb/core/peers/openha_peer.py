@@ -93,6 +93,7 @@ def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, heard_at: 
         heard_since=heard_at if was_silent else peer.heard_since,
         table=peer_table,
         table_current=True,
+        table_error=None,
         services=frozenset(peer_table),
         trusted_until=max(peer.trusted_until, heard_at + _TRUSTED_SHARE * link.timeout_s),
         confirmed_dead=False,

@@ -154,7 +154,9 @@ PROBING_ACTIONS = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE})
 
 
 def _part(state: NodeState, instance: Instance, hides_stopped: bool) -> InstanceSummary:
-    table_entry = _table_entry(state, instance, hides_stopped) if instance.verified else None
+    # The store may name a service that ran while this node had no peer. Without its entry, beats are partial.
+    is_sendable = len(instance.service.encode()) <= messages.SERVICE_NAME_MAX_BYTES or not state.config.peers
+    table_entry = _table_entry(state, instance, hides_stopped) if instance.verified and is_sendable else None
     line = "" if table_entry is None else messages.digest_line(table_entry)
     return InstanceSummary(instance, table_entry, line, _stored_record(instance), _groups_of(state, instance))
 

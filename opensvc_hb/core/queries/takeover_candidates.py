@@ -199,6 +199,9 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
     if peer.liveness is not Liveness.ALIVE:
         reason = f"{node} {_UNHEARD_TEXTS.get(peer.liveness, 'is not heard')}"
         return Candidate(node, TakeoverReadiness.UNHEARD, reason)
+    if peer.table_error is not None:
+        reason = f"the states that {node} sends cannot be read"
+        return Candidate(node, TakeoverReadiness.UNHEARD, reason)
     entry = peer.table.get(service.name)
     if entry is None:
         reason = f"{node} does not have it, or has it disabled"

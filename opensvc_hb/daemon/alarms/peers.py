@@ -60,8 +60,10 @@ def removed_node_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 
 
 def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
-    """Report each node that is not heard on every link, or does not hear us."""
+    """Report each node that is not heard on every link, is not understood, or does not hear us."""
+    yield from _unsent_table_alarms(inputs)
     for peer in inputs.state.peers.values():
+        yield from _unreadable_peer_alarms(inputs, peer)
         yield from _confirmation_alarms(inputs, peer)
         if inputs.state.in_standby(peer.node) and peer.liveness in (Liveness.UNKNOWN, Liveness.WAITING):
             continue  # a node in standby may be powered off, so its silence is no alarm
@@ -74,6 +76,32 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             yield _config_mismatch_alarm(inputs.state, peer)
         if peer.liveness is Liveness.ALIVE:
             yield from _down_link_alarms(inputs, peer)
+
+
+def _message_error(inputs: AlarmInput, node: str) -> Optional[str]:
+    """Return why the messages of a node cannot be read; None if no link reports that."""
+    for link in inputs.state.config.links_from(node):
+        counters = inputs.counters.get(link.id)
+        if counters is not None and counters.message_error is not None:
+            return counters.message_error
+    return None
+
+
+def _unsent_table_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+    error = _message_error(inputs, inputs.state.config.node)
+    if error is not None and inputs.state.peers:
+        problem = f"the other nodes do not learn the states of this node's services: {error}; look:"
+        yield Alarm("states-not-sent", problem, "hbmgr config check")
+
+
+def _unreadable_peer_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Alarm]:
+    """Report a peer that has the cluster's key, and sends what this node cannot read."""
+    error = peer.table_error or _message_error(inputs, peer.node)
+    is_heard = any(link.up for link in peer.links.values())
+    if error is not None and (is_heard or unreadable_until(inputs.state, peer) > inputs.now):
+        problem = f"messages of {peer.node} cannot be read ({error}), so its state is unknown"
+        remedy = "install the same release on all nodes, then there:"
+        yield Alarm("peer-unreadable", f"{problem}; {remedy}", "hbmgr config check", subject=peer.node)
 
 
 def _down_link_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Alarm]:
@@ -158,6 +186,8 @@ def _liveness_alarm(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
     if any(speaks_openha(link, inputs.counters.get(link.id), inputs.now) for link in peer_links):
         return None  # `openha_peer_alarms` raises the alarm for a peer that runs OpenHA
     if refusals and unreadable_until(inputs.state, peer) > inputs.now and peer.liveness is not Liveness.ALIVE:
+        if _message_error(inputs, peer.node) in refusals:
+            return None  # the key is right: `_unreadable_peer_alarms` raises the alarm
         text = (
             f"heartbeats of {peer.node} arrive, but the key here cannot read them ({refusals[0]}): copy "
             "/etc/opensvc/hb/key from one node to the other, then there:"

@@ -55,6 +55,9 @@ class LinkCounters:
     key_id: int = 0  # the ID of the key that encrypted the last accepted heartbeat; 0 if none yet
     # when the last OpenHA packet arrived on a link that accepts only native beats; None for never
     openha_at: Optional[float] = None
+    # why the newest authentic message of the link's node is unreadable; on a sender, why a peer could not
+    # read this node's table. None if there is no such fault.
+    message_error: Optional[str] = None
 
 
 class LinkThread(ABC):

@@ -176,6 +176,8 @@ class Listener(LinkThread):
                     self._report_rejection(result.text, native_part(arrival.datagram))
                 elif result.reason is RejectReason.OPENHA and not arrival.is_baseline:
                     self._report_rejection(result.text)
+                elif result.reason is RejectReason.MALFORMED and not arrival.is_baseline:
+                    self._report_malformed(result.text, native_part(arrival.datagram))
             elif arrival.is_baseline:
                 if isinstance(result, Beat) and result.restarting_for_s > 0:
                     beat_id = (result.incarnation, result.sequence)
@@ -185,7 +187,8 @@ class Listener(LinkThread):
                 if isinstance(result, ev.OpenHaBeatReceived):
                     self._deliver_openha_beat(result, arrived_at)
                 elif isinstance(result, Beat):
-                    self._count(last_at=self._clock(), key_id=sealing_key_id(native_part(arrival.datagram)))
+                    key_id = sealing_key_id(native_part(arrival.datagram))
+                    self._count(last_at=self._clock(), key_id=key_id, message_error=None)
                     self._on_beat(result)
                     self._put(ev.BeatReceived(self.link.id, result, arrived_at))
         return read_results
@@ -195,6 +198,12 @@ class Listener(LinkThread):
         self._count(last_rejection=rejection.text)
         if rejection.reason is RejectReason.OPENHA:
             self._count(openha_at=self._clock())
+
+    def _report_malformed(self, why: str, datagram: bytes) -> None:
+        """Report a message that the cluster's key opens, but that cannot be read: its sender is alive."""
+        if _header_matches_link(datagram, self.link):
+            self._count(message_error=why)
+            self._report_rejection(why)
 
     def _report_rejection(self, why: str, datagram: Optional[bytes] = None) -> None:
         """Tell the core, at a limited rate, that messages under the peer's name cannot be decoded."""

@@ -135,7 +135,7 @@ class ClearHeader:
 
 
 class BeatTooLargeError(HbError):
-    """A heartbeat does not fit into datagrams: its head is too long, or its table too big."""
+    """A heartbeat does not fit into a datagram: its head is too long."""
 
 
 class Sealer:
@@ -172,8 +172,7 @@ class Sealer:
         self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
     ) -> list[bytes]:
         """Return a beat's datagrams, none longer than `limit_bytes`; `most` of them carry the document."""
-        # Raises BeatTooLargeError if the heartbeat's header does not fit into `limit_bytes`, or its table of
-        # services exceeds the maximum size.
+        # Raises BeatTooLargeError if the heartbeat's header does not fit into `limit_bytes`.
         is_new_table = beat.table_digest != self._last_digest
         self._last_digest = beat.table_digest
         encoded_head = wire_head.encode_head(beat, self._key_fingerprints)
@@ -199,10 +198,12 @@ class Sealer:
         # The returned offset is 0 after the last piece. `piece_offset` must be 0, or an offset that was
         # returned for the same table (same digest).
         assert beat.table is not None, "a steady beat has no pieces"
-        encoded_table = self._encoder.encode(beat.table, beat.standby)
-        if len(encoded_table) > TABLE_COMPRESSED_MAX_BYTES:
-            raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
-        room_bytes = limit_bytes - self._overhead_bytes - _PIECE.size
+        room_bytes = limit_bytes - self._overhead_bytes
+        try:
+            encoded_table = self._encoder.encode(beat.table, beat.standby)
+        except MalformedError:  # the head must still go out, or the peers would take this node for dead
+            return self._seal_datagram(self._encode_head(beat, room_bytes, limit_bytes), b""), 0
+        room_bytes -= _PIECE.size
         min_piece_bytes = min(len(encoded_table), PIECE_MIN_BYTES if len(beat.acks) > 1 else 1)
         encoded_head = self._encode_head(beat, room_bytes - min_piece_bytes, -limit_bytes)
         piece = encoded_table[piece_offset : piece_offset + room_bytes - len(encoded_head)]
@@ -371,10 +372,7 @@ class Opener:
             table_entries, standby_orders = self._table_decoder.decode(table_assembly.to_bytes())
             return replace(beat, table=table_entries, standby=standby_orders)
         except MalformedError as error:
-            if is_new_beat:
-                # The head is authentic and new, so the beat counts although its table is malformed.
-                return beat
-            return Rejected(RejectReason.MALFORMED, str(error))
+            return replace(beat, table_error=str(error))  # the head is authentic, so the beat still counts
 
     def _reject_replay(self, beat_id: tuple[int, int]) -> Rejected:
         assert self._last_beat_id is not None, "the first beat is no replay"

@@ -13,6 +13,7 @@ import zlib
 from typing import Any, Callable, Iterator
 
 from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.wire.head import MalformedError
 from opensvc_hb.links.wire.table import TABLE_MAX_BYTES, decompress_limited
 from opensvc_hb.links.wire.table_assembly import TableAssembly
 
@@ -32,6 +33,8 @@ class Documents:
 
     def __init__(self, on_arrival: Callable[[], None] = lambda: None, topic: int = COMPARISON_TOPIC) -> None:
         self.own = (0, b"")  # the version, and the compressed document
+        # the peers whose document the last call of `received` could not read; any thread may read this
+        self.unreadable: frozenset[str] = frozenset()
         self._on_arrival = on_arrival
         self._topic = topic
         self._lock = threading.Lock()
@@ -56,9 +59,22 @@ class Documents:
                 return True
         return not compressed_doc
 
-    def received(self) -> dict[str, tuple[int, Any]]:
-        """Return each peer's document, with the incarnation that sent it."""
-        return {node: (incarn, json.loads(text)) for node, (incarn, text) in self._peer_docs.copy().items()}
+    def received(
+        self, decode: Callable[[str, Any], Any] = lambda _node, document: document
+    ) -> dict[str, tuple[int, Any]]:
+        """Return each peer's readable document, with the incarnation that sent it."""
+        # `decode` gets a node and its JSON value, and returns None if that value is unreadable.
+        peer_docs = self._peer_docs.copy()
+        readable = {}
+        for node, (incarnation, text) in peer_docs.items():
+            try:
+                document = decode(node, json.loads(text))
+            except (ValueError, RecursionError):
+                continue
+            if document is not None:
+                readable[node] = (incarnation, document)
+        self.unreadable = frozenset(peer_docs.keys() - readable.keys())
+        return readable
 
     def add_piece(self, beat: Beat, piece: bytes) -> None:
         """Store a piece that came with an authentic heartbeat; raises MalformedError or struct.error."""
@@ -72,7 +88,11 @@ class Documents:
             newest_id, assembly = self._partial_docs[beat.sender]
             is_piece_new = newest_id == document_id and assembly.add(piece_offset, piece[PIECE_HEADER.size :])
             if is_piece_new and assembly.received_bytes == doc_size:
-                self._peer_docs[beat.sender] = (beat.incarnation, decompress_limited(assembly.to_bytes()))
+                try:
+                    text = decompress_limited(assembly.to_bytes())
+                except MalformedError:
+                    text = b""  # no JSON, so `received` reports it; the former document must not stay
+                self._peer_docs[beat.sender] = (beat.incarnation, text)
                 self._on_arrival()
 
     def pieces(self, link_tag: int, beat: Beat, room_bytes: int) -> Iterator[bytes]:

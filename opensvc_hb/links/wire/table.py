@@ -22,9 +22,9 @@ from __future__ import annotations
 import threading
 import zlib
 from os.path import commonprefix
-from typing import Mapping, Sequence
+from typing import Mapping, Optional, Sequence
 
-from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.messages import SERVICE_NAME_MAX_BYTES, Entry, Table
 from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
 from opensvc_hb.links.wire import target_notes
@@ -36,7 +36,6 @@ from opensvc_hb.links.wire.varint import decode_varint, varint
 TABLE_MAX_BYTES = 4 << 20  # limit of a table before compression; some 40,000 services with long names
 
 TABLE_COMPRESSED_MAX_BYTES = 1 << 20
-SERVICE_NAME_MAX_BYTES = 63
 
 COMPRESSION_LEVEL = 1  # zlib's fastest level: 10 % larger than the best, but five times faster
 
@@ -63,15 +62,23 @@ class TableEncoder:
         self._encoded: list[bytes] = []
         self._notes = NotesEncoder()
         self._zipped_table = _compress_entries([])
+        self.error: Optional[str] = None  # why the last table must not be sent; any thread may read it
 
     def encode(self, table: Table, standby: StandbyOrders = ()) -> bytes:
         """Return the table, compressed; equal tables give equal bytes in one process."""
+        # Raises MalformedError for a table that a peer would refuse.
         with self._lock:
             if table is not self._last_table or standby != self._last_standby:
-                self._encoded = _encode_entries(table, self._last_table, self._encoded)
-                self._zipped_table = _compress_entries([*self._encoded, *self._notes.encode(table, standby)])
+                try:
+                    encoded = _encode_entries(table, self._last_table, self._encoded)
+                    self._zipped_table = _compress_entries([*encoded, *self._notes.encode(table, standby)])
+                except MalformedError as error:
+                    self.error = str(error)
+                    raise
+                self._encoded = encoded
                 self._last_table = table
                 self._last_standby = standby
+            self.error = None
             return self._zipped_table
 
 
@@ -98,7 +105,11 @@ class TableDecoder:
 
 
 def _compress_entries(encoded_entries: Sequence[bytes]) -> bytes:
-    return zlib.compress(b"".join([varint(len(encoded_entries)), *encoded_entries]), COMPRESSION_LEVEL)
+    plaintext = b"".join([varint(len(encoded_entries)), *encoded_entries])
+    compressed = zlib.compress(plaintext, COMPRESSION_LEVEL)
+    if len(plaintext) > TABLE_MAX_BYTES or len(compressed) > TABLE_COMPRESSED_MAX_BYTES:
+        raise MalformedError("the table of services is too large")
+    return compressed
 
 
 def _encode_entries(table: Table, previous: Table, old_encoded: list[bytes]) -> list[bytes]:
@@ -115,6 +126,8 @@ def _encode_entries(table: Table, previous: Table, old_encoded: list[bytes]) -> 
 
 def _encode_entry(previous_name: str, entry: Entry) -> bytes:
     name = entry.service.encode()
+    if len(name) > SERVICE_NAME_MAX_BYTES:
+        raise MalformedError(f"the name {entry.service} has more than {SERVICE_NAME_MAX_BYTES} bytes")
     shared_prefix_len = len(commonprefix((previous_name.encode(), name)))  # noqa: RUF071  # not paths
     flags = int(entry.state)
     flags |= _RESOURCES_UP_FLAG if entry.resources_up else 0
