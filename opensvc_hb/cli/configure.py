@@ -20,7 +20,7 @@ from opensvc_hb.agent.config.sections import KEYS, section_name_error
 from opensvc_hb.agent.service import change as file_change
 from opensvc_hb.agent.service.declared_keywords import find_keyword
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.relations import unknown_service_notices
+from opensvc_hb.agent.service.relations import ServiceIndex, unknown_service_notices
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.node.paths import Root
@@ -130,7 +130,7 @@ class _ConfigActions:
                 self.loader.log(svcname).info(change_text)
 
     def _note_unknown_services(self, svcname: str) -> None:
-        for notice in unknown_service_notices(self.loader, self.loader.read_config(svcname)):
+        for notice in unknown_service_notices(ServiceIndex(self.loader), self.loader.read_config(svcname)):
             sys.stderr.write(f"{notice} (notice)\n")
 
     def _quoted_value(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:

@@ -10,7 +10,7 @@ import os
 import signal
 import sys
 import time
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Callable, Mapping, NoReturn, Optional, Sequence
 
@@ -31,6 +31,7 @@ from opensvc_hb.parsing.text_file import read
 if TYPE_CHECKING:
     from opensvc_hb.agent.actions.sequences import Options
     from opensvc_hb.agent.service.model import Service
+    from opensvc_hb.agent.service.relations import ServiceIndex
     from opensvc_hb.agent.status.aggregate import ServiceStatus
     from opensvc_hb.cli.handover import Handover
 
@@ -307,10 +308,16 @@ class _SvcmgrCommand:
         sys.stdout.write(text if text.endswith("\n") or not text else f"{text}\n")
         return int(ExitCode.DONE)
 
+    @cached_property
+    def _service_index(self) -> ServiceIndex:
+        from opensvc_hb.agent.service.relations import ServiceIndex
+
+        return ServiceIndex(self.loader)
+
     def _validate_config(self, svcname: str) -> int:
         from opensvc_hb.agent.service.relations import validate_with_relations
 
-        errors, notices = validate_with_relations(self.loader, svcname)
+        errors, notices = validate_with_relations(self._service_index, svcname)
         if self.line.has("format"):
             self.documents[svcname] = {"errors": list(map(str, errors)), "notices": list(map(str, notices))}
         else:

@@ -27,10 +27,10 @@ from typing import Callable, NamedTuple, Optional
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.node.paths import Root, join_cached
+from opensvc_hb.node.service_limits import SERVICE_NAME_MAX_BYTES
 from opensvc_hb.parsing.text_file import character_error, read, split_columns
 
 COLUMN_NAMES = ("service", "script", "primary", "secondary", "check_script")
-SERVICE_NAME_MAX_BYTES = 63
 NODE_NAME_MAX_BYTES = 127
 CLUSTER_SUFFIX = ".cluster"
 STONITH_SUFFIX = ".stonith"

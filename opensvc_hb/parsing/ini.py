@@ -38,7 +38,6 @@ _ASSIGNMENT = re.compile(
 )
 # A value with one of these endings continues on the next line, whatever that line looks like.
 _CONTINUATION_ENDS = (",", "\\")
-LINES_MAX = 20_000  # a longer file is surely no configuration, and would take a minute to parse
 _INLINE_COMMENT = re.compile(r"\s[#;]")
 
 
@@ -198,9 +197,9 @@ class Configuration:
 def parse(text: str, path: str, known_keys: Keywords = NO_KEYWORDS) -> Configuration:
     # Raises ConfigurationErrors with every line that is neither section, key, continuation nor comment, or
     # that has invalid characters.
-    if text.count("\n") > LINES_MAX:
-        problem_text = f"has more than {LINES_MAX} lines: this is another file"
-        raise ConfigurationErrors([ConfigurationError(path, LINES_MAX, "", problem_text)])
+    length_error = text_file.line_count_error(text, path)
+    if length_error is not None:
+        raise ConfigurationErrors([length_error])
     configuration, errors = _Parser(path, known_keys).parse(text)
     if errors:
         raise ConfigurationErrors(errors)

@@ -16,11 +16,12 @@ import os
 import re
 import stat
 from pathlib import Path
-from typing import Match, NamedTuple, Union
+from typing import Match, NamedTuple, Optional, Union
 
 from opensvc_hb.errors import ConfigurationError
 
 MAX_BYTES = 1 << 20
+LINES_MAX = 20_000  # a longer file is surely no configuration, and would take a minute to parse
 _CHUNK_BYTES = 1 << 16
 
 _BOMS = (
@@ -123,6 +124,13 @@ def check_size(file_bytes: bytes, path: str) -> bytes:
     if len(file_bytes) > MAX_BYTES:
         raise ConfigurationError(path, 0, "", f"is longer than {MAX_BYTES >> 20} MiB: this is another file")
     return file_bytes
+
+
+def line_count_error(text: str, path: str) -> Optional[ConfigurationError]:
+    """Return an error if a text has too many lines; the last line counts with or without its line end."""
+    if text.removesuffix("\n").count("\n") < LINES_MAX:
+        return None
+    return ConfigurationError(path, LINES_MAX, "", f"has more than {LINES_MAX} lines: this is another file")
 
 
 def read(path: Path, display_name: str = "") -> TextFile:

@@ -19,13 +19,15 @@ from typing import Callable, ContextManager, Sequence
 from opensvc_hb.agent.config.names import RESERVED_NAMES, SUFFIXES, is_service_name, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.limits import limit_errors
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.relations import relation_errors
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.relations import ServiceIndex, relation_errors
 from opensvc_hb.agent.service.writable_programs import find_password
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.node.atomic_file import replace_file
-from opensvc_hb.parsing.ini import parse, section_name
+from opensvc_hb.parsing.ini import Configuration, parse, section_name
 from opensvc_hb.parsing.text_file import TextFile, check_size, read
 
 LOCK_WAIT_S = 10.0  # how long to wait for a concurrent edit of the same file
@@ -150,12 +152,24 @@ def file_mode(new_text: str, path: Path, mode: int) -> int:
 
 
 def require_valid_config(loader: Loader, svcname: str, path: Path, new_text: str) -> None:
-    errors = loader.check_text(svcname, path, new_text).errors
+    errors, _, service = loader.check_text(svcname, path, new_text)
     if not errors:
         config = ResolvedConfig(parse(new_text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
-        errors = list(relation_errors(loader, config))
+        errors = list(relation_errors(ServiceIndex(loader), config))
+        if service is not None:
+            errors += _new_limit_errors(loader, config.file, service)
     if errors:
         raise RefusedTextError(path, errors)
+
+
+def _new_limit_errors(loader: Loader, new_file: Configuration, service: Service) -> list[ConfigurationError]:
+    """Return the limits that a change exceeds; a file that has exceeded one before may still be changed."""
+    errors = list(limit_errors(new_file, service, loader.cluster_nodes))
+    if not errors or not Path(new_file.path).exists():
+        return errors
+    old_errors, _ = loader.validate(service.name)
+    old_problems = {error.what for error in old_errors}
+    return [error for error in errors if error.what not in old_problems]
 
 
 def split_parameter(parameter: str) -> tuple[str, str]:

@@ -178,9 +178,12 @@ class Loader:
         result = self.check_file(svcname)
         if result.service is None:
             return result.errors, result.notices
+        from opensvc_hb.agent.service.limits import limit_errors
         from opensvc_hb.agent.service.writable_programs import permission_notices
 
-        return result.errors, [*result.notices, *permission_notices(result.service, self.file(svcname))]
+        file = self.file(svcname)
+        errors = [*result.errors, *limit_errors(file, result.service, self.cluster_nodes)]
+        return errors, [*result.notices, *permission_notices(result.service, file)]
 
     def check_file(self, svcname: str, file: Optional[Configuration] = None) -> ValidationResult:
         """Validate a service's file for each of its nodes, and keep the service; `file` saves a read."""

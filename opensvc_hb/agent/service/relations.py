@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Iterator
+from functools import cached_property
+from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -32,26 +33,69 @@ def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
     return relations
 
 
-def relation_errors(loader: Loader, config: ResolvedConfig) -> Iterator[ConfigurationError]:
+class ServiceIndex:
+    """The names and relations of this node's services, read at first use and then kept.
+
+    A command that checks many files, and changes none, uses one index for all of them.
+    """
+
+    def __init__(self, loader: Loader) -> None:
+        self.loader = loader
+
+    @cached_property
+    def _svcnames(self) -> frozenset[str]:
+        return frozenset(list_services(self.loader.root))
+
+    @cached_property
+    def _all_names(self) -> frozenset[str]:
+        return self._svcnames.union(_heartbeat_names(self.loader))
+
+    @cached_property
+    def by_lower_case(self) -> Mapping[str, str]:
+        """The services' names, and their names in the heartbeat, by their spelling in lower case."""
+        return {name.lower(): name for name in sorted(self._all_names, reverse=True)}
+
+    @cached_property
+    def _relations(self) -> Mapping[str, Sequence[Relation]]:
+        relations = {}
+        for svcname in self._svcnames:
+            with contextlib.suppress(HbError):  # an unreadable file states no relation
+                relations[svcname] = read_relations(self.loader.read_config(svcname))
+        return relations
+
+    @cached_property
+    def _circles(self) -> Sequence[Sequence[str]]:
+        return make_graph(self._relations, {}).circles
+
+    def has(self, name: str) -> bool:
+        return name in self._svcnames or name in self._all_names  # the first question reads no file
+
+    def circles_through(self, svcname: str, relations: Sequence[Relation]) -> list[Sequence[str]]:
+        """Return the circles that a service is in if its file states these relations."""
+        if not relations:
+            return []
+        if relations == self._relations.get(svcname):
+            circles = self._circles
+        else:
+            circles = make_graph({**self._relations, svcname: relations}, {}).circles
+        return [circle for circle in circles if svcname in circle]
+
+
+def relation_errors(index: ServiceIndex, config: ResolvedConfig) -> Iterator[ConfigurationError]:
     """Yield the errors in the relations of a new or changed file, such as a circle with other files."""
     svcname = config.svcname
     try:
-        relations = {svcname: read_relations(config)}
+        relations = read_relations(config)
     except ConfigurationError as error:
         yield error
         return
     for finding in relation_findings(config):
-        if finding.is_advisory and finding in _findings_on_disk(loader, svcname):
+        if finding.is_advisory and finding in _findings_on_disk(index.loader, svcname):
             continue  # the service works with this line, so only a new one is refused
         line = _line_of(config, finding.keyword)
         yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
-    if relations[svcname]:
-        for other_service in set(list_services(loader.root)) - {svcname}:
-            with contextlib.suppress(HbError):  # an unreadable file states no relation
-                relations[other_service] = read_relations(loader.read_config(other_service))
-    for cycle in make_graph(relations, {}).circles:
-        if svcname in cycle:
-            yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
+    for cycle in index.circles_through(svcname, relations):
+        yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
 
 def _findings_on_disk(loader: Loader, svcname: str) -> list[Finding]:
@@ -73,22 +117,18 @@ def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:
             yield Finding(cause, "", severity, kind.value, is_advisory=severity is Severity.WARNING)
 
 
-def unknown_service_notices(loader: Loader, config: ResolvedConfig) -> Iterator[Notice]:
+def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iterator[Notice]:
     """Yield the related services that this node does not have; raises ConfigurationError.
 
     They are no errors: such a service may be created next, or exist only on other nodes. The daemon, which
     hears all nodes, has an alarm for a name that none of them knows.
     """
-    known = set(list_services(loader.root))
-    missing = [relation for relation in read_relations(config) if relation.other not in known]
-    if missing:
-        known.update(_heartbeat_names(loader))
-    for kind, other, _ in missing:
-        if other in known:
+    for kind, other, _ in read_relations(config):
+        if index.has(other):
             continue
-        similar = sorted(name for name in known if name.lower() == other.lower())
+        similar = index.by_lower_case.get(other.lower())
         effect = "a takeover would wait for it" if kind in NEEDS else "it is ignored"
-        advice = f"did you mean {similar[0]}?" if similar else f"unless another node has it, {effect}"
+        advice = f"did you mean {similar}?" if similar else f"unless another node has it, {effect}"
         text = f"this node has no service {other}: {advice}"
         yield Notice(config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text)
 
@@ -107,15 +147,18 @@ def _line_of(config: ResolvedConfig, keyword: str) -> int:
     return 0 if entry is None else entry.line
 
 
-def validate_with_relations(loader: Loader, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
+def validate_with_relations(
+    index: ServiceIndex, svcname: str
+) -> tuple[list[ConfigurationError], list[Notice]]:
     """Return the errors for which a change of the file would be refused, and all notices."""
+    loader = index.loader
     errors, notices = loader.validate(svcname)
     if not errors:
-        errors = list(relation_errors(loader, loader.read_config(svcname)))
+        errors = list(relation_errors(index, loader.read_config(svcname)))
     if not errors:
         config = loader.read_config(svcname)
         for finding in relation_findings(config):
             line = _line_of(config, finding.keyword)
             notices.append(Notice(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause))
-        notices += unknown_service_notices(loader, config)
+        notices += unknown_service_notices(index, config)
     return errors, notices

@@ -98,7 +98,7 @@ def run_sync(
 
 def validate_received_config(loader: Loader, svcname: str) -> int:
     """Validate the service's file here, for `presync` and `postsync`; return 1 if it has errors, else 0."""
-    errors, _ = loader.validate(svcname)
+    errors = loader.check_file(svcname).errors
     for error in errors:
         loader.log(svcname).error(str(error))
     return 1 if errors else 0

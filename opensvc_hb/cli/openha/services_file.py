@@ -14,7 +14,8 @@ from typing import Callable
 from opensvc_hb.cli.openha.editing import locked_for_editing
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import SERVICE_NAME_MAX_BYTES, name_problem, services_path
+from opensvc_hb.node.service_limits import SERVICE_NAME_MAX_BYTES
+from opensvc_hb.node.services_table import name_problem, services_path
 from opensvc_hb.parsing.text_file import split_columns
 
 SERVICES_MAX = 128  # an OpenHA heartbeat packet has room for only this many services

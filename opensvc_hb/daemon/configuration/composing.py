@@ -27,6 +27,7 @@ from opensvc_hb.links.cluster_files import shared_digest
 from opensvc_hb.links.openha.limits import check_services
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.service_limits import long_name_problem
 from opensvc_hb.parsing.printable import limit_per_file
 from opensvc_hb.runner.client.api import DeclaredServices, ListingAnswer, QueryFailed
 
@@ -88,6 +89,8 @@ def combine(
     config = compose_config(node, files, merged.services)
     # At the daemon's start a service's file may still appear, so its stored state is not dropped yet.
     complete = previous_config is not None and not answer.errors and not merged.gone_since
+    if any(long_name_problem(service.name, files.nodes) for service in merged.services):
+        complete = False  # such a service may still run, so its stored state is kept
     return Loaded(config, files, problems, complete=complete, holdings=holdings, gone_since=merged.gone_since)
 
 
@@ -122,13 +125,15 @@ def protocol_errors(root: Root, files: ClusterFiles, config: Config) -> tuple[Co
 
 
 def compose_config(node: str, files: ClusterFiles, services: tuple[Service, ...]) -> Config:
-    """Return the configuration for the core. Services with an unknown node are left out."""
+    """Return the core's configuration. A service with an unknown node or too long a name is left out."""
     by_name: dict[str, Service] = {
         service.name: service
         if service.file or len(files.nodes) <= 2
         else replace(service, file=_nodes_digest(service))
         for service in services
-        if node in service.nodes and all(name in files.nodes for name in service.nodes)
+        if node in service.nodes
+        and all(name in files.nodes for name in service.nodes)
+        and long_name_problem(service.name, files.nodes) is None
     }
     policies = files.settings.policies
     if policies.leave_within_s == Policies.leave_within_s:  # by default, wait as long as the slowest stop
@@ -175,6 +180,9 @@ def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) 
     """Return one line for each declared service that cannot be managed."""
     notes = []
     for service in services:
+        name_problem = long_name_problem(service.name, files.nodes)
+        if name_problem is not None:
+            notes.append(f"{service.svcname}: is unmanaged, because {name_problem}")
         unknown_nodes = [name for name in service.nodes if name not in files.nodes]
         if unknown_nodes:
             keyword = "DEFAULT.nodes"

@@ -7,6 +7,7 @@ import itertools
 import socket
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 from fake_engine import short_directory
@@ -88,3 +89,48 @@ def test_docker_reply_has_total_size_and_time_limit(part, said, clock):
         listener.listen()
         with answering(listener, SIZED, part), pytest.raises(ActionError, match=said):
             Conversation(path, 60.0, clock)
+
+
+@contextlib.contextmanager
+def answering_with(listener, size_bytes):
+    """Somebody whose valid answer has this size, with its head."""
+    head = HEAD % b"Api-Version: 1.41\r\nConnection: close"
+
+    def serve():
+        with contextlib.suppress(OSError), listener.accept()[0] as asked:
+            asked.sendall((head + b'{"header": {}}').ljust(size_bytes))
+            asked.shutdown(socket.SHUT_WR)
+            while asked.recv(65536):
+                pass
+
+    thread = threading.Thread(target=serve)
+    thread.start()
+    try:
+        yield
+    finally:
+        listener.shutdown(socket.SHUT_RDWR)
+        thread.join()
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_etcd_reply_may_have_4_mib(excess, monkeypatch):
+    """One byte more is no answer. The time is over with the pause before a second try."""
+    pauses = []
+    monkeypatch.setattr("opensvc_hb.links.etcd.client.time", SimpleNamespace(sleep=pauses.append))
+    outcome = pytest.raises(OSError, match="more than 4 MiB") if excess else contextlib.nullcontext()
+    with socket.create_server(("127.0.0.1", 0)) as listener, answering_with(listener, (4 << 20) + excess):
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        client = EtcdClient([url], NO_ACCESS, 60.0, clock=lambda: 60.0 * len(pauses))
+        with outcome:
+            assert client.request("kv/range", {"key": "YQ=="}) == {"header": {}}
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_docker_reply_may_have_16_mib(excess):
+    """One byte more is no answer."""
+    outcome = pytest.raises(ActionError, match="more than 16 MiB") if excess else contextlib.nullcontext()
+    with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(folder / "docker.sock"))
+        listener.listen()
+        with answering_with(listener, (16 << 20) + excess), outcome:
+            Conversation(str(folder / "docker.sock"), 60.0)

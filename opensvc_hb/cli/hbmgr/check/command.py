@@ -11,6 +11,7 @@ from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
 from opensvc_hb.agent.config.names import misnamed_files
 from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
+from opensvc_hb.cli.hbmgr.check.limits import long_file_errors, openha_node_errors, replica_node_errors
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
@@ -141,6 +142,7 @@ class _ConfigChecker:
         self._errors += unmanaged_service_notes(files, services)
         config = compose_config(self._node, files, services)
         self._errors += map(str, protocol_errors(self._root, files, config))
+        self._check_limits(config)
         self._notes += permanent_warnings(config)
         config = self._with_fence_limits(config, files.settings)
         wait_note = configured_wait_note(config)
@@ -168,6 +170,13 @@ class _ConfigChecker:
         self._check_fences(files.settings, services, config)
         self._obstacles += unfenced_nodes(self._root, files.settings, config)
         self._obstacles += unguarded_replicas(config)
+
+    def _check_limits(self, config: Config) -> None:
+        """Report the limits that a daemon tolerates; they fail only the check of the files."""
+        report_lines = self._warnings if self._check_machine else self._errors
+        report_lines += map(str, long_file_errors(self._root))
+        report_lines += replica_node_errors(config)
+        report_lines += openha_node_errors(config)
 
     def _with_fence_limits(self, config: Config, settings: Settings) -> Config:
         """Return the configuration with the limit of the slowest node's devices, this node's included."""

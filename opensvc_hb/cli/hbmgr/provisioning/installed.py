@@ -26,6 +26,7 @@ from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.service_limits import long_name_problem
 from opensvc_hb.parsing.ini import read
 
 _EMBEDDED_KEYWORDS = ("unit", "ocf", "containers", "node_units", "untracked", "container_name")
@@ -46,6 +47,9 @@ def dialect(agent: InstalledAgent) -> str:
 
 def validation_errors(root: Root, agent: InstalledAgent, config: ResolvedConfig) -> Iterator[str]:
     """Yield what this agent cannot run, what is missing on this node, and what another service has."""
+    name_problem = long_name_problem(value_of(config, "hb#0", "name") or config.svcname, config.cluster_nodes)
+    if name_problem is not None:
+        yield name_problem
     yield from _unsupported_lines(agent, config)
     yield from _missing_programs(config)
     yield from _shared_with_others(root, config)

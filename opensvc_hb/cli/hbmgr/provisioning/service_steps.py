@@ -26,7 +26,7 @@ from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_unused_name
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data
-from opensvc_hb.agent.service.relations import relation_errors
+from opensvc_hb.agent.service.relations import ServiceIndex, relation_errors
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory, maintenance
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
@@ -152,7 +152,7 @@ def _validate_service(root: Root, node: str, request: Request) -> Judgement:
     service = NewService(root, node, request)
     if service.agent is not None:
         errors = list(installed.validation_errors(root, service.agent, service.config))
-        errors += map(str, relation_errors(service.loader, service.config))
+        errors += map(str, relation_errors(ServiceIndex(service.loader), service.config))
         kvm_warning = "fails a start unless the guest answers to ping and to root's ssh, by its name"
         is_kvm = value_of(service.config, "container#1", "type") == "kvm"
         warnings = [f"{service.agent.name} {kvm_warning}"] if is_kvm else []

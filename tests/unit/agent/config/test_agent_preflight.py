@@ -21,7 +21,7 @@ from opensvc_hb.agent.resource import CommandResult, Fact, Resource
 from opensvc_hb.agent.service.change import RefusedTextError, require_valid_config
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.prerequisites import Prerequisites
-from opensvc_hb.agent.service.relations import validate_with_relations
+from opensvc_hb.agent.service.relations import ServiceIndex, validate_with_relations
 from opensvc_hb.cli.keywords_text import all_tables
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.node.paths import Root
@@ -262,7 +262,7 @@ def test_validation_covers_relations(site, line, error, notice, of_daemon):
     (site.root.hb / "nodes").write_text("n1\nn2\n")
     site.service("db", f"{BASE}children = svc\n{HEARTBEAT}")
     assert found(site, line) == of_daemon
-    errors, notices = validate_with_relations(site.loader, "svc")
+    errors, notices = validate_with_relations(ServiceIndex(site.loader), "svc")
     assert [error in str(it) for it in errors] == [True] * bool(error)
     assert [notice in str(it) for it in notices if "parents" in str(it)] == [True] * bool(notice)
 

@@ -178,3 +178,16 @@ def test_state_change_right_after_last_copied_journal_entry_is_not_lost(pair):
     facts = Facts("n1", before="STARTING", after="STARTED")
     n2.writer.write(Journal("web", "peer state", "", "", "", facts=facts))
     assert [run.node for run in local_histories(n2.writer.path)["web"].runs] == ["n1"]
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_entry_of_a_peer_may_have_16_kib(pair, excess):
+    """The receiver checks that itself."""
+    n1, n2 = pair
+    n1.write(1, "PAD")
+    line = n1.writer.path.read_text()
+    line = line.replace("PAD", "PAD" + "x" * ((16 << 10) + excess - len(line)))
+    n1.exchange.documents.publish({"n2": {"have": "", "after": "", "lines": [line]}})
+    n1.send(n2)
+    n2.exchange.exchange(n2.state)
+    assert len(read_entries(n2.copy)) == 1 - excess
