@@ -12,6 +12,7 @@ BIN := $(VENV)/bin
 # it starts a daemon a third sooner than one of pyenv. Another: make venv PYTHON=...
 PYTHON = $(shell packaging/find-python system)
 OLDEST_VERSION := 3.9
+NO_PYTHON := This needs Python $(OLDEST_VERSION) or newer with venv. As root: apt install python3-venv, or dnf install python3
 
 QUICK_TESTS := tests/unit tests/property tests/golden tests/sim tests/bench
 PYTEST := $(BIN)/pytest --timeout 300
@@ -38,6 +39,7 @@ setup-all: setup
 venv: setup $(BIN)/.tools ## make the development environment, .venv (PYTHON=... chooses another interpreter)
 
 $(BIN)/.tools: packaging/tools.txt setup.cfg pyproject.toml
+	@[ -x $(BIN)/python ] || command -v "$(PYTHON)" >/dev/null || { echo "$(NO_PYTHON)" >&2; exit 1; }
 	@[ -x $(BIN)/python ] || { echo "making $(VENV) with $(PYTHON)"; "$(PYTHON)" -m venv $(VENV); }
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --requirement packaging/tools.txt
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation \

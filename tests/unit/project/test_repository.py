@@ -356,6 +356,15 @@ def test_version_number_is_the_same_in_all_packaging_files():
         assert f'"opensvc-hb {__version__}"' in page.read_text(encoding="utf-8").partition("\n")[0], page.name
 
 
+def test_make_without_python_says_what_to_install(tmp_path):
+    """PYTHON is empty if no interpreter was found."""
+    argv = ["make", "-C", str(TOP), "-o", "setup", "venv", f"VENV={tmp_path}", "PYTHON="]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert result.returncode != 0
+    assert "apt install python3-venv" in result.stderr
+    assert "not found" not in result.stderr
+
+
 def test_make_help_lists_documented_targets():
     """`make help`, and a bare `make`, show each target that the documents name."""
     shown = subprocess.run(
