@@ -6,7 +6,7 @@ from typing import Iterator
 
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
-from opensvc_hb.linux.hangs.port_history import LOOK_INTERVAL_S, STALL_LOOKS, Reason
+from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S, STALL_POLLS, Reason
 from opensvc_hb.parsing.printable import printable
 
 # For each reason: what it means, and the command, in which {pid} stands for the server.
@@ -35,7 +35,7 @@ def waiting_client_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         explanation, template = _ADVICE[stall.reason]
         command = template.format(pid=stall.server.pid)
         server = f"process {stall.server.pid} ({printable(stall.server.name, _NAME_CHARS_MAX)})"
-        limit_s = STALL_LOOKS * LOOK_INTERVAL_S
+        limit_s = STALL_POLLS * POLL_INTERVAL_S
         text = f"{server} has accepted no waiting client on port {port} for over {limit_s:g} s: {explanation}"
         if stall.reason in (Reason.SERVING, Reason.DESERTED):
             yield Alarm("clients-delayed", text, command, name, str(port), severity=WARNING)

@@ -21,7 +21,7 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.finder import RunningService, Stall, StallFinder
 from opensvc_hb.linux.hangs.namespaces import OtherNamespaces
-from opensvc_hb.linux.hangs.port_history import LOOK_INTERVAL_S
+from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S
 from opensvc_hb.linux.hangs.record import Hang, write_hangs
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import Program
@@ -34,7 +34,7 @@ log = logging.getLogger("daemon")
 
 @dataclass(eq=False)
 class HangWatch:
-    """The thread that looks at the queues of listening ports."""
+    """The thread that polls the queues of listening ports."""
 
     root: Root
     state: Callable[[], Optional[NodeState]]
@@ -51,13 +51,13 @@ class HangWatch:
         self._stop_event = threading.Event()
 
     def start(self) -> None:
-        threading.Thread(target=self._look_loop, name="hangs", daemon=True).start()
+        threading.Thread(target=self._poll_loop, name="hangs", daemon=True).start()
 
     def close(self) -> None:
         self._stop_event.set()
 
-    def _look_loop(self) -> None:
-        while not self._stop_event.wait(LOOK_INTERVAL_S):
+    def _poll_loop(self) -> None:
+        while not self._stop_event.wait(POLL_INTERVAL_S):
             try:
                 self._publish(self._find_stalls())
             except Exception:  # an unexpected error must not end this thread
@@ -72,7 +72,7 @@ class HangWatch:
         stalls = []
         for name, path in paths.items():
             try:
-                stalls += self._finders[name].look(path)
+                stalls += self._finders[name].poll(path)
             except FileNotFoundError:
                 continue  # a container has just ended
             except OSError as error:

@@ -1,7 +1,7 @@
 """Which ports of the services have clients that nobody accepts?
 
-A look costs more only as the suspicion grows. It lists the listeners. If a queue has not shrunk since the
-last look, it lists that port's connections. If none of those was accepted, it searches for the processes.
+A poll costs more only as the suspicion grows. It lists the listeners. If a queue has not shrunk since the
+last poll, it lists that port's connections. If none of those was accepted, it searches for the processes.
 Runs in: the daemon's hangs thread.
 """
 
@@ -15,7 +15,7 @@ from opensvc_hb.linux.hangs.port_history import PortHistory, Queue, Reason, traf
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, tcp_sockets
 from opensvc_hb.linux.process.table import Process
 
-REST_LOOKS = 12  # a stalled port that concerns no service's client is left alone for so long
+REST_POLLS = 12  # a stalled port that concerns no service's client is left alone for so long
 _CONNECTION_STATES = frozenset(TcpState) - {
     TcpState.LISTEN,
     TcpState.SYN_SENT,
@@ -58,7 +58,7 @@ class _Port:
     history: PortHistory
     queued: int = 0
     svcname: Optional[str] = None  # None until a service is found to have it
-    resting_looks: int = 0
+    resting_polls: int = 0
 
 
 # Returns the service with this name, or all services for None.
@@ -73,7 +73,7 @@ class StallFinder:
         self._ports: dict[_Endpoint, _Port] = {}
         self._namespace = ""
 
-    def look(self, namespace: str = "") -> list[Stall]:
+    def poll(self, namespace: str = "") -> list[Stall]:
         """Call this once per interval, with a present path to the namespace; raises OSError."""
         self._namespace = namespace
         listeners: dict[_Endpoint, list[TcpSocket]] = {}
@@ -85,7 +85,7 @@ class StallFinder:
             if not _note_length(port, sum(listener.queued for listener in listeners[endpoint])):
                 continue
             port.history.note_queue(self._queue_at(endpoint, port.queued))
-            stall = self._examine(endpoint, port) if port.history.stalled_looks else None
+            stall = self._examine(endpoint, port) if port.history.stalled_polls else None
             if stall is not None:
                 stalls.append(stall)
         return stalls
@@ -123,14 +123,14 @@ class StallFinder:
                 break
         else:
             port.svcname = None
-            port.resting_looks = REST_LOOKS
+            port.resting_polls = REST_POLLS
             return None
         port.svcname = service.svcname
         activity = read_activity(service.processes, holders, service.start_limit_s, self._traffic(holders))
         history = port.history
         history.note_activity(activity)
         if history.reason is Reason.PROBED:
-            port.resting_looks = REST_LOOKS
+            port.resting_polls = REST_POLLS
         elif history.is_stalled:
             return Stall(service.svcname, endpoint.port, activity.server, history.reason, history.is_hung)
         return None
@@ -150,13 +150,13 @@ def _endpoint_of(listener: TcpSocket) -> _Endpoint:
 
 
 def _note_length(port: _Port, queued: int) -> bool:
-    """Record the length of a port's queue; tell whether the port needs a closer look."""
+    """Record the length of a port's queue; tell whether the port needs a closer examination."""
     former_queued = port.queued
     port.queued = queued
     if queued < former_queued:
         port.history.note_accept()
-        port.resting_looks = 0
+        port.resting_polls = 0
         return False
     has_new_client = queued > former_queued and port.svcname is not None
-    port.resting_looks = 0 if has_new_client else max(0, port.resting_looks - 1)
-    return former_queued > 0 and not port.resting_looks
+    port.resting_polls = 0 if has_new_client else max(0, port.resting_polls - 1)
+    return former_queued > 0 and not port.resting_polls

@@ -1,6 +1,6 @@
 """Does a port accept its clients, and if not, does its server hang?
 
-Time is counted in looks, so a node that was paused does not find that all its servers have stalled.
+Time is counted in polls, so a node that was paused does not find that all its servers have stalled.
 Pure. Called by `finder`.
 """
 
@@ -12,9 +12,9 @@ from typing import Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState
 from opensvc_hb.linux.process.table import Process
 
-LOOK_INTERVAL_S = 5.0
-STALL_LOOKS = 6  # a port that accepts no waiting client for so long is reported
-HANG_LOOKS = 8  # a server hangs if nothing has explained its stall for so long
+POLL_INTERVAL_S = 5.0
+STALL_POLLS = 6  # a port that accepts no waiting client for so long is reported
+HANG_POLLS = 8  # a server hangs if nothing has explained its stall for so long
 BUSY_SHARE = 0.05  # of one processor; the timers of a program that hangs take less
 
 
@@ -33,7 +33,7 @@ class Reason(enum.Enum):
 
 
 class Queue(NamedTuple):
-    """One look at a port. Clients may arrive while its connections are listed, so it has two lengths."""
+    """One poll of a port. Clients may arrive while its connections are listed, so it has two lengths."""
 
     length_before: int
     connections: Sequence[TcpSocket]
@@ -46,7 +46,7 @@ class Queue(NamedTuple):
 
 
 class Activity(NamedTuple):
-    """One look at the processes of a port's service."""
+    """One poll of the processes of a port's service."""
 
     server: Process  # the oldest process that has the listener
     is_stopped: bool  # a signal has stopped each process that has the listener
@@ -72,7 +72,7 @@ def traffic_of(connections: Sequence[TcpSocket]) -> dict[int, int]:
 
 
 class PortHistory:
-    """The looks at one port; `connections` are those that it had when it was first seen."""
+    """The polls of one port; `connections` are those that it had when it was first seen."""
 
     def __init__(self, connections: Sequence[TcpSocket]) -> None:
         self._has_accepted = any(connection.inode for connection in connections)
@@ -85,17 +85,17 @@ class PortHistory:
         self._queue: Optional[Queue] = None
         self._activity: Optional[Activity] = None
         self.reason = Reason.IDLE
-        self.stalled_looks = 0  # since a client was accepted
-        self._unexplained_looks = 0
-        self._deserted_looks = 0  # since a client arrived or was connected
+        self.stalled_polls = 0  # since a client was accepted
+        self._unexplained_polls = 0
+        self._deserted_polls = 0  # since a client arrived or was connected
 
     @property
     def is_stalled(self) -> bool:
-        return self.stalled_looks >= STALL_LOOKS
+        return self.stalled_polls >= STALL_POLLS
 
     @property
     def is_hung(self) -> bool:
-        return self._unexplained_looks >= HANG_LOOKS
+        return self._unexplained_polls >= HANG_POLLS
 
     def note_accept(self) -> None:
         self._has_accepted = True
@@ -109,8 +109,8 @@ class PortHistory:
         elif _was_any_accepted(former, queue):
             self.note_accept()
         else:
-            self.stalled_looks += 1
-            self._deserted_looks = 0 if _has_clients(former, queue) else self._deserted_looks + 1
+            self.stalled_polls += 1
+            self._deserted_polls = 0 if _has_clients(former, queue) else self._deserted_polls + 1
         self._queue = queue
 
     def note_activity(self, activity: Activity) -> None:
@@ -124,12 +124,12 @@ class PortHistory:
         if self._activity is not None:
             self.reason = self._explain(queue, self._activity, activity)
             is_unexplained = self.reason in (Reason.STOPPED, Reason.IDLE)
-            self._unexplained_looks = self._unexplained_looks + 1 if is_unexplained else 0
+            self._unexplained_polls = self._unexplained_polls + 1 if is_unexplained else 0
         self._server = activity.server
         self._activity = activity
 
     def _explain(self, queue: Queue, former: Activity, activity: Activity) -> Reason:
-        is_deserted = not self._has_accepted and self._deserted_looks >= STALL_LOOKS
+        is_deserted = not self._has_accepted and self._deserted_polls >= STALL_POLLS
         has_request = any(connection.queued > 1 for connection in queue.waiting)  # a FIN counts as a byte
         accepted = [connection for connection in queue.connections if connection.inode]
         explanations = (
@@ -162,4 +162,4 @@ def _has_clients(former: Queue, queue: Queue) -> bool:
 def _is_busy(former: Activity, activity: Activity) -> bool:
     """Tell whether the service computes, or waits for a processor of an overloaded node."""
     used_s = sum(time_s - former.processor_s.get(pid, 0.0) for pid, time_s in activity.processor_s.items())
-    return used_s >= BUSY_SHARE * LOOK_INTERVAL_S or bool(activity.runnable_threads & former.runnable_threads)
+    return used_s >= BUSY_SHARE * POLL_INTERVAL_S or bool(activity.runnable_threads & former.runnable_threads)

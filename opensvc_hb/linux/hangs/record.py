@@ -1,6 +1,6 @@
-"""Which servers of a service hang? The daemon writes that at each look, and the service's status reads it.
+"""Which servers of a service hang? The daemon writes that at each poll, and the service's status reads it.
 
-A record expires, so a daemon that no longer looks causes no restart.
+A record expires, so a daemon that no longer polls causes no restart.
 """
 
 from __future__ import annotations

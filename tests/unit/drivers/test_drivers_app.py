@@ -122,6 +122,7 @@ def test_start_stop_and_check_commands_can_be_configured_instead_of_a_script(tmp
 def test_any_failure_of_a_check_command_is_down_unless_it_asks_for_the_status(
     tmp_path, launcher, line, of_application, of_status_call
 ):
+    """curl has many exit statuses, and LSB gives them other meanings."""
     probe = script(tmp_path, f"#!/bin/sh\n{line}\n", "probe")
     written = {"script": str(launcher), "timeout": "0.1" if "sleep" in line else "30"}
     assert app(tmp_path, Recorder(), check=f"{probe} /status", **written).status() is of_application
@@ -129,6 +130,7 @@ def test_any_failure_of_a_check_command_is_down_unless_it_asks_for_the_status(
 
 
 def test_a_check_without_an_answer_does_not_prove_a_failed_stop(tmp_path):
+    """The application may hang, and still run."""
     failing = script(tmp_path, "#!/bin/sh\nexit 1\n")
     resource = app(tmp_path, Recorder(), script=str(failing), stop="10", check="/bin/sleep 60", timeout="0.1")
     with pytest.raises(ActionError, match="status timed out"):

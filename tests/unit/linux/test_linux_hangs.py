@@ -1,4 +1,4 @@
-"""A server that accepts no client. The sockets are real; time is counted in looks, so no test waits."""
+"""A server that accepts no client. The sockets are real; time is counted in polls, so no test waits."""
 
 import contextlib
 import os
@@ -12,12 +12,12 @@ from waiting import wait_for
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.finder import RunningService, StallFinder
-from opensvc_hb.linux.hangs.port_history import HANG_LOOKS, STALL_LOOKS, Activity, PortHistory, Queue, Reason
+from opensvc_hb.linux.hangs.port_history import HANG_POLLS, STALL_POLLS, Activity, PortHistory, Queue, Reason
 from opensvc_hb.linux.hangs.record import VALID_S, Hang, read_hangs, write_hangs
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 
-LOOKS_TO_HANG = HANG_LOOKS + 3
+POLLS_TO_HANG = HANG_POLLS + 3
 
 
 class Server:
@@ -31,7 +31,7 @@ class Server:
         self.wait_for_state("S")
         self.service = RunningService("web", 600.0, [read_pid(self.process.pid)])
         self.finder = StallFinder(lambda _svcname: [self.service])
-        self.finder.look()
+        self.finder.poll()
 
     def wait_for_state(self, state):
         wait_for(lambda: f"(sleep) {state}" in text_of(f"/proc/{self.process.pid}/stat"), state)
@@ -50,10 +50,10 @@ class Server:
         self.connect()
         self.accept().close()
 
-    def verdict(self, looks=LOOKS_TO_HANG, before_each=lambda: None):
-        for _ in range(looks):
+    def verdict(self, polls=POLLS_TO_HANG, before_each=lambda: None):
+        for _ in range(polls):
             before_each()
-            stalls = self.finder.look()
+            stalls = self.finder.poll()
         return [(stall.reason, stall.is_hung) for stall in stalls]
 
 
@@ -64,16 +64,18 @@ def server():
 
 
 def test_an_idle_server_is_reported_first_then_hangs_and_one_accept_ends_that(server):
+    """The alarm comes before the restart."""
     server.serve_one()
     server.connect()
-    assert server.verdict(STALL_LOOKS + 1) == []
+    assert server.verdict(STALL_POLLS + 1) == []
     assert server.verdict(1) == [(Reason.IDLE, False)]
-    assert server.verdict(LOOKS_TO_HANG - STALL_LOOKS - 2) == [(Reason.IDLE, True)]
+    assert server.verdict(POLLS_TO_HANG - STALL_POLLS - 2) == [(Reason.IDLE, True)]
     server.accept()
     assert server.verdict(1) == []
 
 
 def test_a_stopped_server_hangs_even_if_it_is_new_and_its_clients_reset_their_connections(server):
+    """A reset connection leaves the list, but not the queue."""
     server.process.send_signal(signal.SIGSTOP)
     server.wait_for_state("T")
     clients = [server.connect()]
@@ -87,6 +89,8 @@ def test_a_stopped_server_hangs_even_if_it_is_new_and_its_clients_reset_their_co
 
 
 def test_a_slow_server_with_a_growing_queue_is_not_reported(server):
+    """No poll finds an accepted connection, so only the count shows the accepts."""
+
     def fall_behind():
         server.connect().close()
         server.connect().close()
@@ -96,6 +100,7 @@ def test_a_slow_server_with_a_growing_queue_is_not_reported(server):
 
 
 def test_a_server_that_never_accepted_is_starting_until_its_start_timeout(server):
+    """A former server's closed connections prove nothing."""
     server.serve_one()
     server.finder = StallFinder(lambda _svcname: [server.service])  # that was the port's former server
     server.connect()
@@ -105,6 +110,7 @@ def test_a_server_that_never_accepted_is_starting_until_its_start_timeout(server
 
 
 def test_a_server_at_its_limit_hangs_only_once_it_neglects_its_connections(server):
+    """Idle connections may fill a limit, too."""
     client = server.connect()
     connection = server.accept()
     server.connect()
@@ -115,12 +121,14 @@ def test_a_server_at_its_limit_hangs_only_once_it_neglects_its_connections(serve
 
 @pytest.mark.parametrize(("sent", "verdict"), [(b"", []), (b"GET", [(Reason.DESERTED, False)])])
 def test_a_scan_of_a_port_that_never_accepts_restarts_nothing(server, sent, verdict):
+    """Some programs use a port only as a lock."""
     server.service = server.service._replace(start_limit_s=0.0)
     server.connect(sent).close()
     assert server.verdict() == verdict
 
 
 def test_a_port_of_no_service_is_not_reported(server):
+    """The node's own servers are not the cluster's concern."""
     server.service = server.service._replace(processes=[])
     server.connect()
     assert server.verdict() == []
@@ -129,23 +137,25 @@ def test_a_port_of_no_service_is_not_reported(server):
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda look: {"processor_s": {1: look * 1.0}}, Reason.BUSY),
-        (lambda _look: {"runnable_threads": {1}}, Reason.BUSY),
-        (lambda _look: {"blocked_threads": {1}}, Reason.BLOCKED),
-        (lambda look: {"processor_s": {1: look * 0.02}, "runnable_threads": {look}}, Reason.IDLE),
+        (lambda poll: {"processor_s": {1: poll * 1.0}}, Reason.BUSY),
+        (lambda _poll: {"runnable_threads": {1}}, Reason.BUSY),
+        (lambda _poll: {"blocked_threads": {1}}, Reason.BLOCKED),
+        (lambda poll: {"processor_s": {1: poll * 0.02}, "runnable_threads": {poll}}, Reason.IDLE),
     ],
 )
 def test_work_and_a_stalled_disk_spare_a_server_but_its_timers_do_not(change, reason):
+    """A thread counts only if two polls in a row find it active."""
     history = PortHistory([])
     history.note_accept()
     idle = Activity(read_pid(os.getpid()), False, False, {}, frozenset(), frozenset(), {})
-    for look in range(LOOKS_TO_HANG):
+    for poll in range(POLLS_TO_HANG):
         history.note_queue(Queue(1, [], 1, 0))
-        history.note_activity(idle._replace(**change(look)))
+        history.note_activity(idle._replace(**change(poll)))
     assert (history.is_stalled, history.reason, history.is_hung) == (True, reason, reason is Reason.IDLE)
 
 
 def test_a_recorded_hang_ends_with_its_process_and_expires(tmp_path):
+    """The next process must not be restarted for it."""
     hang = Hang(read_pid(os.getpid()), 80, boottime())
     replaced = hang._replace(server=hang.server._replace(started_ticks=0))
     write_hangs(str(tmp_path), "web", [hang, replaced, hang._replace(seen_at=boottime() - VALID_S)])

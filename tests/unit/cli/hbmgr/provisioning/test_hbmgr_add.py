@@ -165,6 +165,7 @@ def test_check_and_failback_options_are_written_to_service_file_and_check_may_be
 
 @pytest.mark.parametrize("url", ["http://localhost/", "http://[::1]:81/up?a=1&b=%20;c#d"])
 def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster, monkeypatch, url):
+    """A URL has characters that a shell or the file would interpret."""
     monkeypatch.setattr(app_check.shutil, "which", lambda *_, **__: "/bin/false")
     words = ("--script", cluster.script, "--app-check", url)
     cluster.add(*words)
@@ -174,6 +175,7 @@ def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster,
 
 
 def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cluster):
+    """The option is typed as the plan shows it."""
     words = ("--script", cluster.script, "--dry-run")
     assert "it is restarted; for only an alarm: --kw app#1.tags=\n" in cluster.add(*words)[1]
     assert "restart_on_hang" not in cluster.add(*words, "--kw", "app#1.tags=")[1]
