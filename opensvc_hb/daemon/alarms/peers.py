@@ -55,8 +55,10 @@ def removed_node_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 
 
 def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Finding]:
-    """Report each node that is not heard on every link, or does not hear us."""
+    """Report each node that is not heard on every link, is not understood, or does not hear us."""
+    yield from _unsent_table_alarms(inputs)
     for peer in inputs.state.peers.values():
+        yield from _unreadable_peer_alarms(inputs, peer)
         yield from _confirmation_alarms(inputs, peer)
         if inputs.state.in_standby(peer.node) and peer.liveness in (Liveness.UNKNOWN, Liveness.WAITING):
             continue  # a node in standby may be powered off, so its silence is no alarm
@@ -69,6 +71,30 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             yield _config_mismatch_alarm(inputs.state, peer)
         if peer.liveness is Liveness.ALIVE:
             yield from _down_link_alarms(inputs, peer)
+
+
+def _message_error(inputs: AlarmInput, node: str) -> Optional[str]:
+    """Return why the messages of a node cannot be read; None if no link reports that."""
+    for link in inputs.state.config.links_from(node):
+        counters = inputs.counters.get(link.id)
+        if counters is not None and counters.message_error is not None:
+            return counters.message_error
+    return None
+
+
+def _unsent_table_alarms(inputs: AlarmInput) -> Iterator[Finding]:
+    error = _message_error(inputs, inputs.state.config.node)
+    if error is not None and inputs.state.peers:
+        yield Finding.of("states-not-sent", ERROR, command("hbmgr", "config", "check"), reason=error)
+
+
+def _unreadable_peer_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Finding]:
+    """Report a peer that has the cluster's key, and sends what this node cannot read."""
+    error = peer.table_error or _message_error(inputs, peer.node)
+    is_heard = any(link.up for link in peer.links.values())
+    if error is not None and (is_heard or unreadable_until(inputs.state, peer) > inputs.now):
+        fix = command("hbmgr", "config", "check", node=peer.node)
+        yield Finding.of("peer-unreadable", ERROR, fix, subject=peer.node, reason=error)
 
 
 def _down_link_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Finding]:
@@ -149,6 +175,8 @@ def _liveness_alarm(inputs: AlarmInput, peer: Peer) -> Optional[Finding]:
     if any(speaks_openha(link, inputs.counters.get(link.id), inputs.now) for link in peer_links):
         return None  # `openha_peer_alarms` raises the alarm for a peer that runs OpenHA
     if refusals and unreadable_until(inputs.state, peer) > inputs.now and peer.liveness is not Liveness.ALIVE:
+        if _message_error(inputs, peer.node) in refusals:
+            return None  # the key is right: `_unreadable_peer_alarms` raises the alarm
         return Finding.of(
             "peer-key-differs", ERROR, command("hbmgr", "reload", "--force"), reason=refusals[0]
         )
