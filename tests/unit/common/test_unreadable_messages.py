@@ -97,6 +97,7 @@ def test_unreadable_head_is_an_alarm_and_a_sign_of_life(running_links):
 
 @pytest.mark.parametrize(("name_bytes", "alarms"), [(63, []), (64, ["states-not-sent"])])
 def test_beat_goes_out_without_a_table_that_a_peer_would_refuse(running_links, name_bytes, alarms):
+    """The peers must not take this node for dead."""
     table = (replace(STOPPED, service="s" * name_bytes),)
     running_links.links.send(make_beat(sender="deb1", table=table), with_table=True)
     take_until(running_links.events, lambda event: isinstance(event, SlotWritten))
@@ -106,6 +107,7 @@ def test_beat_goes_out_without_a_table_that_a_peer_would_refuse(running_links, n
 
 
 def test_stored_service_with_a_long_name_is_left_out_of_the_table():
+    """The peers still learn the states of the other services."""
     names = ("s" * 63, "s" * 64)
     config = core.make_config(services=names)
     instances = [core.make_instance(State.STARTED, name) for name in names]
@@ -128,6 +130,7 @@ def test_largest_table_that_is_sent_can_be_read(monkeypatch, limit):
 
 @pytest.mark.parametrize("content", [b"no zlib", zlib.compress(b"no JSON"), zlib.compress(b"{}")])
 def test_unreadable_document_is_an_alarm_until_a_readable_one_arrives(running_links, content):
+    """The fault may be in the compression, in the JSON, or in its keys."""
     def receive(version, compressed):
         piece = PIECE_HEADER.pack(0, version, len(compressed), 0) + compressed
         running_links.documents.add_piece(make_beat(sender="deb2"), piece)
