@@ -105,6 +105,7 @@ class NoDriver(NamedTuple):
 
     reason: str
     is_broken: bool = False
+    type_choices: str = ""  # the types to choose from, if the section needs one and names none
 
 
 DriverChoice = Union[type[Resource], NoDriver]
@@ -254,7 +255,7 @@ def _serves_type(driver: type[Resource], family: str, type_name: str) -> bool:
 def _missing_driver(family: str, type_text: str, known_types: Collection[str]) -> NoDriver:
     listed = ", ".join(sorted(known_types))
     if known_types and not type_text.strip():
-        return NoDriver(f"type must be set (one of {listed})")
+        return NoDriver(f"type must be set (one of {listed})", type_choices=listed)
     if known_types:
         return NoDriver(f"no driver for type '{type_text}' (have {listed})")
     if type_text:

@@ -21,6 +21,7 @@ from opensvc_hb.agent.support import frozen
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.managers.package_manager import install_command
 
 DOCKER_ACTION = "docker"
@@ -61,7 +62,7 @@ def handlers(
                 resource.prepare_client()
             except ActionError as error:
                 # The docker client reports a stopped daemon itself, so we log only the other errors.
-                if str(error) != "docker daemon is not running":
+                if not isinstance(error, EngineDownError):
                     log.warning(str(error))
         argv = resource.client_command(line.passthrough)
         sys.stdout.flush()

@@ -156,13 +156,10 @@ class _SvcmgrCommand:
         """Run the command on one service; return the exit code."""
         try:
             return self._find_handler(self.line.action)(svcname)
-        except (ConfigurationError, ConfigurationErrors) as error:
+        except (ConfigurationError, ConfigurationErrors, NoSuchServiceError) as error:
             sys.stderr.write(f"{error}\n")
         except HbError as error:
-            if str(error).startswith(f"{svcname}:"):
-                sys.stderr.write(f"{error}\n")
-            else:
-                self.loader.log(svcname).error(str(error))
+            self.loader.log(svcname).error(str(error))
         except BrokenPipeError:
             raise
         except OSError as error:

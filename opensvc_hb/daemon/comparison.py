@@ -161,8 +161,8 @@ class NodeComparer:
                 continue
             for svcname, text, is_data in received.document.observed:
                 if is_data:
-                    cause = f"the last report of {node} named {text}"
-                    yield svcname, Finding("undeclared-use", Severity.UNKNOWN, quoted=cause, node=node)
+                    finding = Finding.of("undeclared-use/absent", Severity.UNKNOWN, peer=node, reason=text)
+                    yield svcname, finding._replace(node=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
         """Return the answer to the request `compare`, by the kinds of `Differences`."""

@@ -1,38 +1,81 @@
-"""How is a command in an alarm or an answer typed on a node with an installed agent?
+"""How is a command in a finding or an answer typed on a node with an installed agent?
 
-All texts name the embedded agent's commands, as `svcmgr -s SVC ...`. The daemon rewrites them here, before
-a status or an answer leaves it.
+All code names the embedded agent's commands, as `svcmgr -s SVC ...`. The daemon adapts them here, before a
+status, a report or an answer leaves it. Adapting a document again changes nothing.
 """
 
 from __future__ import annotations
 
-import json
 import re
-from typing import Any, Mapping, Optional
+from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
+from opensvc_hb.node.finding.checks import CHECK_VARIANTS
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
 from opensvc_hb.node.paths import Root
 
-TO_REMOVE = "to remove it, first:"  # a phrase of the alarm about a missing or invalid service file
-_SVCMGR_COMMAND = re.compile(r"svcmgr -s ([\w./@-]+) (?:(?:--cluster )?(start|stop|thaw)\b)?")
+_LOG_FOLDER = "/var/log/opensvc/"
+# The beginning of a command inside a text. A program that has its path already does not match.
+_COMMAND = re.compile(rf"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail {_LOG_FOLDER}\S*)")
 
 
 def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a status or an answer with the commands of this agent; None is the embedded one."""
-    if agent is None:
-        return document
+    """Return a status, a report or an answer with the commands of this agent; None is the embedded one."""
+    return document if agent is None else _Wording(root, agent).of_document(document)
 
-    def rewrite_command(match: re.Match[str]) -> str:
-        path = object_path(match[1])
-        verb = match[2]
-        if agent.family is Family.V2 and verb == "thaw":  # without --local it needs the agent's own daemon
-            return f"om {path} thaw --local"
-        if agent.family is Family.V2:  # agent 2.1 has no --cluster; the variable bypasses our hook
-            return f"OPENSVC_HB_CALLER=1 om {path} {verb} --local" if verb else f"om {path} "
-        is_svcmgr_in_path = agent.tree.parent.name != "opt"
-        return match.group() if is_svcmgr_in_path else f"{agent.command.parent}/{match.group()}"
 
-    text = _SVCMGR_COMMAND.sub(rewrite_command, json.dumps(document))
-    text = text.replace(TO_REMOVE, "the agent needs that even for a stop; to remove it, do that, then:")
-    reworded: Mapping[str, Any] = json.loads(text.replace("tail /var/log/opensvc/", f"tail {root.log}/"))
-    return reworded
+class _Wording(NamedTuple):
+    """The commands of one installed agent."""
+
+    root: Root
+    agent: InstalledAgent
+
+    def of_document(self, document: Mapping[str, Any]) -> dict[str, Any]:
+        adapted: dict[str, Any] = {}
+        for key, value in document.items():
+            if key == "words" and isinstance(value, list):
+                adapted[key] = self._of_words(value)
+            elif key == "findings" and isinstance(value, list):
+                adapted[key] = [self._of_finding(finding, document.get("node")) for finding in value]
+            else:
+                adapted[key] = self._of_value(value)
+        return adapted
+
+    def _of_finding(self, finding: Mapping[str, Any], own_node: Optional[str]) -> Mapping[str, Any]:
+        """A peer has adapted its report to its own agent, but not the results of its checks."""
+        is_of_peer = finding.get("node", "") not in ("", own_node)
+        if is_of_peer and finding.get("variant") not in CHECK_VARIANTS:
+            return finding
+        return self.of_document(finding)
+
+    def _of_value(self, value: Any) -> Any:
+        if isinstance(value, str):
+            return _COMMAND.sub(lambda match: " ".join(self._of_words(match[0].split())), value)
+        if isinstance(value, dict):
+            return self.of_document(value)
+        if isinstance(value, (list, tuple)):
+            return [self._of_value(item) for item in value]
+        return value
+
+    def _of_words(self, words: Sequence[str]) -> list[str]:
+        if not words:
+            return []
+        first, *rest = words
+        is_svcmgr = first == "svcmgr" and rest[:1] == ["-s"]
+        if first.startswith(_LOG_FOLDER):
+            first = f"{self.root.log}/{first.removeprefix(_LOG_FOLDER)}"
+        elif is_svcmgr and self.agent.family is Family.V2:
+            _option, svcname, *arguments = rest
+            return _om_words(object_path(svcname), self._of_words(arguments))
+        elif is_svcmgr and self.agent.tree.parent.name == "opt":  # that folder is not in PATH
+            first = f"{self.agent.command.parent}/svcmgr"
+        return [first, *self._of_words(rest)]
+
+
+def _om_words(path: str, arguments: Sequence[str]) -> list[str]:
+    """Return a command of agent 2.1, which has no --cluster, and without --local needs its own daemon."""
+    verb, *rest = (word for word in arguments if word != "--cluster")
+    if verb in ("start", "stop"):  # the variable bypasses our hook
+        return ["OPENSVC_HB_CALLER=1", "om", path, verb, "--local", *rest]
+    if verb == "thaw":
+        return ["om", path, verb, "--local", *rest]
+    return ["om", path, verb, *rest]

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from typing import Callable, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Holding, Names, Resource, Status
+from opensvc_hb.agent.resource import (
+    ActionError,
+    Finding,
+    FindingKind,
+    Holding,
+    Names,
+    Resource,
+    Severity,
+    Status,
+)
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.tracking.application import Application, container_list, unit_list
 from opensvc_hb.linux.tracking.belongings import Belongings
@@ -98,9 +107,15 @@ def has_heartbeat(resource: Resource) -> bool:
     return any(sibling.group == "hb" for sibling in resource.context.service_resources())
 
 
-def dangers_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
-    """Return the alarms for undeclared work and restart policies; only a service that moves has any."""
-    return belongings.dangers(service_holdings(resource)) if has_heartbeat(resource) else ()
+def dangers_of(resource: Resource, belongings: Belongings) -> Iterator[Finding]:
+    """Yield the alarms for undeclared work and restart policies; only a service that moves has any."""
+    if not has_heartbeat(resource):
+        return
+    undeclared, restarts = belongings.dangers_by_kind(service_holdings(resource))
+    for text in undeclared:
+        yield Finding(text, severity=Severity.DANGER, kind=FindingKind.UNDECLARED)
+    for text in restarts:
+        yield Finding(text, severity=Severity.DANGER)
 
 
 def active_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:

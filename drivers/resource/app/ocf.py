@@ -133,8 +133,9 @@ class OcfApp(SimpleApp):
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         yield from super().findings(occasion)
         if not self.script_path.exists():
-            message = f"{self.label} is not on this node: {install_command('resource-agents')}"
-            yield Finding.from_message(message, keyword="ocf")
+            yield Finding(
+                f"{self.label} is not on this node", install_command("resource-agents"), keyword="ocf"
+            )
         elif occasion is Occasion.CHECK and os.access(self.script_path, os.X_OK):
             yield from findings_of(Severity.ADVICE, self._parameter_errors(), "ocf")
 

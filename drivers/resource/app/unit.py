@@ -15,6 +15,7 @@ from typing import ClassVar, Iterator, Mapping, Union
 from opensvc_hb.agent.resource import (
     ActionError,
     Finding,
+    FindingKind,
     Holding,
     HoldingKind,
     Names,
@@ -188,7 +189,7 @@ class UnitApp(ExternallyManagedResource):
         yield from super().findings(occasion)
         if occasion.wants_dangers:
             yield from findings_of(Severity.DANGER, self._stray_warnings())
-            yield from findings_of(Severity.DANGER, dangers_of(self, self.belongings))
+            yield from dangers_of(self, self.belongings)
         if not occasion.is_thorough:
             return
         properties = self.managed.properties()
@@ -196,13 +197,18 @@ class UnitApp(ExternallyManagedResource):
         if problem_text:
             yield Finding.from_message(problem_text, keyword="unit")
         elif occasion is Occasion.CHECK:
+            yield from self._drop_in_advice(properties)
             yield from findings_of(Severity.ADVICE, self._unit_advice(properties), "unit")
 
-    def _unit_advice(self, properties: Mapping[str, str]) -> Iterator[str]:
+    def _drop_in_advice(self, properties: Mapping[str, str]) -> Iterator[Finding]:
         name = self.managed.name
         drop_in = DropIns(self.context.runtime, self.context.run).path_of(name)
         if self._is_hb_managed and str(drop_in) not in properties.get("DropInPaths", "").split():
-            yield f"others than the cluster may start {name}: hbmgr reload"
+            cause = f"others than the cluster may start {name}"
+            yield Finding(cause, "hbmgr reload", Severity.ADVICE, "unit", kind=FindingKind.SETTLED_BY_ADD)
+
+    def _unit_advice(self, properties: Mapping[str, str]) -> Iterator[str]:
+        name = self.managed.name
         for trigger_unit in properties.get("TriggeredBy", "").split():
             yield f"{trigger_unit} starts {name}, too: systemctl disable --now {trigger_unit}"
         if self._is_hb_managed:

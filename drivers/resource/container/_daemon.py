@@ -140,7 +140,7 @@ class PrivateDaemon:
         missing_fs = missing_file_system(self.context.service_resources(), self.paths.data_root)
         if missing_fs:
             self.context.warning(missing_fs)
-            raise ActionError("docker daemon is not running")
+            raise EngineDownError("docker daemon is not running")
         with self._hold_lock(self.paths.start_lock):
             if self._is_responding():
                 if not self.has_containerd():

@@ -17,6 +17,7 @@ from typing import Any, ClassVar, Iterator, Mapping, Optional
 from opensvc_hb.agent.resource import (
     ActionError,
     Finding,
+    FindingKind,
     Holding,
     HoldingKind,
     Keyword,
@@ -31,7 +32,7 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux.containers import declared
-from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, paths_of
+from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, ComposeFileError, paths_of
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, Containers, service_of
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, restart_warnings
@@ -264,7 +265,8 @@ class ComposeProject(ExternallyManagedResource):
             needs_disk = any(
                 f"{mount_point}/" in str(error) for mount_point in unmounted_points(self.context)
             )
-            yield Finding(str(error), severity=Severity.ADVICE if needs_disk else Severity.UNKNOWN)
+            kind = FindingKind.COMPOSE_FILE if isinstance(error, ComposeFileError) else None
+            yield Finding(str(error), severity=Severity.ADVICE if needs_disk else Severity.UNKNOWN, kind=kind)
 
     def _has_its_files(self) -> bool:
         """Tell whether the files that a start would use can be read now."""

@@ -352,7 +352,7 @@ class PodmanContainer(ExternallyManagedResource):
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         yield from super().findings(occasion)
         if occasion is not Occasion.STATUS and not shutil.which("podman"):
-            yield Finding.from_message(f"podman is not on this node: {install_command('podman')}")
+            yield Finding("podman is not on this node", install_command("podman"))
             return
         if occasion.is_thorough:
             self.managed.inspect()

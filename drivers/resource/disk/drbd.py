@@ -128,9 +128,7 @@ class DiskDrbd(Resource):
         if not occasion.is_thorough:
             return
         if not is_installed("drbdadm"):
-            yield Finding.from_message(
-                f"drbdadm is not installed: {install_command('drbd-utils')}", keyword="type"
-            )
+            yield Finding("drbdadm is not installed", install_command("drbd-utils"), keyword="type")
             return
         result = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
         if result.status != 0:

@@ -108,7 +108,7 @@ class DiskMd(Resource):
         if not occasion.is_thorough:
             return
         if not is_installed("mdadm"):
-            yield Finding.from_message(f"mdadm is not installed: {install_command('mdadm')}", keyword="type")
+            yield Finding("mdadm is not installed", install_command("mdadm"), keyword="type")
             return
         if self._name_and_state()[1] in _ABSENT_STATES and not self.reservable_disks():
             yield Finding(f"no disk here belongs to array {self.uuid}", keyword="uuid")

@@ -16,6 +16,7 @@ from opensvc_hb.agent.resource import (
     ActionError,
     Fact,
     Finding,
+    FindingKind,
     Holding,
     HoldingKind,
     Keyword,
@@ -185,7 +186,9 @@ class DeviceFileSystem(FileSystem):
         if occasion.wants_dangers:
             yield from findings_of(Severity.DANGER, self._danger_texts())
         if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
-            yield from findings_of(Severity.ADVICE, [hidden_files_warning(self.mnt)])
+            warning = hidden_files_warning(self.mnt)
+            if warning:
+                yield Finding(warning, severity=Severity.ADVICE, kind=FindingKind.SETTLED_BY_ADD)
         # The result of a thorough check would stay for minutes after the disk is back.
         if occasion is Occasion.STANDBY and self._is_disk_offline():
             yield Finding(f"this node has lost the disk {self.dev}: see the kernel's log", keyword="dev")

@@ -208,8 +208,7 @@ class FileSystem(Resource):
             return
         for program, *packages in self.required_programs:
             if not is_installed(program):
-                message = f"{program} is not installed: {install_command(*packages)}"
-                yield Finding.from_message(message, keyword="type")
+                yield Finding(f"{program} is not installed", install_command(*packages), keyword="type")
         if not self._kernel_supports():
             cause = f"this kernel has no file system {self.type_to_mount()}: install its module"
             yield Finding(cause, "", Severity.UNKNOWN, "type")

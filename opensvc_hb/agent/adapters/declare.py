@@ -139,7 +139,7 @@ class _Declarer:
         for config in self._without_heartbeat:
             claimants += _rival(self._loader, config, claims, None, self._history)
         for conflict in find_conflicts(claimants):
-            self._errors.append(file_error(conflict.refused[-1], conflict.text, conflict.refused))
+            self._errors.append(file_error(conflict.svcname, conflict.text, conflict.refused))
             for svcname in conflict.refused:
                 declaration = self._declarations.get(svcname)
                 if declaration is not None and not declaration.obstacle:
@@ -257,17 +257,19 @@ def _claimant_of(
 
 def conflict_text(loader: Loader, service: Service, file: Optional[Configuration] = None) -> str:
     """Return how a service conflicts with another one here, "" if it does not; `file`: if it is new."""
-    conflict = _find_clash(loader, service, file)
+    conflict = find_conflict(loader, service, file)
     return "" if conflict is None else conflict.text
 
 
 def is_duplicate(loader: Loader, service: Service) -> bool:
     """Tell whether this service duplicates the resources of another one that takes precedence here."""
-    conflict = _find_clash(loader, service)
+    conflict = find_conflict(loader, service)
     return conflict is not None and conflict.is_duplicate and conflict.refused == (service.name,)
 
 
-def _find_clash(loader: Loader, service: Service, file: Optional[Configuration] = None) -> Optional[Conflict]:
+def find_conflict(
+    loader: Loader, service: Service, file: Optional[Configuration] = None
+) -> Optional[Conflict]:
     file = file or loader.file(service.name)
     config = ResolvedConfig(file, service.name, loader.node, loader.cluster_nodes)
     run_records = run_history.read(loader.root)

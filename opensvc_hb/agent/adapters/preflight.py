@@ -107,12 +107,6 @@ def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[Fin
         yield check_finding(NODE_ITSELF, "boot.order", Severity.WARNING, cycle)
 
 
-def program_problem(program: str) -> str:
-    """Return why a program cannot be called, as the words that follow its name; "" if it can."""
-    finding = program_finding(program)
-    return "" if finding is None else finding.cause.removeprefix(f"{program} ")
-
-
 class _NodeChecker:
     """Chooses the checks by what drives a service, and applies what a person has accepted."""
 

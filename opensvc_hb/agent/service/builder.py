@@ -195,9 +195,9 @@ class ServiceBuilder:
         else:
             reason = missing_reason or foreign_keywords.missing_section_reason(family) or driver.reason
         key_name = f"{section}.type" if type_entry else section
-        if reason.startswith("type must be set"):
+        if isinstance(driver, NoDriver) and driver.type_choices and reason is driver.reason:
             key_name = f"{section}.type"
-            reason = f"type must be set in section {section}{reason.removeprefix('type must be set')}"
+            reason = f"type must be set in section {section} (one of {driver.type_choices})"
         repeat = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
         if repeat is not None and repeat.differs:
             reason += f". It says type on line {repeat.first_line}, too: is a header missing between them?"

@@ -52,9 +52,15 @@ class Claimant(NamedTuple):
 class Conflict(NamedTuple):
     """A conflict between two services: its message, and the services whose start is refused."""
 
-    text: str
+    svcname: str  # the service whose line the problem cites
+    problem: str
+    outcome: str
     refused: tuple[str, ...]
     is_duplicate: bool = True  # False if the conflict is only that one mount point lies inside the other
+
+    @property
+    def text(self) -> str:
+        return f"{self.problem}: {self.outcome}"
 
 
 def make_claimant(
@@ -153,7 +159,7 @@ def _nested_mounts(ranking: Sequence[Claimant], owners: _Owners) -> Iterator[Con
             senior = ranking[min(position, outer_position)]
             junior = ranking[max(position, outer_position)]
             conflict = _make_conflict(f"{claim.location}: '{claim.value}' {problem}", senior, junior)
-            yield conflict._replace(is_duplicate=False)
+            yield conflict._replace(svcname=inner.svcname, is_duplicate=False)
 
 
 def _enclosing_mount(mount_point: str, owners: _Owners) -> str:
@@ -176,9 +182,11 @@ def _duplicate_conflict(senior: Claimant, junior: Claimant) -> Conflict:
 def _make_conflict(text: str, senior: Claimant, junior: Claimant) -> Conflict:
     if senior.rank > junior.rank:
         outcome_text = f"{senior.svcname} goes on as ever; {junior.svcname} is not started again"
-        return Conflict(f"{text}: {outcome_text} before its file is changed or removed", (junior.svcname,))
+        return Conflict(
+            junior.svcname, text, f"{outcome_text} before its file is changed or removed", (junior.svcname,)
+        )
     problem_text = "neither is started again before one of the two files is changed or removed"
-    return Conflict(f"{text}: {problem_text}", (senior.svcname, junior.svcname))
+    return Conflict(junior.svcname, text, problem_text, (senior.svcname, junior.svcname))
 
 
 def _are_distinguishable(senior: Claimant, junior: Claimant) -> bool:

@@ -17,7 +17,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import NamedTuple, Sequence
 
-from opensvc_hb.core.model.journal_entry import BOOTED, JournalRecord
+from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, JournalRecord
 
 _EPOCH_DAY = 719469  # the day number of 1970-01-01, counted from 1 March of the year 0
 _HOUR_S = 3600.0
@@ -174,7 +174,7 @@ def _fit_clocks(boots: Sequence[_Boot]) -> dict[str, float]:
 def _split_boots(journal: Sequence[JournalRecord]) -> list[_Boot]:
     boots: list[_Boot] = []
     for record in journal:
-        is_daemon_start = record.kind == "node" and record.text.startswith("daemon started")
+        is_daemon_start = record.kind == "node" and record.facts.after in (BOOTED, RESTARTED)
         facts = record.facts if is_daemon_start else None
         is_boot = facts is not None and facts.after == BOOTED
         if not boots or is_boot or record.at_s < boots[-1].records[-1].at_s - _REBOOT_JUMP_S:

@@ -16,7 +16,6 @@ from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.writers.instance_health import addresses_without_link
-from opensvc_hb.links.wire.slot_format import SlotProblem
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, command
 
@@ -123,7 +122,7 @@ def _refused_proof_alarm(alarm: Finding, peer: Peer, rule: Rule) -> Optional[Fin
         refusal = peer.claim.refusal or peer.claim.last_refusal
         if refusal and peer.claim.peer_writes:
             return _advised(alarm, "peer-writes", SHOW_LINKS, peer=node)
-        if refusal.endswith(SlotProblem.NEVER_WRITTEN.value):
+        if refusal and peer.slot is not None and peer.slot.is_blank:
             return _advised(
                 alarm, "never-written", command("systemctl", "start", "opensvc-hb", node=node), peer=node
             )

@@ -33,6 +33,10 @@ _SERVICE_BLOCK = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILI
 _PROFILES_BLOCK = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
 
 
+class ComposeFileError(ActionError):
+    """Compose refuses a project's files."""
+
+
 class Variables(NamedTuple):
     """The variables by which compose chooses a project."""
 
@@ -148,7 +152,7 @@ class Compose:
     def _checked(self, argv: Sequence[str]) -> CommandResult:
         reply = self.run(argv, LIMIT_S)
         if reply.status != 0:
-            raise ActionError(f"compose cannot use {self.file}: {' '.join(reply.stderr.split())[-400:]}")
+            raise ComposeFileError(f"compose cannot use {self.file}: {' '.join(reply.stderr.split())[-400:]}")
         return reply
 
     def config(self, all_profiles: bool = False) -> Mapping[str, Any]:

@@ -32,7 +32,6 @@ from opensvc_hb.linux.tracking.escaped import escaped_from, wait_for_escaped
 from opensvc_hb.linux.tracking.undeclared_work import ServiceHoldings, UndeclaredWork
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
-TIE_ADVICE = "node_units = "  # a part of each alarm about a tie
 _END_BY_HAND = "which no further stop ends: end it by hand"  # systemd runs ExecStop= only once
 
 
@@ -78,18 +77,24 @@ class Belongings(DeclaredHoldings):
         ties = list(unit_ties.stop_ties(self.graph, self.units, self.pulled_in, settled))
         ties += unit_ties.boot_ties(self.graph, own_units, node_units)
         for tie in ties:
-            advice = self.application.placement_of(TIE_ADVICE + " ".join((*node_units, tie.node_unit)))
+            advice = self.application.placement_of("node_units = " + " ".join((*node_units, tie.node_unit)))
             yield f"{tie.problem}: {tie.remedy}; or, {tie.effect}, write  {advice}"
 
     def dangers(self, service_holdings: ServiceHoldings) -> tuple[str, ...]:
         """Return the undeclared hand-offs, the ties to other units, and the restart policies."""
-        warnings: list[str] = []
+        undeclared, restarts = self.dangers_by_kind(service_holdings)
+        return (*undeclared, *restarts)
+
+    def dangers_by_kind(self, service_holdings: ServiceHoldings) -> tuple[list[str], list[str]]:
+        """Return the undeclared hand-offs and ties, and apart from them the restart policies."""
+        undeclared: list[str] = []
+        restarts: list[str] = []
         with contextlib.suppress(ActionError):  # the status already reports an unresponsive manager
-            warnings += self.undeclared.warnings(service_holdings)
-            warnings += self._ties(service_holdings)
+            undeclared += self.undeclared.warnings(service_holdings)
+            undeclared += self._ties(service_holdings)
             for container in self._all_containers().existing():
-                warnings += restart_warnings(container)
-        return tuple(warnings)
+                restarts += restart_warnings(container)
+        return undeclared, restarts
 
     # -- while the application runs --------------------------------------------------------------
 

@@ -95,9 +95,9 @@ class UndeclaredWork:
         answer = self._declared.project_of(unit, call)
         if not answer.problem:
             remedy = f"containers = compose:{answer.name.partition(' ')[0]}"
-            return _UnitWork(unit, HandOff(unit, "docker", answer.holding, remedy))
+            return _UnitWork(unit, HandOff(unit, "docker", answer.holding, container=word))
         source = f"{unit}, whose compose project is unknown ({answer.problem}),"
-        hand_off = HandOff(source, "docker", remedy="containers = compose:PROJECT")
+        hand_off = HandOff(source, "docker", container="compose:PROJECT")
         is_reported = self._declared.is_permitted(unit) or "$" in "".join(call.options)
         return _UnitWork(unit, hand_off, is_reported)
 
@@ -120,7 +120,7 @@ class UndeclaredWork:
             if hand_off.holding is not None:
                 return identity_of(hand_off.holding) in known
             # If the command does not show the container's name, trust the keyword `containers`.
-            return hand_off.remedy.startswith("containers") and bool(self._declared.declaration.containers)
+            return bool(hand_off.container and self._declared.declaration.containers)
 
         return [hand_off for hand_off in hand_offs if not is_covered(hand_off)]
 
@@ -146,8 +146,8 @@ class UndeclaredWork:
         # If a keyword occurs twice, only the last line counts, so each message suggests the complete line.
         containers = [container_spec(holding) for holding in self._declared.declaration.containers]
         for hand_off in hand_offs:
-            if hand_off.remedy.startswith("containers"):
-                containers.append(hand_off.remedy.partition("= ")[2])
+            if hand_off.container:
+                containers.append(hand_off.container)
         for hand_off in hand_offs:
             yield _warning(self._declared.declaration, hand_off, containers)
 
@@ -161,9 +161,9 @@ class UndeclaredWork:
 def _warning(application: Application, hand_off: HandOff, containers: Sequence[str]) -> str:
     """Return the message about a hand-off; `containers` are all that the keyword should list."""
     remedy = hand_off.remedy
-    if remedy.startswith("containers"):
+    if hand_off.container:
         remedy = application.placement_of("containers = " + " ".join(dict.fromkeys(containers)))
-    elif remedy.startswith("a section") and not application.has_section:
+    elif hand_off.holding is not None and not application.has_section:  # its remedy is a further section
         remedy = ""
     untracked = " ".join([*dict.fromkeys(application.untracked), hand_off.program])
     acceptance = application.placement_of(f"untracked = {untracked}")

@@ -6,6 +6,7 @@ from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
 
 HINT = "hint"  # the ID of advice that `hbmgr check` shows even without --all
+CHECK_VARIANTS = ("check", "check-with-fix")
 
 _BY_SEVERITY = {
     Severity.DANGER: Finding("resource-danger", Severity.DANGER),

@@ -354,6 +354,7 @@ _CHECKS = {
 }
 
 _VERDICT = {
+    "undeclared-use/absent": "the last report of {peer} named {reason}",
     "needs-repair/unknown-accepted": (
         "accept_unprotected in hb.conf names {subject}, which is no service: correct that, and then type"
     ),

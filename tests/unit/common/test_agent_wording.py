@@ -10,7 +10,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE
-from opensvc_hb.node.agent_wording import TO_REMOVE, reword
+from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 
@@ -24,7 +24,6 @@ from opensvc_hb.node.paths import Root
         ("2.1", "svcmgr -s web print status", "om web print status"),
         ("1.8", "svcmgr -s web --cluster stop", "svcmgr -s web --cluster stop"),
         ("1.8", "tail /var/log/opensvc/guardian.log", "tail TOP/var/log/opensvc-hb/guardian.log"),
-        ("1.8", f"{TO_REMOVE} X", "the agent needs that even for a stop; to remove it, do that, then: X"),
         ("1.5", "svcmgr -s web thaw", "TOP/opt/opensvc/bin/svcmgr -s web thaw"),
     ],
 )
@@ -35,7 +34,19 @@ def test_command_suggested_in_alarm_is_rewritten_to_syntax_of_installed_opensvc_
     root, agent = Root(tmp_path, "opensvc-hb"), find_agent(make_tree(tmp_path, version))
 
     def status(command):
-        return {"alarms": [{"text": f"type:\n{command}", "command": command}], "takeovers": 1}
+        return {
+            "alarms": [{"text": f"type:\n{command}", "command": command}],
+            "fix": {"words": command.split()},
+            "takeovers": 1,
+        }
 
     assert reword(root, agent, status(ours)) == status(theirs.replace("TOP", str(tmp_path)))
+    assert reword(root, agent, reword(root, agent, status(ours))) == reword(root, agent, status(ours))
     assert reword(root, None, status(ours)) == status(ours)
+
+
+def test_finding_of_peer_keeps_the_command_of_the_agent_there(tmp_path):
+    agent = find_agent(make_tree(tmp_path, "2.1"))
+    findings = [{"node": node, "command": "svcmgr -s web print status"} for node in ("n1", "n2")]
+    shown = reword(Root(tmp_path), agent, {"node": "n1", "findings": findings})["findings"]
+    assert [finding["command"] for finding in shown] == ["om web print status", "svcmgr -s web print status"]

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.agent.adapters.check_script import check_script_of
-from opensvc_hb.agent.adapters.preflight import program_problem
 from opensvc_hb.agent.disk_watch import HUNG_AFTER_S
 from opensvc_hb.agent.resource import Occasion, Severity, Status
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.cli.hbmgr.check.command import local_declarations, watchdog_device_in_use
@@ -274,9 +274,9 @@ def _script_steps(context: GuardContext) -> list[GuardStep]:
 
 def _check_script(script: str, location: str) -> GuardResult:
     """Tell whether a script exists; it is not run, because it may power the other node off."""
-    problem = program_problem(script)
-    if problem:
-        return _failed_result(f"{script} {problem}, so the service would not start here", f"see {location}")
+    finding = program_finding(script)
+    if finding is not None:
+        return _failed_result(f"{finding.cause}, so the service would not start here", f"see {location}")
     text = f"{script} is there; it was not tried, since it may switch the other node off"
     return GuardResult(GuardVerdict.PASSES, text)
 

@@ -15,11 +15,11 @@ from typing import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import is_1_5, is_1_8
 from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, value_of
-from opensvc_hb.agent.adapters.preflight import program_problem
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.node.atomic_file import replace_file
@@ -71,8 +71,10 @@ def _missing_programs(config: ResolvedConfig) -> Iterator[str]:
     for script, is_unit in start_scripts(config):
         if is_unit:
             Unit(script, run).require_loadable()
-        elif not script.startswith(mount_prefixes) and program_problem(script):
-            yield f"{script} {program_problem(script)}"
+        elif not script.startswith(mount_prefixes):
+            finding = program_finding(script)
+            if finding is not None:
+                yield finding.cause
 
 
 def _shared_with_others(root: Root, config: ResolvedConfig) -> Iterator[str]:

@@ -10,7 +10,7 @@ import contextlib
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
-from opensvc_hb.agent.adapters.declare import conflict_text
+from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.early_processes import DATA_GROUPS
 from opensvc_hb.agent.service.loader import Loader
@@ -89,8 +89,8 @@ def judge_change(root: Root, node: str, request: Request) -> Judgement:
     """Return why this node would not take a new text for a service's file."""
     changed = NewService(root, node, request)
     change.require_valid_config(changed.loader, changed.name, changed.path, changed.text)
-    conflict = changed.service and conflict_text(changed.loader, changed.service, changed.config.file)
-    return Judgement((conflict.rpartition(": ")[0],) if conflict else ())
+    conflict = changed.service and find_conflict(changed.loader, changed.service, changed.config.file)
+    return Judgement((conflict.problem,) if conflict else ())
 
 
 def replace_text(root: Root, node: str, request: Request) -> Done:

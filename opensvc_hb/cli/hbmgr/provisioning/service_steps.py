@@ -13,13 +13,14 @@ from functools import partial
 from pathlib import Path
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.agent.adapters.declare import conflict_text
+from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.adapters.preflight import config_text_findings, round_findings
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.resource import Finding as DriverFinding
 from opensvc_hb.agent.resource import Occasion, Severity
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
@@ -55,9 +56,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking import mount_flag
-from opensvc_hb.linux.tracking.belongings import TIE_ADVICE
 from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.linux.tracking.undeclared_work import UNDECLARED
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
@@ -67,7 +66,6 @@ from opensvc_hb.parsing.ini import read
 from opensvc_hb.parsing.text_file import read as read_text
 from opensvc_hb.parsing.values import Kind
 
-_DONE_BY_ADD = (": hbmgr reload", ": move that away while it is not mounted")  # fixes that `add` makes itself
 _ESSENTIAL_UNITS = re.compile(r"(sshd?|dbus(-broker)?|systemd-.*)(\.(service|socket))?")
 
 
@@ -182,48 +180,51 @@ def _driver_findings(service: NewService, request: Request) -> tuple[list[str], 
     compose_file = service.compose_section().get("file", "")
     is_compose_hidden = not request.starts and is_below(compose_file, service.mount_points)
     # Untracked work, or a tie to another unit, does not prevent a start.
-    undeclared = [text for text in _dangers(service) if UNDECLARED in text or TIE_ADVICE in text]
-    harmless = (*undeclared, *_settled_by_add(service, request))
+    undeclared = [finding for finding in _dangers(service) if finding.kind is FindingKind.UNDECLARED]
+    harmless_causes = {finding.cause for finding in (*undeclared, *_settled_by_add(service, request))}
+    unshown_kinds = {FindingKind.SETTLED_BY_ADD.value}
+    if is_compose_hidden:
+        unshown_kinds.add(FindingKind.COMPOSE_FILE.value)
     errors = []
     warnings = []
     for finding in config_text_findings(service.loader, service.name, service.path, service.text):
-        text = finding.line
-        if finding.prevents and finding.facts.get("kind") != FindingKind.UNIT_NEED.value:
-            if not text.endswith(harmless):
-                errors.append(text)
-        elif not text.endswith(_DONE_BY_ADD) and not (is_compose_hidden and "compose cannot use" in text):
-            warnings.append(text)
-    return errors, [*warnings, *undeclared]
+        kind = finding.facts.get("kind")
+        if finding.prevents and kind != FindingKind.UNIT_NEED.value:
+            if finding.facts["reason"] not in harmless_causes:
+                errors.append(finding.line)
+        elif kind not in unshown_kinds:
+            warnings.append(finding.line)
+    return errors, [*warnings, *(finding.text for finding in undeclared)]
 
 
-def _dangers(service: NewService) -> list[str]:
-    texts = []
+def _dangers(service: NewService) -> list[DriverFinding]:
+    dangers = []
     for application in service.resources("app", "container"):
         findings = application.findings(Occasion.STATUS)
-        texts += [finding.text for finding in findings if finding.severity is Severity.DANGER]
-    return texts
+        dangers += [finding for finding in findings if finding.severity is Severity.DANGER]
+    return dangers
 
 
-def _settled_by_add(service: NewService, request: Request) -> list[str]:
+def _settled_by_add(service: NewService, request: Request) -> list[DriverFinding]:
     """Return the findings that the steps of `add` will end on this node."""
     application = service.application
     if application is None:
         return []
-    texts = []
+    settled = []
     # Our start or stop disables each autostart of the application, except podman's restart policies.
     if "podman" not in application.types and (request.starts or service.is_running()):
-        texts += _dangers(service)
+        settled += _dangers(service)
     if request.definition and not request.starts:  # the virtual machine is defined here later
-        texts += [finding.text for finding in application.findings(Occasion.STANDBY)]
-    return texts
+        settled += application.findings(Occasion.STANDBY)
+    return settled
 
 
 def _further_errors(service: NewService, request: Request) -> list[str]:
     """Return a conflict with another service, and what would make the application differ after its start."""
     errors = []
-    conflict = service.service and conflict_text(service.loader, service.service, service.config.file)
+    conflict = service.service and find_conflict(service.loader, service.service, service.config.file)
     if conflict:
-        errors.append(conflict.rpartition(": ")[0])
+        errors.append(conflict.problem)
     if request.starts and service.compose_section():
         errors += containers.compose_differences(service.compose_section())
     if service.application is not None and request.definition:

@@ -17,6 +17,7 @@ from core_builders import (
 
 from opensvc_hb.agent.resource import UNREACHED
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
+from opensvc_hb.core.model.link_events import SlotView
 from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Attempt, Claim, Liveness
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
@@ -342,7 +343,8 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
     text = advice(replace(state, peers={THERE: peer}), "svc1", unfenced)
     assert "confirm-dead" not in text
     assert text.endswith("repair the networks: hbmgr links")
-    peer = replace(peer, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
+    blank = SlotView(NOW, NOW, b"", "never written", is_blank=True)
+    peer = replace(peer, slot=blank, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert text.endswith("if its daemon was never started, type there: systemctl start opensvc-hb")
     peer = replace(peer, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
