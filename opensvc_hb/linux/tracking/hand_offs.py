@@ -66,7 +66,7 @@ class HandOff(NamedTuple):
     program: str
     holding: Optional[Holding] = None  # the started object, if the command names it literally
     remedy: str = ""  # the setting that would put the object under cluster control; "" if none
-    container: str = ""  # the word for the keyword `containers`, which then is the remedy
+    container: str = ""  # the word for the keyword `containers`, which then replaces the remedy
 
 
 class HandOffScanner:
@@ -131,7 +131,7 @@ class HandOffScanner:
             return
         for container in command.started:
             word = f"compose:{container.name}" if container.kind is HoldingKind.PROJECT else container.name
-            yield HandOff(self._caller, command.engine, container, f"containers = {word}", word)
+            yield HandOff(self._caller, command.engine, container, container=word)
         if command.is_nameless:
             remedy = f"--name NAME  after '{command.engine} run'"
             if not self._caller.endswith(UNIT_SUFFIXES):
@@ -139,7 +139,7 @@ class HandOffScanner:
             yield HandOff(self._caller, command.engine, remedy=remedy)
         elif not command.started:
             word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{command.engine}:NAME"
-            yield HandOff(self._caller, command.engine, remedy=f"containers = {word}", container=word)
+            yield HandOff(self._caller, command.engine, container=word)
 
     def _scan_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
         pattern, holding_kind, remedy = _MANAGER_PATTERNS[program]

@@ -94,7 +94,7 @@ class UndeclaredWork:
     def _compose_work(self, unit: str, call: ComposeCall) -> _UnitWork:
         answer = self._declared.project_of(unit, call)
         if not answer.problem:
-            remedy = f"containers = compose:{answer.name.partition(' ')[0]}"
+            word = f"compose:{answer.name.partition(' ')[0]}"
             return _UnitWork(unit, HandOff(unit, "docker", answer.holding, container=word))
         source = f"{unit}, whose compose project is unknown ({answer.problem}),"
         hand_off = HandOff(source, "docker", container="compose:PROJECT")

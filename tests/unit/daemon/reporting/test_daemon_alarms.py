@@ -347,7 +347,7 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
     peer = replace(peer, slot=blank, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert text.endswith("if its daemon was never started, type there: systemctl start opensvc-hb")
-    peer = replace(peer, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
+    peer = replace(peer, slot=None, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert "may still run there (the slot of deb2: torn): repair the disk" in text
 
