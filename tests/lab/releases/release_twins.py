@@ -1,0 +1,128 @@
+"""Two equal clusters of a release, of which one is upgraded to today's tree. Both get each command."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Callable, Mapping, Sequence
+
+import released
+from installation.test_two_nodes_steps import ReadersLab
+from lab import LATE_S
+from releases.release_corrections import wrong_result_of
+from releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
+
+Reader = Callable[[int, str], Facts]
+RETRY_S = 1.0
+NOTIFIED = "var/log/notified"  # below a node's root: a line for each event, with its JSON and its variables
+
+
+class Cluster(ReadersLab):
+    """Two nodes with a release's source tree `source`, whose upgrade installs the tree `upgrade_source`."""
+
+    def __init__(self, workdir: Path, source: Path, upgrade_source: Path) -> None:
+        self.source = source
+        self.upgrade_source = upgrade_source
+        super().__init__(workdir)
+
+    def _build(self) -> None:
+        for node in self.nodes:
+            node.runs_from(released.install(self.source, self.workdir / f"{node.name}-installed"))
+        super()._build()
+
+    def upgrade(self, name: str) -> None:
+        node = self.node(name)
+        released.install(self.upgrade_source, self.workdir / f"{name}-installed")
+        node.hbmgr("config", "check")  # compiles most of the new files, as a package would have done
+        assert node.stop_daemon() == 0
+        node.start_daemon()
+
+    def read(self, name: str, command: str, reader: Reader) -> Facts:
+        result = self.node(name).run(["sh", "-c", command])
+        with (self.workdir / "commands.log").open("a") as log:
+            log.write(f"{name}# {command}\n{result.out}{result.err}exit {result.status}\n\n")
+        return reader(result.status, result.out.replace(str(self.workdir), ""))
+
+    def notified(self, name: str) -> Facts:
+        """Return what the command of `notify` has got; of alarms, only those that still stand."""
+        node = self.node(name)
+        standing = {alarm["id"] for alarm in node.status()["alarms"]}
+        facts = defaultdict(set)
+        for line in (node.root / NOTIFIED).read_text().split("\n")[:-1]:
+            text, variables = line.split("\t")
+            event = json.loads(text)
+            if event["event"] == "summary":
+                kind = "summary"
+            elif not event["alarm"] or (event["event"] == "alarm" and event["alarm"] in standing):
+                kind = "/".join(
+                    event[key] for key in ("event", "to", "alarm", "service", "svcname", "severity")
+                )
+            else:
+                continue
+            facts[f"{kind} variables"].update(variables.split())
+            for place, types in json_types(0, text).items():
+                facts[f"{kind} {place}"] |= types
+        return facts
+
+
+class Twins:
+    """Collects the differences between the cluster that keeps its release and the upgraded one."""
+
+    def __init__(self, release: str, kept: Cluster, upgraded: Cluster) -> None:
+        self.release = release
+        self.kept = kept
+        self.upgraded = upgraded
+        self.state = ""  # the name under which differences are listed
+        self.comparison_count = 0
+        self.differences: list[Difference] = []
+
+    def both(self, action):
+        """Call `action(cluster)` for both clusters at once; return the release's result, then today's."""
+        with ThreadPoolExecutor() as pool:
+            return list(pool.map(action, (self.kept, self.upgraded)))
+
+    def prepare(self, node: str, command: str) -> None:
+        """Run a command that must succeed, and whose output does not matter."""
+        self.both(lambda cluster: cluster.node(node).run(["sh", "-c", command]).check())
+
+    def wait(self, node: str, condition, what: str) -> None:
+        """Wait until `condition(status)` holds for a node of each cluster."""
+        self.both(lambda cluster: cluster.wait(lambda: condition(cluster.node(node).status()), what))
+
+    def type(self, node: str, *commands: str) -> None:
+        """Type each command once, and compare the exit codes, and the JSON if the command asks for it."""
+        for command in commands:
+            reader = json_values if command.endswith("json") else exit_code
+            self._compare(node, command, _reading(node, command, reader), deadline=0.0)
+
+    def ask(self, node: str, queries: Mapping[str, Reader]) -> None:
+        """Compare commands that change nothing. One cluster may lag, so a difference counts if it lasts."""
+        deadline = time.monotonic() + LATE_S
+        for command, reader in queries.items():
+            self._compare(node, command, _reading(node, command, reader), deadline)
+
+    def compare_notifications(self, node: str) -> None:
+        self._compare(node, "notify", lambda cluster: cluster.notified(node), time.monotonic() + LATE_S)
+
+    def unlisted(self, differences: Sequence[Difference]) -> list[str]:
+        return [str(each) for each in differences if wrong_result_of(self.release, each) is None]
+
+    def _compare(self, node: str, command: str, read: Callable[[Cluster], Facts], deadline: float) -> None:
+        lasting = {difference.change for difference in self.differences}
+        while True:
+            found = [Difference(self.state, node, command, change) for change in changes(*self.both(read))]
+            new = [difference for difference in found if difference.change not in lasting]
+            if not self.unlisted(new) or time.monotonic() >= deadline:
+                break
+            time.sleep(RETRY_S)
+        self.comparison_count += 1
+        self.differences += found
+        for difference in found:
+            print(f"{difference}: {wrong_result_of(self.release, difference) or 'NOT LISTED'}")
+
+
+def _reading(node: str, command: str, reader: Reader) -> Callable[[Cluster], Facts]:
+    return lambda cluster: cluster.read(node, command, reader)

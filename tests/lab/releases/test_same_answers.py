@@ -1,0 +1,358 @@
+"""A script for one of the last two releases gets the same answers after an upgrade to today's tree.
+
+The release's own `setup` and `add` make two clusters. One is upgraded, and both go through the same states.
+"""
+
+from __future__ import annotations
+
+import pytest
+import released
+from installation.test_two_nodes_steps import BEATS, DATA, ROOT
+from releases.release_facts import exit_code, json_types, json_values, metrics
+from releases.release_twins import NOTIFIED, Cluster, Twins
+
+from opensvc_hb import __version__
+from opensvc_hb.node.status_types import states_of
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
+
+NODES = ("n1", "n2")
+JSON = "--format json"
+TIMEOUT_S = 8
+SETTINGS = f"[hb]\nnotify = {ROOT}/bin/notify\nmonitor_interval = 3\nstatus_interval = 10\n"
+# What docs/upgrade.md tells a site to write if its scripts must keep their meaning.
+SETTINGS_AFTER_UPGRADE = {"916c2b40": "health_warns_of = faults\n"}
+APPLICATION = """#!/bin/sh
+name=${0##*/}
+case $1 in
+start) test ! -e /run/$name.broken && touch /run/$name.up;;
+stop) rm -f /run/$name.up;;
+*) test -e /run/$name.up;;
+esac
+"""
+NOTIFY = f"""#!/bin/sh
+printf '%s\\t%s\\n' "$(cat)" "$(env | grep -o '^OPENSVC_[A-Z_]*' | xargs)" >>{ROOT}/{NOTIFIED}
+"""
+CLIENT = f"""#!/usr/bin/env python
+import json, sys
+from opensvc_hb.client import request
+print(json.dumps(request("{ROOT}/run/opensvc/hb.sock", dict(request=sys.argv[1], service="web"), 60)))
+"""
+HAND_WRITTEN = f"""[DEFAULT]
+service_type = DEV
+nodes = n1 n2
+[hb#0]
+type = OpenHA
+[fs#1]
+type = flag
+path = /run/site.here
+[fs#2]
+type = directory
+path = /run/site
+[app#1]
+script = {ROOT}/bin/site
+start = 1
+stop = 1
+check = 1
+"""
+
+# `check` comes first, because it makes all nodes look again.
+PLAYBOOK_QUERIES = {"hbmgr check": exit_code, "hbmgr status --exit-code": exit_code}
+MONITORING_QUERIES = {
+    f"hbmgr check {JSON}": json_values,
+    f"hbmgr status --exit-code {JSON}": json_values,
+    f"hbmgr health {JSON}": json_values,
+    "hbmgr metrics": metrics,
+    "svcmgr -s web status": exit_code,
+}
+OTHER_QUERIES = {
+    f"hbmgr status web --exit-code {JSON}": json_values,
+    f"hbmgr links {JSON}": json_values,
+    f"hbmgr events web {JSON}": json_types,
+    f"hbmgr events web --explain {JSON}": json_types,
+    f"hbmgr report {JSON}": json_types,
+    f"hbmgr config check {JSON}": json_values,
+    f"hbmgr guard test {JSON}": json_values,
+    f"hbmgr agent {JSON}": json_values,
+    f"svcmon {JSON}": json_values,
+    f"svcmgr -s web print status {JSON}": json_values,
+    f"svcmgr -s web print config {JSON}": json_values,
+    "svcmgr -s web json status": json_values,
+    "svcmgr -s web validate config": exit_code,
+    "openha service -s": exit_code,
+    f"{ROOT}/bin/client instances": json_values,
+    f"{ROOT}/bin/client statuses": json_values,
+}
+
+
+@pytest.fixture(params=released.LAST_TWO)
+def twins(request, workdir, needs_root, source_of):
+    source = source_of(request.param)
+    with (
+        Cluster(workdir / "cluster-old", source, source) as kept,
+        Cluster(workdir / "cluster-new", source, released.TOP) as upgraded,
+    ):
+        yield Twins(request.param, kept, upgraded)
+
+
+def set_up(cluster):
+    n1 = cluster.node("n1")
+    driver = (cluster.source / "conf.d/examples/flag.py").read_text()
+    for node in cluster.nodes:
+        for name in ("web", "db", "site", "more"):
+            node.write(f"bin/{name}", APPLICATION, 0o755)
+        node.write("bin/notify", NOTIFY, 0o755)
+        node.write("bin/client", CLIENT, 0o755)
+        node.write("bin/no-first-line", "exit 0\n", 0o755)
+        node.write("db.conf", "port 1\n")
+        node.write(NOTIFIED, "")
+        node.write("etc/opensvc/hb/hb.conf", SETTINGS)
+        node.write("etc/opensvc/drivers/resource/fs/flag.py", driver)
+    cluster.type(n1, f"hbmgr setup n2 --disk {BEATS} --timeout {TIMEOUT_S}")
+    cluster.start_daemons()
+    disk = f"--disk {DATA} --mount /srv/web --mkfs"
+    cluster.type(n1, f"hbmgr add web --script {ROOT}/bin/web --ip 192.0.2.10 {disk} --start")
+    checks = f"--check '/bin/test ! -e /run/unfit' --kw DEFAULT.config_paths={ROOT}/db.conf"
+    cluster.type(n1, f"hbmgr add db --script {ROOT}/bin/db {checks} --start")
+
+
+def wait_for_states(twins, service, n1, n2, nodes=NODES):
+    def has_states(status):
+        return states_of(status["services"].get(service, {})) == {"n1": n1, "n2": n2}
+
+    for node in nodes:
+        twins.wait(node, has_states, f"{node} sees {service} {n1} on n1, and {n2} on n2")
+
+
+def wait_for_alarm(twins, node, alarm_id, is_raised=True):
+    def is_reached(status):
+        return any(alarm["id"] == alarm_id for alarm in status["alarms"]) == is_raised
+
+    twins.wait(node, is_reached, f"{alarm_id} {'begins' if is_raised else 'ends'} on {node}")
+
+
+def look(twins, *nodes):
+    for node in nodes:
+        twins.ask(node, MONITORING_QUERIES)
+        twins.compare_notifications(node)
+
+
+def patch_day(twins):
+    """The commands of ansible-patch-day.yml; n2 is upgraded with its services running."""
+    twins.type("n1", "hbmgr standby --reason patch")
+    twins.both(lambda cluster: cluster.upgrade("n1"))
+    wait_for_states(twins, "web", "STOPPED", "STARTED")
+    twins.ask("n1", PLAYBOOK_QUERIES)
+    twins.type("n1", "hbmgr online")
+    twins.ask("n2", PLAYBOOK_QUERIES)
+    twins.both(lambda cluster: cluster.upgrade("n2"))
+    for service in ("web", "db"):
+        wait_for_states(twins, service, "STOPPED", "STARTED")
+    for node in NODES:
+        assert twins.kept.node(node).status()["version"] == released.shown_version(twins.release)
+        assert twins.upgraded.node(node).status()["version"] == __version__
+
+
+def upgraded(twins):
+    twins.ask("n1", {**PLAYBOOK_QUERIES, "hbmgr health": exit_code})
+    for node in twins.upgraded.nodes:
+        node.write("etc/opensvc/hb/hb.conf", SETTINGS + SETTINGS_AFTER_UPGRADE.get(twins.release, ""))
+        twins.type(node.name, f"hbmgr reload {JSON}")
+    twins.type("n1", f"hbmgr giveback --all {JSON}")
+
+
+def healthy(twins):
+    look(twins, *NODES)
+    twins.ask("n1", OTHER_QUERIES)
+    twins.type(
+        "n1",
+        f"hbmgr switch web {JSON}",
+        f"hbmgr giveback web {JSON}",
+        f"hbmgr drill db --yes {JSON}",
+        f"hbmgr notify test {JSON}",
+        f"hbmgr add more --script {ROOT}/bin/more {JSON}",
+        f"hbmgr remove more {JSON}",
+    )
+
+
+def mistakes(twins):
+    twins.type(
+        "n1",
+        f"hbmgr status nosuch {JSON}",
+        f"hbmgr on web,nosuch {JSON}",
+        f"hbmgr standby n9 {JSON}",
+        f"hbmgr switch web --to n9 {JSON}",
+        f"hbmgr confirm-dead n2 --reason wrong {JSON}",
+        "hbmgr status --nosuch",
+        "svcmgr -s web stop",
+        "svcmgr -s nosuch status",
+    )
+
+
+def repeated_options(twins):
+    twins.type(
+        "n1",
+        "hbmgr --format json status --format text",
+        "hbmgr events --last 5 --last 9",
+        "hbmgr on web --reason wrapper --reason person",
+        "svcmgr -s web logs --lines 5 --lines 9",
+    )
+
+
+def held(twins):
+    twins.type("n1", f"hbmgr hold web {JSON}")
+    look(twins, "n1")
+
+
+def by_hand(twins):
+    for action in ("stopip", "stopapp", "stopfs", "stop --rid fs#1", "stop --rid app#1,fs#1"):
+        twins.type("n1", f"svcmgr -s web --cluster {action}", "svcmgr -s web --cluster start")
+    twins.type("n1", f"hbmgr on web {JSON}")
+
+
+def off(twins):
+    twins.type("n1", f"hbmgr off db {JSON}")
+    look(twins, "n1")
+    twins.type("n1", f"hbmgr on db {JSON}")
+
+
+def frozen(twins):
+    twins.type("n2", f"hbmgr freeze-stop web {JSON}")
+    wait_for_states(twins, "web", "STARTED", "FROZEN_STOP")
+    look(twins, "n1")
+    twins.type("n1", f"hbmgr switch web {JSON}")
+    twins.type("n2", f"hbmgr unfreeze web {JSON}")
+
+
+def standby(twins):
+    twins.type("n2", f"hbmgr standby --reason patch {JSON}")
+    look(twins, *NODES)
+    twins.type("n2", f"hbmgr online {JSON}")
+
+
+def start_hand_written(twins, triggers):
+    for node in (*twins.kept.nodes, *twins.upgraded.nodes):
+        node.write("etc/opensvc/site.env", HAND_WRITTEN + triggers)
+    for node in NODES:
+        twins.prepare(node, "hbmgr reload")
+    twins.ask("n1", {"hbmgr check": exit_code})
+    twins.prepare("n1", "hbmgr on site")
+    wait_for_states(twins, "site", "STARTED", "STOPPED")
+    twins.ask("n1", {**PLAYBOOK_QUERIES, "svcmgr -s site validate config": exit_code})
+
+
+def advice(twins):
+    """A file with a site's driver, and with a trigger whose program is gone."""
+    start_hand_written(twins, "post_start = /nowhere/inventory\n")
+    for action in ("stop --rid fs#1", "start --rid fs#1", "restart --rid fs#2"):
+        twins.type("n1", f"svcmgr -s site --cluster {action}")
+
+
+def start_provides(twins):
+    """One trigger needs a shell, and another one's program comes with the start."""
+    triggers = (
+        f"blocking_pre_start = {ROOT}/bin/no-first-line >/dev/null\n"
+        "pre_start = /bin/cp /bin/true /run/control\n"
+        "blocking_post_start = /run/control\n"
+    )
+    start_hand_written(twins, triggers)
+    twins.type("n1", "hbmgr switch site --to n2", "hbmgr remove site")
+
+
+def settings_differ(twins):
+    twins.prepare("n2", f"echo port 2 >{ROOT}/db.conf")
+    look(twins, "n1")
+    twins.prepare("n2", f"echo port 1 >{ROOT}/db.conf")
+
+
+def check_fails(twins):
+    twins.prepare("n2", "touch /run/unfit")
+    wait_for_alarm(twins, "n1", "peer-check-failed")
+    look(twins, *NODES)
+    twins.type("n1", f"hbmgr switch db {JSON}")
+    twins.prepare("n2", "rm /run/unfit")
+    wait_for_alarm(twins, "n1", "peer-check-failed", is_raised=False)
+
+
+def script_missing(twins):
+    twins.prepare("n2", f"mv {ROOT}/bin/db {ROOT}/bin/db.away && hbmgr reload")
+    twins.ask("n2", {"hbmgr check": exit_code})
+    wait_for_alarm(twins, "n1", "peer-cannot-start")
+    look(twins, "n1")
+    twins.type("n1", f"hbmgr switch db {JSON}")
+    twins.prepare("n2", f"mv {ROOT}/bin/db.away {ROOT}/bin/db && hbmgr reload")
+    twins.ask("n2", {"hbmgr check": exit_code})
+    wait_for_alarm(twins, "n1", "peer-cannot-start", is_raised=False)
+
+
+def application_restarted(twins):
+    twins.prepare("n1", "rm /run/web.up && until test -e /run/web.up; do sleep 0.2; done")
+    look(twins, "n1")
+
+
+def link_down(twins):
+    twins.both(lambda cluster: cluster.cut("n2", "eth2"))
+    wait_for_alarm(twins, "n1", "link-down")
+    look(twins, "n1")
+    twins.both(lambda cluster: cluster.heal("n2", "eth2"))
+    wait_for_alarm(twins, "n1", "link-down", is_raised=False)
+
+
+def start_failed(twins):
+    twins.prepare("n2", "touch /run/db.broken")
+    twins.type("n1", f"hbmgr switch db {JSON}")
+    twins.wait("n2", lambda status: states_of(status["services"]["db"])["n1"] == "STARTED", "db is back")
+    look(twins, *NODES)
+    twins.prepare("n2", "rm /run/db.broken")
+    twins.type("n2", f"hbmgr retry db {JSON}")
+
+
+def node_dead(twins):
+    twins.both(lambda cluster: cluster.node("n1").kill())
+    for service in ("web", "db"):
+        wait_for_states(twins, service, "UNKNOWN", "STARTED", ["n2"])
+    look(twins, "n2")
+    twins.ask("n2", OTHER_QUERIES)
+    twins.type("n2", f"hbmgr switch web {JSON}", f"hbmgr confirm-dead n1 --reason off {JSON}")
+
+
+def no_daemon(twins):
+    twins.type("n2", f"hbmgr leave {JSON}")
+    twins.both(lambda cluster: cluster.wait(lambda: not cluster.node("n2").daemon.running, "n2 has left"))
+    twins.ask("n2", MONITORING_QUERIES)
+    twins.type("n2", f"hbmgr switch web {JSON}", f"hbmgr leave {JSON}")
+
+
+STATES = (
+    patch_day,
+    upgraded,
+    healthy,
+    mistakes,
+    repeated_options,
+    held,
+    by_hand,
+    off,
+    frozen,
+    standby,
+    advice,
+    start_provides,
+    settings_differ,
+    check_fails,
+    script_missing,
+    application_restarted,
+    link_down,
+    start_failed,
+    node_dead,
+    no_daemon,
+)
+
+
+def test_each_difference_from_a_release_is_a_listed_correction(twins):
+    twins.both(set_up)
+    for play in STATES:
+        twins.state = play.__name__.replace("_", " ")
+        print(f"--- {twins.state}")
+        play(twins)
+    print(f"{twins.comparison_count} comparisons, {len(twins.differences)} differences")
+    unlisted = twins.unlisted(twins.differences)
+    assert not unlisted, "\n".join(unlisted)
