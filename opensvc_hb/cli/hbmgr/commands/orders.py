@@ -6,7 +6,7 @@ import argparse
 import contextlib
 import os
 import sys
-from typing import Container, Iterator, Optional
+from typing import Any, Container, Iterator, Optional
 
 from opensvc_hb.cli.hbmgr.asking import (
     DaemonRefused,
@@ -17,9 +17,12 @@ from opensvc_hb.cli.hbmgr.asking import (
 )
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
+
+STARTUP_LIMIT_S = 60.0
 
 
 def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
@@ -29,13 +32,10 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
     if options.force:
         return []
     is_planned_move = options.command in ("switch", "giveback", "standby")
+    answer = _instances_after_startup(node_root, names)
     status = query_daemon(node_root, {"request": "status"}).get("status") if is_planned_move else None
     if status:
         require_current_daemon(node_root, status)
-    answer = query_daemon(node_root, {"request": "instances", "services": names})
-    if answer.get("code") == ExitCode.TIMED_OUT:  # the daemon is starting, and would queue an unchecked order
-        raise DaemonRefused({**answer, "error": f"nothing was stopped: {answer['error']}; try again"})
-    if status:
         _warn_of_differences(status, answer.get("instances", {}))
     svcnames = []
     for instance in answer.get("instances", {}).values():
@@ -49,6 +49,20 @@ def _warn_of_differences(status: NodeStatus, names: Container[str]) -> None:
     findings = [finding for finding in findings_of(status) if finding["service"] in names]
     for line in finding_lines(status, [finding for finding in findings if finding["id"] == "node-unlike"]):
         print(f"warning: {line}", file=sys.stderr)
+
+
+def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:
+    """Ask for the instances. Wait for a starting daemon, because it would queue an order without a check."""
+    answer: dict[str, Any] = {}
+
+    def has_answered() -> bool:
+        nonlocal answer
+        answer = query_daemon(root, {"request": "instances", "services": names})
+        return answer.get("code") != ExitCode.TIMED_OUT
+
+    if not wait_until(has_answered, STARTUP_LIMIT_S):
+        raise DaemonRefused({**answer, "error": f"nothing was stopped: {answer['error']}; try again"})
+    return answer
 
 
 @contextlib.contextmanager

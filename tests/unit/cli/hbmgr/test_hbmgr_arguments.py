@@ -12,7 +12,9 @@ from queue import SimpleQueue
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.arguments import load_command, make_parser
+from opensvc_hb.cli.hbmgr.asking import DaemonRefused
+from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.status.command import mount_notes
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
@@ -91,14 +93,31 @@ def test_service_named_twice_on_command_line_is_sent_to_daemon_once(root):
 
 
 @pytest.mark.parametrize("words", [("leave",), ("standby",), ("switch", "web")], ids=str)
-def test_planned_move_is_not_ordered_while_the_daemon_cannot_say_what_runs(root, words):
+def test_planned_move_is_not_ordered_while_the_daemon_cannot_say_what_runs(root, words, monkeypatch):
     """An unknown list of services is not an empty one: their stops could not be checked."""
+    monkeypatch.setattr(orders, "STARTUP_LIMIT_S", 0.0)
     inbox = SimpleQueue()
-    with daemon(root, RequestHandler(inbox, Sources(lambda: None, None, None, None, None, None)).handle):
-        ended = hbmgr(root, *words)
-    assert ended.stderr == "hbmgr: nothing was stopped: the daemon is starting; try again\n"
-    assert ended.returncode == 8
+    starting = RequestHandler(inbox, Sources(lambda: None, None, None, None, None, None))
+    with daemon(root, starting.handle), pytest.raises(DaemonRefused) as refusal:
+        load_command(words[0]).run(make_parser(words[:1]).parse_args(words), root)
+    assert str(refusal.value) == "nothing was stopped: the daemon is starting; try again"
+    assert refusal.value.exit_code == 8
     assert inbox.empty()
+
+
+def test_planned_move_waits_for_a_starting_daemon(root):
+    """A script restarts the daemon, and goes on at once."""
+    seen = []
+
+    def handle(request, _client, reply):
+        seen.append(request["request"])
+        is_starting = len(seen) < 3
+        reply({"ok": False, "code": 8, "error": "the daemon is starting"} if is_starting else {"ok": True})
+
+    with daemon(root, handle):
+        assert hbmgr(root, "leave", "--format", "json").returncode == 0
+    assert seen[:3] == ["instances"] * 3
+    assert seen[-1] == "leave"
 
 
 def test_unwritable_output_gives_one_line_error(root):
