@@ -23,18 +23,6 @@ class Correction(NamedTuple):
 CORRECTIONS = {
     "916c2b40": (
         Correction(
-            "no alarm said that a service stays on a node which has lost its unmonitored disk",
-            state=".*",
-            command="hbmgr metrics",
-            change="opensvc_hb_alarms: (0 -> 1|1 -> 2|2 -> 3)",
-        ),
-        Correction(
-            "health was OK although a service would stay on a node which has lost its unmonitored disk",
-            state="upgraded",
-            command="hbmgr health",
-            change="exit: 0 -> 1",
-        ),
-        Correction(
             "check passed although a takeover would fail",
             state="check fails|start failed|node dead",
             command="hbmgr check .*",
