@@ -63,7 +63,7 @@ CORRECTIONS = {
         Correction(
             "advice about a service that works failed a command",
             state="advice",
-            command="hbmgr status --exit-code|svcmgr -s site validate config",
+            command="hbmgr status --exit-code",
             change="exit: 1 -> 0",
         ),
         Correction(

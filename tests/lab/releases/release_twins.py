@@ -49,14 +49,15 @@ class Cluster(ReadersLab):
     def notified(self, name: str) -> Facts:
         """Return what the command of `notify` has got; of alarms, only those that still stand."""
         node = self.node(name)
-        standing = {alarm["id"] for alarm in node.status()["alarms"]}
+        standing = {(alarm["id"], alarm["service"]) for alarm in node.status()["alarms"]}
         facts = defaultdict(set)
         for line in (node.root / NOTIFIED).read_text().split("\n")[:-1]:
             text, variables = line.split("\t")
             event = json.loads(text)
+            is_standing = event["event"] == "alarm" and (event["alarm"], event["service"]) in standing
             if event["event"] == "summary":
                 kind = "summary"
-            elif not event["alarm"] or (event["event"] == "alarm" and event["alarm"] in standing):
+            elif not event["alarm"] or is_standing:
                 kind = "/".join(
                     event[key] for key in ("event", "to", "alarm", "service", "svcname", "severity")
                 )
