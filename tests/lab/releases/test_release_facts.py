@@ -24,10 +24,12 @@ from releases.release_facts import Difference, changes, json_values, metrics
     ],
 )
 def test_only_a_lost_or_changed_value_is_a_difference(reader, old, new, expected):
+    """Sentences and counters may change."""
     assert list(changes(reader(0, old), reader(0, new))) == expected
 
 
 def test_correction_covers_only_its_own_release_state_command_and_change():
+    """A correction must not hide another difference."""
     (change,) = changes(json_values(1, ""), json_values(0, ""))
     listed = Difference("advice", "n1", "hbmgr status --exit-code", change)
     assert wrong_result_of("7b56ebec", listed)

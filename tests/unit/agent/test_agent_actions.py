@@ -475,6 +475,7 @@ def test_storage_does_not_stop_under_its_running_application_unless_forced(site,
 
 @pytest.mark.parametrize("rid", ["fs#1", "disk#1"])
 def test_resource_that_mounts_nothing_stops_while_the_application_runs(site, rid):
+    """A site's flag, or a disk that carries no file system of the service."""
     site.service("svc", FAMILIES)
     assert (do(site, "svc", "start"), len(site.journal)) == (0, 5)
     assert (do(site, "svc", "stop", rids=(rid,)), site.journal) == (0, [f"stop {rid}"])

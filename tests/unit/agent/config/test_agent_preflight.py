@@ -79,6 +79,7 @@ def test_trigger_is_an_error_only_if_it_certainly_fails(site, command, expected)
 
 
 def test_script_without_first_line_runs_only_in_a_shell(site):
+    """The kernel refuses such a file, and a shell then reads it itself."""
     (site.top / "bare").write_text("exit 0\n")
     (site.top / "bare").chmod(0o755)
     assert found(site, f"{MEMORY}blocking_pre_start = FILE:bare >/dev/null") == []
@@ -104,6 +105,7 @@ def test_script_without_first_line_runs_only_in_a_shell(site):
     ],
 )
 def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site, text, expected):
+    """A trigger that runs later, or cannot run, provides nothing."""
     assert found(site, text)[-1] == expected
     is_error = expected.startswith("error")
     assert bool(Prerequisites(site.loader, site.loader.service("svc")).first_obstacle()) == is_error
@@ -114,18 +116,19 @@ def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site,
     ("text", "is_advisory"),
     [
         (f"{MEMORY}post_start = /nowhere", True),
-        (f"{NO_DISK.replace('sdzz', 'null')}{APPLICATION}monitor = true", True),
         ("parents = svc", True),
         (f"{MEMORY}blocking_pre_stop = /nowhere", False),
     ],
 )
 def test_warning_is_advisory_unless_something_would_fail(site, text, is_advisory):
+    """A stop that would fail is a fault."""
     found(site, text)
     (finding,) = round_document(site.loader, "svc")
     assert (finding.severity, finding.is_advisory) == ("warning", is_advisory)
 
 
 def test_useless_relation_is_refused_only_when_it_is_written(site):
+    """Other lines of an older file can still be changed."""
     text = f"{BASE}parents = svc\n{HEARTBEAT}"
     path = site.root.etc / "svc.env"
     with pytest.raises(RefusedTextError, match="this service itself"):

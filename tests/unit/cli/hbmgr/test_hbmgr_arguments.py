@@ -262,6 +262,7 @@ def test_option_with_two_different_values_is_refused_in_one_line(root):
     ],
 )
 def test_last_value_counts_if_a_repetition_drops_nothing(line, option, value):
+    """A person overrides the option of a wrapper."""
     words = line.split()
     assert getattr(make_parser(words[:1]).parse_args(words), option) == value
 

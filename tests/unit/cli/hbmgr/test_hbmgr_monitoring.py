@@ -60,6 +60,7 @@ def test_health_command_shows_the_verdict_and_the_worst_finding_first(
     ],
 )
 def test_health_can_be_set_to_warn_only_of_faults(level, is_advisory, target, state, code, monkeypatch):
+    """These are the answers of 0.3.0."""
     document = {**status(level, level), "health_warns_of": "faults"}
     document["findings"][0]["advisory"] = is_advisory
     document["services"]["web"] = {"wish": {"word": target}, "instances": {"n1": {"state": state}}}
@@ -69,6 +70,7 @@ def test_health_can_be_set_to_warn_only_of_faults(level, is_advisory, target, st
 
 @pytest.mark.parametrize(("fields", "code"), [({"advisory": True}, 0), ({"advisory": False}, 1), ({}, 1)])
 def test_advice_does_not_fail_the_status(fields, code, monkeypatch):
+    """A daemon of 0.4.0 does not mark its advice."""
     document = status("warning", "warning")
     document["findings"][0].update(fields)
     monkeypatch.setattr("opensvc_hb.cli.hbmgr.status.command.query_status", lambda *_: document)
