@@ -23,23 +23,18 @@ class StopRefused(HbError):
     exit_code = ExitCode.REFUSED
 
 
-def check_stop(
-    root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False
-) -> list[str]:
+def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False) -> None:
     """Raise StopRefused if the caller's shell stands in a service's data, or, on request, for `obstacles`.
 
     A stop `by_daemon` completes without the shell. So a person at a terminal is only warned, and may cancel.
-    With `obstacles`, return the services whose start elsewhere is in doubt: the nodes differ, or were not
-    compared.
     """
     adapter = NodeAdapter(root, node_name())
     problems: list[str] = []
-    doubtful: list[str] = []
     if obstacles and svcnames:
         for name in svcnames:
             problems += [f"{name}: {why}" for why in adapter.stop_obstacles(name)]
-        errors, doubtful = _compare_services(root, svcnames)
-        problems += errors
+        errors = compare_nodes(root).get("errors", ())
+        problems += [f"{name}: {text}" for name, _node, text in errors if name in svcnames]
     mount_point = shell_in(chain.from_iterable(map(adapter.holdings, svcnames)))
     shell_warning = f"your shell stands in {mount_point}, and the stop would end it"
     if mount_point and not (by_daemon and sys.stdin.isatty()):
@@ -50,13 +45,3 @@ def check_stop(
         print(f"{shell_warning}: press Ctrl-C within {SHELL_WARNING_S:g} s, and cd / first", file=sys.stderr)
         time.sleep(SHELL_WARNING_S)
     os.chdir("/")  # the working directory would keep a file system busy
-    return doubtful
-
-
-def _compare_services(root: Root, svcnames: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return why a start on another node would fail, and the services whose start there is in doubt."""
-    comparison = compare_nodes(root)
-    errors = [f"{name}: {text}" for name, _node, text in comparison.get("errors", ()) if name in svcnames]
-    if not comparison.get("ok"):  # the comparison was refused, or has not ended
-        return errors, list(svcnames)
-    return errors, [name for name, node, _text in comparison["warnings"] if node and name in svcnames]

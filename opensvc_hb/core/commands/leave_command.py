@@ -1,20 +1,20 @@
-"""`hbmgr leave` without `--force`: may this node leave, and which services are switched first?
+"""`hbmgr leave` without `--force`: may this node leave after it has switched its services?
 
-A service can come back only while this daemon runs. So groups, services with checks, and services whose start
-elsewhere is in doubt move by an ordinary switch; if that fails, the node stays. `shutdown` stops the others.
+A service can come back only while this daemon runs. So each service that another node can take
+moves by an ordinary switch; if that fails, the node stays. `shutdown` stops the others.
 """
 
 from __future__ import annotations
 
 from opensvc_hb.core.lifecycle import shutdown
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
-from opensvc_hb.core.model.instance import is_switching
+from opensvc_hb.core.model.instance import Instance, is_switching
 from opensvc_hb.core.model.node_state import LeaveOrder, Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ACTIVE, RUNNING
 from opensvc_hb.core.queries.groups import widest_group
 from opensvc_hb.core.queries.ranking import choose_node, why_pinned
-from opensvc_hb.core.queries.takeover_candidates import refusal, start_failed_on
+from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.services import checks, related_moves
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
@@ -27,7 +27,7 @@ def on_stop_requested(turn: Turn, event: DaemonStopping) -> None:
         turn.update(leave=None)
     is_stopping = turn.is_stopping or turn.state.shutdown.deferred is not None
     if event.kind is StopKind.TRY_LEAVE and not is_stopping:
-        turn.update(leave=LeaveOrder(event.command_id, turn.now, event.doubtful))
+        turn.update(leave=LeaveOrder(event.command_id, turn.now, ()))
     else:
         shutdown.on_stop(turn, event)
 
@@ -40,7 +40,7 @@ def advance_leave(turn: Turn) -> None:
     if order is None or order.switched is None:
         return
     instances = [turn.instances[name] for name in order.switched if name in turn.instances]
-    if any(is_switching(instance) for instance in instances):
+    if any(is_switching(instance) or _is_restarting(instance) for instance in instances):
         return
     for instance in instances:
         failure = instance.pending_stop.why_stayed or instance.switchover.failure
@@ -52,8 +52,13 @@ def advance_leave(turn: Turn) -> None:
     shutdown.on_stop(turn, DaemonStopping(StopKind.TRY_LEAVE, order.command_id))
 
 
+def _is_restarting(instance: Instance) -> bool:
+    """Tell whether a service whose stop has failed is being started again here."""
+    return bool(instance.pending_stop.why_stayed) and instance.action is not None
+
+
 def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
-    names = [name for name in turn.instances if _needs_switch(turn.current(), name, order)]
+    names = [name for name, instance in turn.instances.items() if instance.state in ACTIVE]
     awaits_peer = any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values())
     if names and (awaits_peer or not checks.refresh_results(turn, names, order.given_at)):
         return
@@ -71,14 +76,6 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
             related_moves.move_group(turn, group, node, "switch for hbmgr leave")
             switched += group
     turn.update(leave=replace(order, switched=tuple(switched)))
-
-
-def _needs_switch(state: NodeState, name: str, order: LeaveOrder) -> bool:
-    if state.instances[name].state not in ACTIVE:
-        return False
-    has_failed = any(start_failed_on(state, (name,), node) for node in state.peers)
-    is_doubtful = has_failed or state.config.services[name].svcname in order.doubtful
-    return is_doubtful or name in state.config.relations.tied or checks.has_checks(state, name)
 
 
 def _why_refused(state: NodeState, name: str) -> str:

@@ -152,6 +152,8 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
         return move.text if move.is_alarm else None
     if instance.switchover.must_return and instance.since >= state.standby_at:
         return instance.switchover.failure
+    if instance.switchover.needs_trial and instance.switchover.until is not None:
+        return None
     states = {peer.state_of(name) for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE}
     if states & UP or instance.state is State.FROZEN_STOP or obstacle(state.config.services[name], instance):
         return ""

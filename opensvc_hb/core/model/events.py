@@ -323,7 +323,6 @@ class DaemonStopping(Event):
 
     kind: StopKind
     command_id: Optional[int] = None
-    doubtful: tuple[str, ...] = ()  # for TRY_LEAVE: the svcnames whose start on another node is in doubt
 
 
 @dataclass(frozen=True)

@@ -192,8 +192,10 @@ class Switchover:
     answered: tuple[tuple[str, int], ...] = ()  # (peer, sequence) of the switch requests last answered
     group: tuple[str, ...] = ()  # all members of the last move; () for a service that is tied to none
     failure: str = ""  # the reason why the last hand-over failed; "" if it has not
-    must_return: bool = False  # whether the group's move has failed, and the service is to be asked back
+    must_return: bool = False  # whether the move has failed halfway, and the service is to be asked back
     epoch: int = 0  # the highest epoch when our stop ended; a higher one is that of a later start
+    needs_trial: bool = False  # whether the service must stay up there for a while, because this node goes
+    trial_on: str = ""  # the node on which it must stay up until `until`; "" before it has started there
 
 
 @dataclass(frozen=True)

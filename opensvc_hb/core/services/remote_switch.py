@@ -86,7 +86,7 @@ def requested_node(turn: Turn, name: str) -> str:
 
 
 def undo_failed_move(turn: Turn, name: str) -> None:
-    """Ask a member back that runs elsewhere after its group's move has failed, once the group is at rest."""
+    """Ask a service back that runs elsewhere although its move has failed, once its group is at rest."""
     instance = turn.instances[name]
     if not instance.switchover.must_return:
         return
@@ -101,7 +101,7 @@ def undo_failed_move(turn: Turn, name: str) -> None:
     instance = turn.put(switchover.forget_return(instance))
     if not turn.is_stopping and not switch_obstacle(turn, instance, peer.node, turn.config.node):
         turn.journal(name, "hold", f"it is asked back from {peer.node}", instance.switchover.failure, "R11")
-        request_switch(turn, instance, peer, turn.config.node, "the failed move of its group")
+        request_switch(turn, instance, peer, turn.config.node, "its failed move")
 
 
 def process_switch_requests(turn: Turn, name: str) -> None:

@@ -5,6 +5,9 @@ own rules. This node only waits until the service runs there, that node fails, o
 ordinary rules apply again. If that node dies, the next one goes first.
 
 The hand-over of a group ends when all members run. If one fails, `remote_switch` asks the others back.
+
+A program may exit a moment after a good start. The resource monitor would move it back, but not to a node
+that has left or is in standby. So such a node ends the hand-over only after a trial of one timeout.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from opensvc_hb.core.model.instance import (
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import PERMISSIVE, State, Verb
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries.groups import Group
@@ -69,10 +73,18 @@ def begin_move(
     switchover = replace(
         instance.switchover, to=to_node, rule_id=rule, group=group, failure="", must_return=False
     )
+    needs_trial = _is_node_going(turn) and not instance.health.failed_resources
+    switchover = replace(switchover, needs_trial=needs_trial, trial_on="")
     instance = replace(instance, switchover=switchover)
     if not force and turn.config.relations.named(name, RelationKind.CHILD):
         instance = pending_stop.stop_children_first(instance)
     begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, reason, rule, kind, not force)
+
+
+def _is_node_going(turn: Turn) -> bool:
+    """Tell whether this node enters standby or leaves, and can still call that off."""
+    is_entering = order_for(turn.state.standby, turn.config.node).stage is Stage.ENTERING
+    return is_entering or turn.state.leave is not None
 
 
 def resume_moves(turn: Turn, event: DaemonStarted) -> None:
@@ -160,16 +172,42 @@ def track_switchover(turn: Turn, name: str) -> None:
         _end_move(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif member_failure:
         _end_move(turn, instance, ExitCode.FAILED, member_failure)
+    elif instance.switchover.trial_on:
+        _track_trial(turn, instance)
     elif running_nodes:
-        members = _other_members(turn.current(), instance)
-        if all(nodes_in(turn.current(), member.service) for member in members):
-            _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
+        _end_if_group_runs(turn, instance, running_nodes)
     elif target_peer is None:
         _end_move(
             turn, instance, ExitCode.FAILED, "stopped here, and no other node is heard: see hbmgr status"
         )
     else:
         _end_if_target_fails(turn, instance, target_peer)
+
+
+def _end_if_group_runs(turn: Turn, instance: Instance, running_nodes: Sequence[str]) -> None:
+    """End a hand-over, or begin its trial, as soon as all other members run too."""
+    members = _other_members(turn.current(), instance)
+    if not all(nodes_in(turn.current(), member.service) for member in members):
+        return
+    if instance.switchover.needs_trial:
+        until = turn.now + turn.config.longest_timeout_s
+        switchover = replace(instance.switchover, trial_on=running_nodes[0], until=until)
+        turn.put(replace(instance, switchover=switchover))
+    else:
+        _end_move(turn, instance, ExitCode.DONE, f"STARTED on {running_nodes[0]}", running_nodes)
+
+
+def _track_trial(turn: Turn, instance: Instance) -> None:
+    """End a hand-over when a resource fails on the new node, or when the trial is over."""
+    node = instance.switchover.trial_on
+    peer = turn.peers.get(node)
+    entry = peer.table.get(instance.service) if peer is not None else None
+    is_started = entry is not None and entry.state is State.STARTED
+    if entry is not None and is_started and entry.failed_resources:
+        text = f"it failed on {node} just after its start, and comes back: {entry.failed_resources}"
+        _end_move(turn, instance, ExitCode.FAILED, text)
+    elif has_timed_out(instance, turn.now) or not is_started:
+        _end_move(turn, instance, ExitCode.DONE, f"STARTED on {node}", [node])
 
 
 def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> None:
@@ -182,7 +220,7 @@ def _end_if_target_fails(turn: Turn, instance: Instance, target_peer: Peer) -> N
         if is_clean_on_peer(target_peer, name):
             reply_text += "; it comes back here"
         else:
-            reply_text += "; something of it may still be up there, so that it does not come back by itself"
+            reply_text += "; it cannot come back while something of it may be up there"
         _end_move(turn, instance, ExitCode.FAILED, reply_text)
     elif state is State.STOP_FAILED:
         reply_text = f"it is STOP_FAILED on {target_peer.node}, so it cannot come back: see hbmgr status"
@@ -260,7 +298,9 @@ def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on
     group = instance.switchover.group
     leaders = turn.config.relations.named(instance.service, RelationKind.WITH)
     returns_with_leader = any(leader.other in group for leader in leaders)
-    must_return = bool(failure) and len(group) > 1 and not returns_with_leader
+    may_run_there = len(group) > 1 or bool(instance.switchover.trial_on)
+    must_return = bool(failure) and may_run_there and not returns_with_leader
     switchover = replace(instance.switchover, to="", until=None, failure=failure, must_return=must_return)
+    switchover = replace(switchover, needs_trial=False, trial_on="")
     instance = replace(instance, switchover=switchover, pending=others)
     (turn.announce if is_announced else turn.put)(instance)

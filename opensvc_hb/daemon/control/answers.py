@@ -366,9 +366,7 @@ class RequestHandler:
     def _handle_leave(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:
         self._journal_command("leave", client)
         kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
-        doubtful = request.get("doubtful")
-        svcnames = tuple(map(str, doubtful)) if isinstance(doubtful, list) else ()
-        event = ev.DaemonStopping(kind, next(self._ids), svcnames)
+        event = ev.DaemonStopping(kind, next(self._ids))
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
     def _handle_reload(self, request: Mapping[str, object], client: PeerCredentials, reply: ReplyTo) -> None:

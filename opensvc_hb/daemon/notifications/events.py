@@ -27,7 +27,7 @@ ALARM_OVER_EVENT = "alarm-over"
 SUMMARY_EVENT = "summary"
 TAKEOVER_EVENT = "takeover"  # the event type for the begin, success or failure of a start after a node's loss
 # The states that a service passes through while its start is retried. They send no event; the alarm does.
-_RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"})
+_RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "STOPPING", "START_FAILED"})
 _HISTORY_LENGTH = 16  # how many past runs and failures of a service are kept, to find its last outage
 
 Event = dict[str, Any]  # the JSON object that the notify command reads from its standard input

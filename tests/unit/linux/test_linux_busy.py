@@ -111,27 +111,6 @@ def test_user_shell_in_mount_point_is_not_killed_without_warning(
             before_stop.check_stop(Root(tmp_path), [], by_daemon)
 
 
-@pytest.mark.parametrize(
-    ("answer", "doubtful"),
-    [
-        ({"ok": True}, []),
-        ({"ok": True, "warnings": [("web", "", "its data would stay behind")]}, []),
-        ({"ok": True, "unknown": [("web", "n2", "n2 was not compared")]}, ["web"]),
-        ({"ok": False, "running": True, "error": "no answer in time"}, ["db", "web"]),
-        ({"ok": False, "code": 2, "error": "unknown request 'compare'"}, ["db", "web"]),
-    ],
-)
-def test_service_that_was_not_compared_is_switched_before_the_node_leaves(
-    tmp_path, monkeypatch, answer, doubtful
-):
-    """An unknown result is a doubt, as a difference between the nodes is."""
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("opensvc_hb.agent.support.daemon_link.ask_daemon", lambda *_: answer)
-    monkeypatch.setattr(before_stop.NodeAdapter, "stop_obstacles", lambda *_: [])
-    monkeypatch.setattr(before_stop.NodeAdapter, "holdings", lambda *_: [])
-    assert before_stop.check_stop(Root(tmp_path), ["db", "web"], by_daemon=True, obstacles=True) == doubtful
-
-
 def test_node_leave_is_refused_if_service_start_on_other_node_would_fail(tmp_path, monkeypatch):
     """The daemon ends with the leave, so the service could not come back."""
     errors = [("db", "n2", "another service"), ("web", "n2", "a start on n2 would fail")]

@@ -34,9 +34,7 @@ def _add_confirm_dead_options(parser: argparse.ArgumentParser) -> None:
 
 def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
     message: dict[str, object] = {"request": "leave", "may_stay": not options.force}
-    doubtful = require_safe_stop(options, node_root, None)
-    if doubtful:
-        message["doubtful"] = doubtful
+    require_safe_stop(options, node_root, None)
     warn_of_downtime(options, node_root, None)
     return _send_node_order(options, node_root, message)
 

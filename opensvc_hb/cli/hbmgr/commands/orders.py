@@ -25,12 +25,12 @@ from opensvc_hb.node.status_types import NodeStatus
 STARTUP_LIMIT_S = 60.0
 
 
-def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
-    """Raise StopRefused unless these services may stop; return those whose start elsewhere is in doubt."""
+def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> None:
+    """Raise StopRefused unless these services may stop."""
     from opensvc_hb.cli.before_stop import check_stop
 
     if options.force:
-        return []
+        return
     is_planned_move = options.command in ("switch", "giveback", "standby")
     answer = _instances_after_startup(node_root, names)
     status = query_daemon(node_root, {"request": "status"}).get("status") if is_planned_move else None
@@ -41,7 +41,7 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
     for instance in answer.get("instances", {}).values():
         if instance["state"] in ("STARTED", "FROZEN_START"):
             svcnames.append(instance["service"])
-    return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
+    check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
 def _warn_of_differences(status: NodeStatus, names: Container[str]) -> None:

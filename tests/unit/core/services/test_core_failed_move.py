@@ -163,12 +163,14 @@ def test_node_leave_is_cancelled_if_a_service_does_not_stop():
     assert (state.phase, own(state).state) == (Phase.RUNNING, State.STARTED)
 
 
-@pytest.mark.parametrize("signal", [StopKind.LEAVE, StopKind.RESTART])
-def test_node_leave_triggered_by_signal_continues_despite_failed_stop(signal):
+@pytest.mark.parametrize(
+    ("signal", "phase"), [(StopKind.LEAVE, Phase.LEFT), (StopKind.RESTART, Phase.RESTARTING)]
+)
+def test_signal_during_a_leave_ends_the_daemon_despite_failed_stop(signal, phase):
     """systemd waits for the daemon's exit."""
     state, _ = step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)
     state, _ = last_try(step(state, DaemonStopping(signal), NOW)[0])
-    assert (state.phase, own(state).state) == (Phase.LEFT, State.STOP_FAILED)
+    assert (state.phase, own(state).state) == (phase, State.STOP_FAILED)
 
 
 def test_stop_whose_worker_process_was_killed_is_repeated_once():
@@ -182,5 +184,7 @@ def test_stop_whose_worker_process_was_killed_is_repeated_once():
 def test_service_is_not_restarted_when_stop_ordered_by_resource_monitor_fails():
     """The service has failed here, so it does not come back."""
     state = switching()
-    state = with_own(state, replace(own(state), switchover=replace(own(state).switchover, rule_id="M15")))
+    state = with_own(
+        state, replace(own(state), pending_stop=replace(own(state).pending_stop, is_recovery=True))
+    )
     assert own(end(state, BUSY)[0]).state is State.STOP_FAILED

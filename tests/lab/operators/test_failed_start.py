@@ -1,0 +1,35 @@
+"""A program that exits on the spare node: each planned move ends with the service on its old node."""
+
+from __future__ import annotations
+
+import pytest
+from lab_config import ProbeService
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+
+SCRIPT = """#!/bin/sh
+ready=$0.$OSVC_NODENAME
+case $1:$OSVC_NODENAME in
+start:n2) setsid sleep 1 >/dev/null 2>&1 & ;;
+start:*) touch $ready ;;
+stop:*) rm -f $ready ;;
+status:*) test -e $ready ;;
+esac
+"""
+
+
+@pytest.mark.parametrize(("command", "exit_status"), [("switch web", 1), ("standby", 5), ("leave", 1)])
+def test_service_comes_back_without_waiting_for_ready_timeout(lab, command, exit_status):
+    script = lab.workdir / "exits-on-n2"
+    script.write_text(SCRIPT)
+    script.chmod(0o755)
+    more = f"[app#2]\nscript = {script}\nstart = 20\nstop = 5\ncheck = 5\nready_timeout = 600\n"
+    lab.configure(5.0, [ProbeService("web", more=more)])
+    lab.start_daemons()
+    lab.hand_over("web")
+    result = lab.nodes[0].hbmgr(*command.split())
+    assert result.status == exit_status, result.err
+    assert "START_FAILED on n2" in result.err
+    lab.wait_state("n1", "web", "STARTED")
+    assert len(lab.living("web")) == 1
+    assert lab.overlaps() == [], lab.report()
