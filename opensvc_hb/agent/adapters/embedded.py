@@ -241,7 +241,11 @@ class EmbeddedAgent:
         avail = Avail.MIXED if probe_result.avail is Avail.UNKNOWN else probe_result.avail
         members = {member.rid: member for member in service.members}
         awaited_rids = tuple((report.rid, ready_within_s(members[report.rid])) for report in health.down)
-        return replace(probe_result, avail=avail, because=summary(health.down), awaits=awaited_rids)
+        because = summary(health.down)
+        for rid, limit_s in awaited_rids:
+            if limit_s < members[rid].ready_limit_s:
+                because += f"; the program of {rid} has ended"
+        return replace(probe_result, avail=avail, because=because, awaits=awaited_rids)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         self._hb_caches = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
