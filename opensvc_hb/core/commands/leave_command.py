@@ -9,9 +9,9 @@ from __future__ import annotations
 from opensvc_hb.core.lifecycle import shutdown
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.model.instance import Instance, is_switching
-from opensvc_hb.core.model.node_state import LeaveOrder, Liveness, NodeState
+from opensvc_hb.core.model.node_state import LeaveOrder, Liveness, NodeState, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ACTIVE, RUNNING
+from opensvc_hb.core.model.states import ACTIVE, RUNNING, State
 from opensvc_hb.core.queries.groups import widest_group
 from opensvc_hb.core.queries.ranking import choose_node, why_pinned
 from opensvc_hb.core.queries.takeover_candidates import refusal
@@ -40,6 +40,11 @@ def advance_leave(turn: Turn) -> None:
     if order is None or order.switched is None:
         return
     instances = [turn.instances[name] for name in order.switched if name in turn.instances]
+    if any(_is_stop_overdue(turn, instance) for instance in instances):
+        _leave(turn, order)
+        if not any(instance.state in ACTIVE for instance in turn.instances.values()):
+            shutdown.enter_phase(turn, Phase.LEAVING, turn.now)  # no other stop needs time
+        return
     if any(is_switching(instance) or _is_restarting(instance) for instance in instances):
         return
     for instance in instances:
@@ -48,8 +53,23 @@ def advance_leave(turn: Turn) -> None:
             reason = failure or f"it is {instance.state.name} here"
             _stay(turn, order, ExitCode.FAILED, f"{instance.service}: {reason}")
             return
+    _leave(turn, order)
+
+
+def _leave(turn: Turn, order: LeaveOrder) -> None:
     turn.update(leave=None)
     shutdown.on_stop(turn, DaemonStopping(StopKind.TRY_LEAVE, order.command_id))
+
+
+def _is_stop_overdue(turn: Turn, instance: Instance) -> bool:
+    """Tell whether a stop has used up `leave_within`; a group or a service with checks is awaited longer."""
+    name = instance.service
+    if (
+        instance.state is not State.STOPPING
+        or turn.now < instance.since + turn.config.policies.leave_within_s
+    ):
+        return False
+    return name not in turn.config.relations.tied and not checks.has_checks(turn.current(), name)
 
 
 def _is_restarting(instance: Instance) -> bool:

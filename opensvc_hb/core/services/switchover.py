@@ -7,7 +7,7 @@ ordinary rules apply again. If that node dies, the next one goes first.
 The hand-over of a group ends when all members run. If one fails, `remote_switch` asks the others back.
 
 A program may exit a moment after a good start. The resource monitor would move it back, but not to a node
-that has left or is in standby. So such a node ends the hand-over only after a trial of one timeout.
+that has left or is in standby. So such a node ends the hand-over only after a short trial.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
 
+TRIAL_S = 5.0  # the length of the trial, unless the heartbeat timeout is shorter
 _MEMBER_FAILED = " must move with it: "
 
 
@@ -190,7 +191,7 @@ def _end_if_group_runs(turn: Turn, instance: Instance, running_nodes: Sequence[s
     if not all(nodes_in(turn.current(), member.service) for member in members):
         return
     if instance.switchover.needs_trial:
-        until = turn.now + turn.config.longest_timeout_s
+        until = turn.now + min(TRIAL_S, turn.config.longest_timeout_s)
         switchover = replace(instance.switchover, trial_on=running_nodes[0], until=until)
         turn.put(replace(instance, switchover=switchover))
     else:
