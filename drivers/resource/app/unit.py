@@ -29,7 +29,7 @@ from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, 
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.belongings import Belongings
-from opensvc_hb.linux.tracking.readiness import unit_wait_limit_s
+from opensvc_hb.linux.tracking.ended_programs import unit_wait_limit_s
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of

@@ -46,8 +46,8 @@ from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.tracking import former_holdings, started_flag
+from opensvc_hb.linux.tracking.ended_programs import script_wait_limit_s, unit_wait_limit_s
 from opensvc_hb.linux.tracking.process_tags import started_by
-from opensvc_hb.linux.tracking.readiness import script_wait_limit_s, unit_wait_limit_s
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root

@@ -25,12 +25,7 @@ from opensvc_hb.cli.hbmgr.asking import (
     require_current_daemon,
 )
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
-from opensvc_hb.cli.hbmgr.history.origin import local_histories
-from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
-from opensvc_hb.cli.hbmgr.status.move_outcome import (
+from opensvc_hb.cli.hbmgr.history.move_outcome import (
     POLL_S,
     RETURN_LIMIT_S,
     failed_start_lines,
@@ -38,6 +33,11 @@ from opensvc_hb.cli.hbmgr.status.move_outcome import (
     is_under_way,
     states_text,
 )
+from opensvc_hb.cli.hbmgr.history.origin import local_histories
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.reporting.history import Outage

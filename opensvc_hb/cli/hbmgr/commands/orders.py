@@ -85,7 +85,7 @@ def explain_failed_move(options: argparse.Namespace, root: Root, services: Optio
     """After a move that has failed, print why a start failed, and where the service runs now."""
     if options.format == "json":
         return
-    from opensvc_hb.cli.hbmgr.status.move_outcome import failed_start_lines
+    from opensvc_hb.cli.hbmgr.history.move_outcome import failed_start_lines
 
     with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
         for line in failed_start_lines(lambda: query_status(root), services):
