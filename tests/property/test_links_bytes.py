@@ -75,6 +75,7 @@ entries = st.builds(
     check_answer=st.integers(0, 100),
     followers=st.sampled_from(["", "web shop"]),
     stops_children=st.booleans(),
+    has_down_resource=st.booleans(),
 )
 tables = st.lists(entries, max_size=30, unique_by=lambda entry: entry.service).map(
     lambda table: tuple(sorted(table, key=lambda entry: entry.service))

@@ -33,6 +33,7 @@ def starts(cluster, node):
 @pytest.mark.parametrize("move", ["switch app on deb1", *NODE_MOVES])
 @pytest.mark.parametrize("is_slow", [False, True])
 def test_service_comes_back_after_a_start_that_left_something_active(relations, move, is_slow):
+    """The checker forbids a start before the other node has released everything."""
     cluster = cluster_of(relations)
     if is_slow:
         cluster.do("action app start on deb2 late 500s", run=0)
@@ -46,6 +47,7 @@ def test_service_comes_back_after_a_start_that_left_something_active(relations, 
 @pytest.mark.parametrize("relations", ALONE_OR_GROUP)
 @pytest.mark.parametrize("move", NODE_MOVES)
 def test_node_stays_if_the_program_exits_just_after_its_start_elsewhere(relations, move):
+    """Afterwards no monitor could move the service back to this node."""
     cluster = cluster_of(relations)
     cluster.do(move, run=2.5 if relations else 1.5)
     assert states(cluster) == ["STOPPED", "STARTED"]
@@ -55,6 +57,7 @@ def test_node_stays_if_the_program_exits_just_after_its_start_elsewhere(relation
 
 
 def test_old_node_gets_its_turn_after_a_stop_that_outlasts_the_pause_of_the_retry():
+    """If the pause counted from the failure, the same node would try again and again."""
     cluster = cluster_of()
     fail_halfway(cluster, "deb2")
     cluster.do("action app stop on deb2 takes 7s", "switch app on deb1", run=7)
@@ -64,6 +67,7 @@ def test_old_node_gets_its_turn_after_a_stop_that_outlasts_the_pause_of_the_retr
 
 
 def test_start_that_fails_on_all_nodes_is_retried_with_growing_pauses():
+    """Between the tries no node keeps a resource."""
     cluster = cluster_of()
     fail_halfway(cluster, "deb1")
     fail_halfway(cluster, "deb2")
@@ -73,6 +77,7 @@ def test_start_that_fails_on_all_nodes_is_retried_with_growing_pauses():
 
 @pytest.mark.parametrize("is_unfrozen", [False, True])
 def test_slow_start_on_the_last_node_is_stopped_for_another_node_or_at_its_limit(is_unfrozen):
+    """Until then it may get ready."""
     cluster = cluster_of(limit_s=8.0)
     cluster.do("action app start on deb2 late 500s", "freeze-stop app on deb1", run=4)
     assert (cluster.where(), states(cluster)[1]) == ({"app": "deb2"}, "START_FAILED")
@@ -85,8 +90,25 @@ def test_slow_start_on_the_last_node_is_stopped_for_another_node_or_at_its_limit
 
 @pytest.mark.nightly
 def test_failback_whose_start_fails_is_undone_and_not_repeated():
+    """Each further try would be another outage."""
     cluster = cluster_of(failback_s=3.0)
     cluster.do("kill deb1")
     fail_halfway(cluster, "deb1")
     cluster.do("boot deb1", run=40)
     assert (states(cluster), starts(cluster, "deb2")) == (["START_FAILED", "STARTED"], 2)
+
+
+def test_unknown_status_after_the_start_does_not_call_a_standby_off():
+    """Only a resource that is down moves a service."""
+    cluster = cluster_of()
+    cluster.do(NODE_MOVES[0], run=1.5)
+    cluster.do("agent app on deb2 blind")
+    assert cluster.index("deb1 is in standby until")
+    assert cluster.where() == {"app": "deb2"}
+
+
+def test_leave_waits_for_a_stop_no_longer_than_leave_within():
+    """The switch must not replace that limit by `stop_timeout`."""
+    cluster = cluster_of(leave_within_s=2.0)
+    cluster.do("action app stop on deb1 takes 100s", "try-leave deb1", run=3)
+    assert cluster.index("the daemon exits", "app (STOPPING)")

@@ -27,7 +27,7 @@ def on_stop_requested(turn: Turn, event: DaemonStopping) -> None:
         turn.update(leave=None)
     is_stopping = turn.is_stopping or turn.state.shutdown.deferred is not None
     if event.kind is StopKind.TRY_LEAVE and not is_stopping:
-        turn.update(leave=LeaveOrder(event.command_id, turn.now, ()))
+        turn.update(leave=LeaveOrder(event.command_id, turn.now))
     else:
         shutdown.on_stop(turn, event)
 

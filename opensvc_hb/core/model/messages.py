@@ -67,6 +67,7 @@ class Entry:
     check_answer: int = 0  # the highest request that the sender's checks have answered; bumps it too
     followers: str = ""  # the services that name this one in `hard_affinity`, separated by blanks
     stops_children: bool = False  # whether the service stops for a move, and its children must stop first
+    has_down_resource: bool = False  # whether one of `failed_resources` is down, and not merely unknown
 
     @property
     def failed_resources(self) -> str:

@@ -352,7 +352,6 @@ class LeaveOrder:
 
     command_id: Optional[int]
     given_at: float
-    doubtful: tuple[str, ...]  # the svcnames whose start on another node is in doubt
     switched: Optional[tuple[str, ...]] = None  # the services that are switched first; None until decided
 
 

@@ -23,7 +23,16 @@ from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, PROBING, S
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FAILED, PERMISSIVE, RUNS_OR_CHANGES, UP, ActionVerb, Avail, State
+from opensvc_hb.core.model.states import (
+    FAILED,
+    PERMISSIVE,
+    RUNS_OR_CHANGES,
+    UP,
+    ActionVerb,
+    Avail,
+    ProbeStatus,
+    State,
+)
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.summary import InstanceSummary, Summary
 from opensvc_hb.core.model.target import TargetState, allows_running, one_line
@@ -230,6 +239,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         unproven_check="" if service is None else check_without_result(service, instance),
         check_request=instance.health.check_round.requested,
         check_answer=instance.health.check_round.answered,
+        has_down_resource=_has_down_resource(instance),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,
     )
@@ -275,6 +285,11 @@ def start_delay(state: NodeState, instance: Instance) -> str:
     if state.lease.is_expired:
         return "its lease expired, and not all that ran there has ended"
     return "its guardian does not answer" if state.lacks_guardian else ""
+
+
+def _has_down_resource(instance: Instance) -> bool:
+    reports = instance.health.failed_resources
+    return instance.state in UP and any(report.status is ProbeStatus.DOWN for report in reports)
 
 
 def failed_resources_text(instance: Instance) -> str:

@@ -204,7 +204,7 @@ def _track_trial(turn: Turn, instance: Instance) -> None:
     peer = turn.peers.get(node)
     entry = peer.table.get(instance.service) if peer is not None else None
     is_started = entry is not None and entry.state is State.STARTED
-    if entry is not None and is_started and entry.failed_resources:
+    if entry is not None and is_started and entry.has_down_resource:
         text = f"it failed on {node} just after its start, and comes back: {entry.failed_resources}"
         _end_move(turn, instance, ExitCode.FAILED, text)
     elif has_timed_out(instance, turn.now) or not is_started:

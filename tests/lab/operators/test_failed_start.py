@@ -20,6 +20,7 @@ esac
 
 @pytest.mark.parametrize(("command", "exit_status"), [("switch web", 1), ("standby", 5), ("leave", 1)])
 def test_service_comes_back_without_waiting_for_ready_timeout(lab, command, exit_status):
+    """The kernel shows that no process of the start is left."""
     script = lab.workdir / "exits-on-n2"
     script.write_text(SCRIPT)
     script.chmod(0o755)

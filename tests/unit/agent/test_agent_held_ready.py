@@ -126,6 +126,7 @@ def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts
     [("true", "", 3.0), ("sleep 60 & echo $! >$0.pid", "", 60.0), ("true", "untracked = at\n", 60.0)],
 )
 def test_start_script_is_awaited_only_while_its_program_may_run(site, program, keyword, limit_s):
+    """Untracked work has no process that we could see."""
     script = site.top / "app.sh"
     script.write_text(
         f"#!/bin/sh\ncase $1 in start) {program};; stop) kill $(cat $0.pid);; *) exit 1;; esac\n"

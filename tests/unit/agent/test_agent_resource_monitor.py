@@ -250,6 +250,7 @@ def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, statu
 
 @pytest.mark.parametrize(("limits_s", "exit_code"), [([60, 60, 60], 0), ([60, 60, 60, 0], 1)])
 def test_restart_probes_quickly_at_first_and_gives_up_when_the_program_has_ended(site, limits_s, exit_code):
+    """The limit is asked again after each probe."""
     limits_s = list(limits_s)
     slept = []
     log = site.loader.log("svc")

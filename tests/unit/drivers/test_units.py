@@ -498,6 +498,7 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     ],
 )
 def test_unit_is_awaited_after_its_start_unless_systemd_reports_its_end(tmp_path, shown, limit_s):
+    """A queued job may still start it, and silence is no report."""
     unit = driver("app.unit")
     systemctl = Recorder([(" ".join(show_argv("nowhere.service")), (0, shown, ""))])
     resource = unit("app#1", converted(unit, unit="nowhere"), context(tmp_path, systemctl))

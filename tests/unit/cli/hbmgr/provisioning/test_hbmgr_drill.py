@@ -181,6 +181,7 @@ def finding_on_n2(finding_id, subject, text):
 
 
 def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place, monkeypatch):
+    """The wait for its ports would lengthen the outage."""
     daemon = Daemon(monkeypatch)
     daemon.found["ports"] = {"web": [["80", "192.0.2.5"]]}
     monkeypatch.setattr(drill, "_answers", lambda *_: daemon.states["n1"] == "STARTED")
@@ -191,6 +192,7 @@ def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place,
 
 
 def test_failed_move_reports_the_cause_and_awaits_the_return(place, monkeypatch):
+    """The daemon answers before the service is back."""
     daemon = Daemon(monkeypatch, there="START_FAILED")
     daemon.findings.append(finding_on_n2("start-retried", "", "no plugin"))
     states_on_n1 = iter(["STOPPED", "STARTING"])
