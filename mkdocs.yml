@@ -106,6 +106,7 @@ nav:
       - rules.md
       - lease-cases.md
       - fence-devices.md
+      - connections.md
       - release-proof.md
   - "Reference: other programs":
       - agent-commands.md

@@ -91,8 +91,8 @@ class ClientExchange:
         # This value changes when a peer returns, so that the peer gets the list at once.
         receivers = [(peer.incarnation, peer.liveness.value) for peer in state.peers.values()]
         if (connections, receivers) != self._sent:
-            self._sent = (connections, receivers)
             self.documents.publish({"connections": encode(connections), "to": receivers})
+        self._sent = (connections, receivers)
 
     def _exchange_loop(self) -> None:
         due_at = math.inf

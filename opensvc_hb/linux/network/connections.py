@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
+from opensvc_hb.linux.network.sockets import TcpState, tcp_ends
 
 IPV4_BYTES = 4
 # In these states the client has not acknowledged an end of the connection, so it may still wait.
@@ -30,8 +30,7 @@ class Connection(NamedTuple):
 
 def socket_connections() -> Iterator[Connection]:
     """Yield the connections on which a client may wait; raises OSError."""
-    for found in tcp_sockets(_OPEN_STATES):
-        yield Connection(found.address, found.port, found.peer_address, found.peer_port)
+    return map(Connection._make, tcp_ends(_OPEN_STATES))
 
 
 def activity_counters(with_ipv6: bool) -> Optional[tuple[bytes, ...]]:

@@ -29,7 +29,6 @@ _NESTED = 0x8000
 _FIRST_PACKET = 1
 _STATUS = 3
 _PROTOCOL_INFO = 4
-_ID = 12
 _STATUS_MASK = 26
 # The attributes inside `_FIRST_PACKET`.
 _ADDRESSES = 1
@@ -71,15 +70,17 @@ def forget_outgoing(connections: Iterable[Connection]) -> None:
     """
     if not _is_tracking():
         return
-    flags = netlink.REQUEST | netlink.ACKNOWLEDGE
     with _open() as channel:
+        channel.setblocking(False)  # the kernel answers during the request, so a wait would only cost time
         for connection in connections:
-            request = _outgoing_entry_request(connection)
+            first_packet = _outgoing_packet(connection)
+            family = socket.AF_INET if len(connection.address) == IPV4_BYTES else socket.AF_INET6
+            request = _HEADER.pack(family) + pack_attribute(_NESTED | _FIRST_PACKET, first_packet)
             with contextlib.suppress(netlink.NetlinkError):  # there is no such entry
-                (reply,) = netlink.replies(channel, _GET, flags, request)
-                entry = attributes(reply[_HEADER.size :])
-                if _connection_of(entry) != connection:  # the kernel finds an entry by either direction
-                    list(netlink.replies(channel, _DELETE, flags, request + pack_attribute(_ID, entry[_ID])))
+                reply = next(netlink.replies(channel, _GET, netlink.REQUEST, request))
+                # The kernel finds an entry by either direction, and its reply begins with the first packet.
+                if reply[_HEADER.size :].startswith(request[_HEADER.size :]):
+                    list(netlink.replies(channel, _DELETE, netlink.REQUEST | netlink.ACKNOWLEDGE, request))
 
 
 def _is_tracking() -> bool:
@@ -110,7 +111,7 @@ def _connection_of(entry: netlink.Attributes) -> Connection:
     )
 
 
-def _outgoing_entry_request(connection: Connection) -> bytes:
+def _outgoing_packet(connection: Connection) -> bytes:
     is_ipv4 = len(connection.address) == IPV4_BYTES
     addresses = pack_attribute(_IPV4_SOURCE if is_ipv4 else _IPV6_SOURCE, connection.address)
     addresses += pack_attribute(
@@ -119,6 +120,4 @@ def _outgoing_entry_request(connection: Connection) -> bytes:
     ports = pack_attribute(_PROTOCOL, bytes([socket.IPPROTO_TCP]))
     ports += pack_attribute(_SOURCE_PORT, _PORT.pack(connection.port))
     ports += pack_attribute(_DESTINATION_PORT, _PORT.pack(connection.client_port))
-    first_packet = pack_attribute(_NESTED | _ADDRESSES, addresses) + pack_attribute(_NESTED | _PORTS, ports)
-    header = _HEADER.pack(socket.AF_INET if is_ipv4 else socket.AF_INET6)
-    return header + pack_attribute(_NESTED | _FIRST_PACKET, first_packet)
+    return pack_attribute(_NESTED | _ADDRESSES, addresses) + pack_attribute(_NESTED | _PORTS, ports)

@@ -26,6 +26,7 @@ _COUNTER_EXTENSIONS = 1 << (_INFO_ATTRIBUTE - 1) | 1 << (_MEMORY_ATTRIBUTE - 1)
 _REQUEST = struct.Struct("=BBBxIH46x")
 # struct inet_diag_msg: family, state, two ports, two addresses, cookie, two queues, inode
 _REPLY = struct.Struct("=BB2xHH16s16s4xQ4xII4xI")
+_ENDS = struct.Struct("!B3xHH16s16s")  # its beginning: family, two ports, two addresses
 _BYTE_COUNTERS = struct.Struct("=120xQQ")  # of struct tcp_info: acknowledged, received
 _DROP_COUNTER = struct.Struct("=32xI")  # SK_MEMINFO_DROPS
 _MAPPED_IPV4_PREFIX = bytes(10) + b"\xff\xff"
@@ -72,14 +73,24 @@ def tcp_sockets(
         port: the local port; 0 for all.
         namespace: a path such as /proc/PID/ns/net; "" for that of this thread.
     """
+    return map(_decode, _listing(states, port, namespace, _COUNTER_EXTENSIONS if with_counters else 0))
+
+
+def tcp_ends(states: Iterable[TcpState]) -> Iterator[tuple[bytes, int, bytes, int]]:
+    """Yield only address, port, peer's address and peer's port, which is much faster; raises OSError."""
+    for reply in _listing(states, port=0, namespace="", extensions=0):
+        family, port, peer_port, address, peer = _ENDS.unpack_from(reply)
+        yield _packed_address(family, address), port, _packed_address(family, peer), peer_port
+
+
+def _listing(states: Iterable[TcpState], port: int, namespace: str, extensions: int) -> Iterator[bytes]:
     state_mask = sum(1 << state for state in set(states))
-    extensions = _COUNTER_EXTENSIONS if with_counters else 0
     flags = netlink.REQUEST | netlink.DUMP
     with _open_in(namespace) if namespace else _open() as sock:
         sock.settimeout(netlink.REPLY_LIMIT_S)
         for family in (socket.AF_INET, socket.AF_INET6):
             request = _REQUEST.pack(family, socket.IPPROTO_TCP, extensions, state_mask, socket.htons(port))
-            yield from map(_decode, netlink.replies(sock, _SOCK_DIAG_BY_FAMILY, flags, request))
+            yield from netlink.replies(sock, _SOCK_DIAG_BY_FAMILY, flags, request)
 
 
 def _open() -> socket.socket:

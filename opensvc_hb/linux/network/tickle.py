@@ -9,7 +9,6 @@ Source: RFC 9293, 3.5.1 and 3.10.7.4.
 from __future__ import annotations
 
 import contextlib
-import itertools
 import socket
 import struct
 import time
@@ -23,10 +22,12 @@ _HEADER = struct.Struct("!HHIIHHH2x")
 _LENGTH_AND_ACK = 0x5010
 _WINDOW = 1024
 # Linux as a firewall or NAT drops a segment whose numbers lie ahead, but passes one whose numbers lie behind.
-# The right numbers are unknown, but one of these four pairs lies behind both.
-_NUMBER_PAIRS = tuple(itertools.product((0, 1 << 31), repeat=2))
+# The right numbers are unknown, but one of these four pairs lies behind both. Most clients need only one.
+_HALF = 1 << 31
+_FIRST_NUMBERS = ((0, 0),)
+_FURTHER_NUMBERS = ((0, _HALF), (_HALF, 0), (_HALF, _HALF))
 # The kernel queues about 250 packets for a neighbour that has not answered ARP yet.
-_BATCH_CONNECTIONS = 50
+_BATCH_CONNECTIONS = 80
 _BATCH_PAUSE_S = 0.001
 _SO_SNDBUFFORCE = 32
 _SEND_BUFFER_BYTES = 32 << 20  # packets for neighbours that are off must not use up the room of the others
@@ -41,22 +42,27 @@ def tickle(connections: Sequence[Connection], interface_index: int) -> None:
         with contextlib.suppress(PermissionError):  # root in a user namespace keeps the default
             sender.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _SEND_BUFFER_BYTES)
         sender.bind(_socket_address(address, interface_index))
-        for first in range(0, len(connections), _BATCH_CONNECTIONS):
-            batch = connections[first : first + _BATCH_CONNECTIONS]
-            for connection in batch:
-                _send(sender, connection, interface_index)
-            time.sleep(_BATCH_PAUSE_S)
-            # This node's packet filter takes a tickle for the beginning of an outgoing connection. It would
-            # then neither accept nor translate the client's next connection from the same port.
-            with contextlib.suppress(OSError):  # a kernel without this interface expires the entries
-                conntrack.forget_outgoing(batch)
+        for numbers in (_FIRST_NUMBERS, _FURTHER_NUMBERS):
+            for first in range(0, len(connections), _BATCH_CONNECTIONS):
+                _send_batch(sender, connections[first : first + _BATCH_CONNECTIONS], numbers, interface_index)
 
 
-def _send(sender: socket.socket, connection: Connection, interface_index: int) -> None:
-    client = _socket_address(connection.client_address, interface_index)
-    with contextlib.suppress(OSError):  # a client without a route must not keep the others waiting
-        for sequence, acknowledged in _NUMBER_PAIRS:
-            sender.sendto(_empty_ack(connection, sequence, acknowledged), client)
+def _send_batch(
+    sender: socket.socket,
+    batch: Sequence[Connection],
+    numbers: Sequence[tuple[int, int]],
+    interface_index: int,
+) -> None:
+    for connection in batch:
+        client = _socket_address(connection.client_address, interface_index)
+        with contextlib.suppress(OSError):  # a client without a route must not keep the others waiting
+            for sequence, acknowledged in numbers:
+                sender.sendto(_empty_ack(connection, sequence, acknowledged), client)
+    time.sleep(_BATCH_PAUSE_S)
+    # This node's packet filter takes a tickle for the beginning of an outgoing connection. It would then
+    # neither accept nor translate the client's next connection from the same port.
+    with contextlib.suppress(OSError):  # a kernel without this interface lets the entries expire
+        conntrack.forget_outgoing(batch)
 
 
 def _empty_ack(connection: Connection, sequence: int, acknowledged: int) -> bytes:

@@ -133,6 +133,7 @@ def cut_power(lab, name, groups, after_s=LISTED_AFTER_S):
 
 
 def test_clients_are_reset_after_switch_and_power_cut_and_no_file_names_them(lab, client):
+    """Clients of the node's own address keep their connections."""
     n1, n2 = lab.nodes
     start_web(lab)
     bystanders = Waiters(lab, client, (lab.switch.address(1, "eth1"), IPV4_PORT))
@@ -159,6 +160,7 @@ def test_clients_are_reset_after_switch_and_power_cut_and_no_file_names_them(lab
 
 
 def test_clients_behind_a_firewall_are_reset_after_a_move_of_the_monitor(lab, client):
+    """The firewall drops three of four segments with arbitrary numbers."""
     if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 1):
         pytest.skip("the firewall of this kernel drops each segment outside the window")
     start_web(lab)
@@ -171,6 +173,7 @@ def test_clients_behind_a_firewall_are_reset_after_a_move_of_the_monitor(lab, cl
 
 
 def test_ten_thousand_clients_are_reset_after_a_power_cut(lab, client):
+    """Their list needs many datagrams, and is refreshed less often."""
     start_web(lab)
     group = Waiters(lab, client, (IPV6, DUAL_PORT), count=10_000)
     cut_power(lab, "n1", [group], after_s=4 * LISTED_AFTER_S)
@@ -178,6 +181,7 @@ def test_ten_thousand_clients_are_reset_after_a_power_cut(lab, client):
 
 
 def test_clients_of_a_port_that_docker_publishes_are_reset_after_a_power_cut(lab, client):
+    """The node has no socket for these connections."""
     docker = DockerNodes(lab)
     try:
         lab.configure(TIMEOUT_S)
@@ -203,6 +207,7 @@ def test_clients_of_a_port_that_docker_publishes_are_reset_after_a_power_cut(lab
 
 
 def test_release_that_knows_no_list_of_clients_is_not_disturbed_by_one(lab, client, source_of):
+    """That release rejects no heartbeat, and takes the service."""
     n1, n2 = lab.nodes
     n2.runs_from(released.install(source_of("7b56ebec"), lab.workdir / "installed"))
     start_web(lab)

@@ -97,6 +97,7 @@ def owner(spare):
 
 
 def test_spare_node_sleeps_until_its_start_and_then_tickles_a_few_times(owner, spare):
+    """A connection to the owner's own address is left alone."""
     assert (spare.due_at, spare.kernel.listings, spare.kernel.tickled) == (math.inf, 0, [])
     spare.takes_over()
     while spare.now < 2 * ROUNDS_AFTER_S[-1]:
@@ -106,6 +107,7 @@ def test_spare_node_sleeps_until_its_start_and_then_tickles_a_few_times(owner, s
 
 
 def test_idle_owner_lists_and_sends_nothing_new(owner):
+    """A listing is expensive, so unchanged counters spare it."""
     document = owner.exchange.documents.own
     owner.waits()
     owner.wakes()
@@ -114,6 +116,7 @@ def test_idle_owner_lists_and_sends_nothing_new(owner):
 
 
 def test_closed_connection_leaves_the_list(owner, spare):
+    """An empty list replaces the former one."""
     owner.kernel.connections = set()
     owner.waits()
     owner.sends_to(spare)
@@ -122,6 +125,7 @@ def test_closed_connection_leaves_the_list(owner, spare):
 
 
 def test_during_a_long_start_a_client_is_tickled_when_its_port_listens(owner, spare):
+    """An earlier reset would only lead to a refused connection."""
     spare.sees(State.STARTING, State.STOPPED)
     assert spare.kernel.tickled == []
     spare.kernel.listening_ports = {FIRST.port}
@@ -130,6 +134,7 @@ def test_during_a_long_start_a_client_is_tickled_when_its_port_listens(owner, sp
 
 
 def test_stop_keeps_vanished_connections_and_adds_the_newest(owner, spare):
+    """If the cable is out, the client of a closed socket still waits."""
     owner.kernel.connections = {SECOND}
     owner.sees(State.STOPPED, State.STOPPED)
     owner.waits(2 * KEPT_S)
@@ -139,6 +144,7 @@ def test_stop_keeps_vanished_connections_and_adds_the_newest(owner, spare):
 
 
 def test_list_that_arrives_after_the_start_is_used_at_once(owner, spare):
+    """A switch can be faster than the next heartbeat."""
     owner.kernel.connections.add(SECOND)
     owner.sees(State.STOPPED, State.STOPPED)
     spare.sees(State.STARTED, State.STOPPED)
@@ -147,6 +153,7 @@ def test_list_that_arrives_after_the_start_is_used_at_once(owner, spare):
 
 
 def test_former_owner_forgets_its_clients_after_the_service_has_run_elsewhere(owner, spare):
+    """Its thread then sleeps."""
     owner.sees(State.STOPPED, State.STARTED)
     owner.waits(KEPT_S)
     owner.sends_to(spare)
@@ -155,6 +162,7 @@ def test_former_owner_forgets_its_clients_after_the_service_has_run_elsewhere(ow
 
 
 def test_in_a_split_brain_clients_are_tickled_only_when_their_node_has_yielded(owner, spare):
+    """A reset would be in vain if the other node keeps the service."""
     spare.sees(State.STARTED, State.STARTED)
     assert spare.kernel.tickled == []
     spare.sees(State.STARTED, State.STOPPED)
@@ -162,6 +170,7 @@ def test_in_a_split_brain_clients_are_tickled_only_when_their_node_has_yielded(o
 
 
 def test_stop_ends_the_tickles(owner, spare):
+    """The address may be on another node by the next round."""
     spare.takes_over()
     spare.sees(State.STOPPING, State.STOPPED)
     spare.waits()
@@ -169,12 +178,14 @@ def test_stop_ends_the_tickles(owner, spare):
 
 
 def test_owner_that_reboots_before_the_takeover_does_not_erase_its_list(owner, spare):
+    """A takeover without a guard waits for the dead node's return."""
     Node("deb1", incarnation=2).sends_to(spare)
     spare.sees(State.STARTED, State.STOPPED)
     assert spare.kernel.tickled == [{FIRST}]
 
 
 def test_restarted_spare_node_gets_the_list_at_once(owner):
+    """An unchanged document would be repeated only after a minute."""
     restarted = Node("deb2")
     owner.sees(State.STARTED, State.STOPPED, incarnation=99)
     owner.sends_to(restarted)
@@ -183,6 +194,7 @@ def test_restarted_spare_node_gets_the_list_at_once(owner):
 
 
 def test_slow_link_completes_a_list_although_the_connections_keep_changing(owner, spare):
+    """Each list needs several heartbeats here."""
     for client_port in range(20):
         owner.kernel.connections = {SECOND, SECOND._replace(client_port=client_port)}
         owner.waits()
@@ -192,6 +204,7 @@ def test_slow_link_completes_a_list_although_the_connections_keep_changing(owner
 
 
 def test_longest_list_fits_a_document_and_keeps_quiet_services_and_old_connections():
+    """Random IPv6 addresses and ports are the worst case for the compression."""
     chance = random.Random(1)
     busy = [
         Connection(bytes(16), chance.getrandbits(16), chance.randbytes(16), chance.getrandbits(16))
@@ -207,10 +220,12 @@ def test_longest_list_fits_a_document_and_keeps_quiet_services_and_old_connectio
 
 @pytest.mark.parametrize("text", ["A", "AAAA", 7, None, "é"])
 def test_malformed_list_names_no_connection(text):
+    """An error would keep the clients of all other addresses waiting."""
     assert decode({ADDRESS.hex(): text}, ADDRESS) == []
 
 
 @pytest.mark.parametrize("name", ["192.0.2.50", "192.0.2.50 on eth0", "web.example.com on eth0"])
 def test_address_is_found_in_the_holdings_of_each_agent(name):
+    """An installed agent names no interface, and the embedded one may name a host."""
     record = IpRecord("web.example.com", ipaddress.ip_address(ADDRESS), "eth0")
     assert addresses_by_svcname({"web": [Holding(HoldingKind.ADDRESS, name)]}, [record]) == {"web": {ADDRESS}}
