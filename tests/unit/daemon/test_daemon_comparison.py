@@ -187,13 +187,13 @@ def test_document_keeps_the_form_that_other_releases_read():
         "results": {"web": {"errors": "uid", "warnings": "file"}},
         "kept": {"mail": {}},
     }
-    for sent in (document, {"request": "a"}):
-        encoded = json.loads(json.dumps(encode_document(decode_document({**sent, "later": 1}))))
-    assert decode_document(encoded) == decode_document(sent)
+    assert encode_document(decode_document({"request": "a", "later": 1})) == {"request": "a"}
+    encoded = json.loads(json.dumps(encode_document(decode_document({**document, "later": 1}))))
+    assert decode_document(encoded) == decode_document(document)
     # 0.4.0 ignores these two keys.
     assert encoded.pop("is_data") == [False]
     assert encoded["checked"]["db"][0].pop("facts") == {"reason": "no disk"}
-    assert encoded == sent
+    assert encoded == document
     assert decode_document({**document, "results": []}) is None
 
 
