@@ -34,7 +34,7 @@ from opensvc_hb.node.finding.file_errors import (
     raised_errors,
     service_error,
 )
-from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent
 from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -81,8 +81,9 @@ class InstalledServices:
         errors: list[Finding] = []
         if self._agent.etc.resolve() != self._root.etc.resolve():
             problem_text = f"has its services in {self._agent.etc}, where this daemon does not look"
-            message = f"{self._agent.name} {problem_text}: make {self._root.etc} a link to it"
-            errors.append(file_error(str(self._agent.etc), message))
+            subject = f"{self._agent.name} {problem_text}"
+            advice = f"make {self._root.etc} a link to it"
+            errors.append(Finding.of("configuration-error/service", ERROR, subject=subject, reason=advice))
         # If two services have the same heartbeat name, prefer the service that has already run on this node.
         ran_here = {service.svcname for service in run_history.read(self._root).values()}
         for svcname in sorted(

@@ -167,8 +167,8 @@ class NodeAdapter:
         try:
             DropIns(str(self._root.run), run_tool).sync(owners, partial(self.are_units_known, declarations))
         except (HbError, OSError) as error:
-            units_text = ", ".join(sorted(units_of(owners)))
-            return (Finding.of("configuration-error/units", ERROR, subject=units_text, reason=error),)
+            subject = f"others than the cluster may start {', '.join(sorted(units_of(owners)))}"
+            return (Finding.of("configuration-error/service", ERROR, subject=subject, reason=error),)
         return ()
 
     def are_units_known(self, declarations: Declarations, svcname: str) -> bool:

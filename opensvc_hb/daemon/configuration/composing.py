@@ -24,9 +24,9 @@ from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.fencing.device import power_off_limit_s
 from opensvc_hb.links.cluster_files import shared_digest
 from opensvc_hb.links.openha.limits import check_services
+from opensvc_hb.node.finding.edge import finding_of_error_line
 from opensvc_hb.node.finding.file_errors import (
     concerned_services,
-    file_error,
     first_of_each_file,
     service_error,
 )
@@ -76,7 +76,7 @@ def combine(
     old_holdings = previous_config.holdings if previous_config is not None else {}
     if isinstance(answer, QueryFailed):
         config = compose_config(node, files, tuple(in_force.values()))
-        failure = file_error("agent", answer.reason)
+        failure = finding_of_error_line(answer.reason)
         return Loaded(config, files, (failure,), answered=False, complete=False, holdings=old_holdings)
     errors = _errors_by_name(answer)
     facts = FileFacts(

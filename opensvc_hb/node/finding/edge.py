@@ -1,7 +1,7 @@
 """Turns the sentences of older releases and of sites' drivers into values.
 
-This is the only module that reads a finding's words. The phrases here are those that were released, so they
-never follow a change of `texts.py`. Pure.
+The phrases here are those that were released, so they never follow a change of `texts.py`. The entries of old
+journals need the core's types, and are read in `daemon/journal/old_entries.py`. Pure.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def cause_in_old_status(fields: Mapping[str, Any]) -> str:
 
 
 def finding_of_error_line(line: str) -> Finding:
-    """Return the finding of an error of a runner up to 0.4.0, which begins with its file or its service."""
+    """Return the finding of an error that a runner sent as a line; its subject precedes the colon."""
     source = line.partition(":")[0]
     svcname = source.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
     return file_error(source, line, [svcname])

@@ -200,7 +200,6 @@ _NODE = {
     "configuration-error/retained-by-agent": (
         _RETAINED + "the agent needs that even for a stop; to remove it, do that, then:"
     ),
-    "configuration-error/units": "others than the cluster may start {subject}: {reason}",
     "configuration-error/service": "{subject}: {reason}",
     "daemon-crashed": (
         "the daemon crashed or was killed, and was started again; journalctl -u opensvc-hb says why; to end "

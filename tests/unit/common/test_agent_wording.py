@@ -46,6 +46,7 @@ def test_command_suggested_in_alarm_is_rewritten_to_syntax_of_installed_opensvc_
 
 
 def test_finding_of_peer_keeps_the_command_of_the_agent_there(tmp_path):
+    """The nodes may have different agents during a migration."""
     agent = find_agent(make_tree(tmp_path, "2.1"))
     findings = [{"node": node, "command": "svcmgr -s web print status"} for node in ("n1", "n2")]
     shown = reword(Root(tmp_path), agent, {"node": "n1", "findings": findings})["findings"]

@@ -21,10 +21,12 @@ FINDING = Finding.of("cannot-listen", ERROR, FIX, subject="n2", reason="<{odd}>"
 
 
 def test_words_of_a_fix_are_quoted_once():
+    """The line can be pasted into a shell."""
     assert FIX.then(command("true")).line == "hbmgr confirm-dead n2 --reason 'powered off' && true"
 
 
 def test_fact_is_shown_as_it_is_and_an_empty_one_drops_its_part():
+    """A fact may be a program's output, with the signs of a template in it."""
     assert "(<{odd}>)" in FINDING.cause
     assert FINDING.with_facts(reason="").cause == FINDING.cause.replace(" (<{odd}>)", "")
 
@@ -33,11 +35,13 @@ def test_fact_is_shown_as_it_is_and_an_empty_one_drops_its_part():
     ("encode", "decode"), [(encode_status, decode_status), (encode_reported, decode_reported)]
 )
 def test_finding_arrives_with_its_values_and_its_words(encode, decode):
+    """Another node groups by the values, and shows the words."""
     arrived = decode(json.loads(json.dumps(encode(FINDING))), "n1")
     assert arrived == FINDING._replace(quoted=FINDING.cause)
 
 
 def test_finding_of_another_release_is_shown_in_its_own_words():
+    """This release may have no text for its ID."""
     common = {"id": "not-ours", "severity": "error", "service": "web", "subject": ""}
     reported = decode_reported({**common, "cause": "it is odd:", "fix": "ls * | wc"}, "n2")
     assert reported.line == "it is odd: ls * | wc"
@@ -45,17 +49,20 @@ def test_finding_of_another_release_is_shown_in_its_own_words():
 
 
 def test_error_line_of_an_older_runner_concerns_the_service_of_its_file():
+    """A name in the message does not count."""
     (finding,) = decode_declared({"errors": ["/etc/opensvc/web2.env:3: web is odd"]})
     assert concerned_services(finding) == ["web2"]
 
 
 def test_further_errors_of_a_file_are_only_counted():
+    """A file with a thousand errors is one alarm."""
     errors = [ConfigurationError(path, 1, "", "odd") for path in ("/a.env", "/b.env", "/a.env")]
     lines = [finding.line for finding in first_of_each_file(located_errors(errors))]
     assert lines == ["/a.env:1: odd (and 1 more in this file)", "/b.env:1: odd"]
 
 
 def test_words_of_a_reload_count_only_if_its_answer_has_no_value():
+    """A daemon of 0.4.0 sends only words."""
     answer = {"ok": False, "error": "the rest was read again: 2 links"}
     assert was_reload_applied(answer)
     assert not was_reload_applied({**answer, "applied": False})

@@ -270,6 +270,7 @@ def services(*svcnames):
 
 
 def test_unreadable_status_is_reported_as_unknown(bench):
+    """The thread goes on, and keeps the reason."""
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", {"resources": {"fs#1": {"state": "down"}}}))
     assert bench.next_report() == ("hb-svc1", Avail.UNKNOWN)

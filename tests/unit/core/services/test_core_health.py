@@ -109,10 +109,12 @@ def test_resource_statuses_are_parsed_from_status_document():
     ],
 )
 def test_status_document_with_misspelt_key_is_refused(document):
+    """It would otherwise look like a service without a fault."""
     with pytest.raises(UnreadableStatusError, match="its status cannot be read"):
         read_status(document)
 
 
 def test_resource_with_unknown_status_word_does_not_count_as_up():
+    """Another agent may have words that this release lacks."""
     status = read_status({"resources": {"fs#1": {"status": "up"}, "app#1": {"status": "broken"}}})
     assert health_of(status.probes).avail is Avail.UNKNOWN

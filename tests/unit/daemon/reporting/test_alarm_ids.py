@@ -38,6 +38,7 @@ def alarms_in_code():
 
 
 def test_each_finding_has_a_text_and_the_facts_that_it_names():
+    """A missing fact would otherwise fail only when its alarm is shown."""
     calls = [call for call in finding_calls() if isinstance(call.func, ast.Attribute)]
     assert len(calls) > 50
     for call in calls:
