@@ -151,6 +151,7 @@ class Trial:
         if self.checker.in_liveness_phase:
             self.liveness_script.append(ScriptLine(self.world.now, line))
         self.world.log_line("-", line)
+        self.checker.witness.on_script_line(line)
         self.checker.calm_since = self.world.now  # the checker's time limits restart with each script line
         with self.checker.operator() if keyword in _OPERATOR_VERBS else nullcontext():
             self.script.do(line)

@@ -103,6 +103,7 @@ class Inboxes:
                 for report in event.resources:
                     probe_results = host.probes.get(event.service, ())
                     host.probes[event.service] = (*probe_results[-1:], report.status)
+        self._sim.on_events(node, events)
         host.core, effects = steps(core_state, events, now)
         host.permit = renew_permit(host.permit, host.core, core_state.next_id)
         self._sim.steps_count += len(events)

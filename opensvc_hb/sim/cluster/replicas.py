@@ -61,6 +61,10 @@ class Replicas:
             if replica_node == node:
                 replica.may_be_old = not replica.knows_other_old
 
+    def may_be_old(self, node: str, service: str) -> bool:
+        replica = self._replicas.get((node, service))
+        return replica is None or replica.is_old or replica.may_be_old
+
     def _poll_replicas(self) -> None:
         sim_state = self._sim
         service_names = sorted({name for host in sim_state.hosts.values() for name in host.config.replicated})

@@ -8,6 +8,8 @@ machine does not poll.
 
 from __future__ import annotations
 
+from typing import Optional
+
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken
 from opensvc_hb.core.model.states import HAS_DISKS
 from opensvc_hb.core.storage.reservations import lost_disks
@@ -37,6 +39,9 @@ class DiskReservations:
         # by (node, service), when a host outside of the cluster took the disks from that node
         self.theft_times: dict[tuple[str, str], tuple[float, ...]] = {}
         self._is_polling = False
+
+    def holder(self, service: str) -> Optional[str]:
+        return self._holders.get(service)
 
     def remove_foreign_host(self, service: str) -> None:
         """Remove the host outside the cluster, and release the disks that it took."""

@@ -86,6 +86,8 @@ class SimState(ABC):
         self.on_deliver: Callable[[str, str, Beat], frozenset[float]] = lambda *_args: USUAL_DELAYS
         # called with (link ID, listener); returns whether the heartbeat arrives without its service table
         self.drops_table: Callable[[str, str], bool] = lambda *_args: False
+        # called with (node, events) before a daemon processes the events
+        self.on_events: Callable[[str, tuple[Event, ...]], None] = _no_callback
         # called with (node, effects, performed) for each step, once before and once after its effects are
         # performed
         self.on_step: Callable[[str, tuple[fx.Effect, ...], bool], None] = _no_callback

@@ -17,6 +17,7 @@ from typing import Iterator, Optional
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import (
@@ -44,6 +45,7 @@ from opensvc_hb.sim.invariants.reservations import ReservationChecker
 from opensvc_hb.sim.invariants.suspend import SuspendChecker
 from opensvc_hb.sim.invariants.takeover import TakeoverChecker
 from opensvc_hb.sim.invariants.targets import RUNNING_STATES, check_targets, known_target, may_lift_freeze
+from opensvc_hb.sim.invariants.witness import Witness
 
 LOG_TAIL_LINES = 60
 AWAKE_S = 1.0  # a daemon that has been awake this long has had time to act
@@ -100,15 +102,19 @@ class Checker:
         self._by_admin = False
         self._livelock_window_at = 0.0
         self._steps_before_window = 0
+        self.witness = Witness(world)
         self._beat_checker = BeatChecker(world, forbid_double_run, self.must)
-        self._takeover_checker = TakeoverChecker(world, self._beat_checker.announced_timeouts, self.must)
-        self._suspend_checker = SuspendChecker(world, forbid_double_run, self.must)
+        self._takeover_checker = TakeoverChecker(
+            self.witness, self._beat_checker.announced_timeouts, self.must
+        )
+        self._suspend_checker = SuspendChecker(self.witness, forbid_double_run, self.must)
         self._disk_checker = ReservationChecker(world, self.must)
         self._failback_checker = FailbackChecker(world, self.must)
         self._move_checker = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
         world.on_step = self._check_step
-        world.on_send = self._beat_checker.on_send
+        world.on_events = self.witness.on_events
+        world.on_send = self._on_send
         world.on_occupied = self._on_service_up
         world.on_guardian = self._check_guardian_action
         world.on_fence_order = self._check_fence_order
@@ -143,7 +149,12 @@ class Checker:
 
     # -- callbacks from the world -------------------------------------------------------------
 
+    def _on_send(self, node: str, beat: Beat) -> None:
+        self.witness.on_send(node, beat)
+        self._beat_checker.on_send(node, beat)
+
     def _on_service_up(self, node: str, service: str) -> None:
+        self.witness.on_service_up(service)
         host = self.world.hosts[node]
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is not None and instance.state is State.STARTING:
@@ -226,7 +237,7 @@ class Checker:
             self._check_stop_cancels(node, last_state, effects)
             self._check_freeze_stop(node, core_state, effects)
             self.replies.check_switch_has_target(node, core_state, effects)
-            self.replies.check_start_intent_rate(core_state, effects)
+        self.replies.check_start_intent_rate(core_state, effects)
         if last_state is not None and core_state.instances is not last_state.instances:
             for name, instance in core_state.instances.items():
                 old_instance = last_state.instances.get(name)
@@ -246,6 +257,7 @@ class Checker:
         for error_text in self.world.replicas.errors:
             self.must(False, error_text, "copies")
         if self.calm_since is not None:
+            self._takeover_checker.check_reasons(node, effects)
             self._takeover_checker.check(node, core_state, self.calm_since, self.late_s)
             self._disk_checker.check(node, core_state, self.calm_since)
             self._move_checker.check(node, core_state, effects, self.calm_since)

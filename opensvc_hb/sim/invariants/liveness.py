@@ -32,6 +32,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     needs_confirm_dead,
 )
 from opensvc_hb.sim.invariants.checker import Checker
+from opensvc_hb.sim.invariants.excuses import Excuses
 from opensvc_hb.sim.invariants.groups import group_problem
 from opensvc_hb.sim.invariants.verdict import check_power_cut
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
@@ -246,12 +247,13 @@ class LivenessPhase:
         rule = current_rule(host, name, self._world.now)
         assert host.core is not None, "asked by `_problem`"
         assert rule is not None, "the same"
-        if is_left_to_repair(self._world, host, name):
+        excuses = Excuses(self._checker.witness, host, name)
+        if is_left_to_repair(excuses):
             return None
         allowed_outage = self._allowed_outages(host).get(rule.id)
         if allowed_outage is None:
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and may not"
-        if not allowed_outage.is_justified(self._world, host, host.core.instances[name]):
+        if not allowed_outage.is_justified(excuses):
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and that is not so"
         error_prefix = f"{name} [alarm {rule.id}]"
         node_log_lines = (line.text for line in self._world.log if line.node == node)
@@ -286,16 +288,17 @@ class LivenessPhase:
         live_hosts = self._nodes()
         for node in sorted(live_hosts, key=lambda node: name not in live_hosts[node].running):
             host = live_hosts[node]
+            excuses = Excuses(self._checker.witness, host, name)
             rule = current_rule(host, name, self._world.now)
             assert host.core is not None, "it has settled"
             outage = None if rule is None else self._allowed_outages(host).get(rule.id)
             if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
                 lines.append(f"stop {name} on {node}")  # it was only declared started: stop it to start it
-            elif is_left_to_repair(self._world, host, name):
+            elif is_left_to_repair(excuses):
                 lines.append(f"retry {name} on {node}")
             elif rule is not None and rule.id == "O15" and host.core.in_standby():
                 lines.append(f"standby {node} on {node} online")
-            elif rule is not None and rule.id == "U7" and needs_confirm_dead(self._world, host, name):
+            elif rule is not None and rule.id == "U7" and needs_confirm_dead(excuses):
                 lines.append(f"confirm-dead {self._absent_node} on {node}")
             elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):
                 lines.append(f"start {name} on {node} force")  # a relation forbids a plain start

@@ -57,11 +57,11 @@ class ReplyChecker:
             self._require(has_target, f"{node} stops {name}, which nobody can take", "stopped in vain")
 
     def check_start_intent_rate(self, core_state: NodeState, effects: tuple[fx.Effect, ...]) -> None:
-        """Check that a service with more than two nodes is not offered too often within one timeout."""
+        """Check that a service is not offered too often within one timeout."""
         for entry in effects:
-            if not (isinstance(entry, fx.Journal) and entry.text.endswith("-> START_READY")):
+            if not isinstance(entry, fx.Journal) or entry.kind == "peer state":
                 continue
-            if len(core_state.config.services[entry.service].nodes) > 2:
+            if entry.facts.after == State.START_READY.name:
                 window_start = self._world.now - core_state.config.longest_timeout_s
                 intent_times = [at for at in self._intent_times.get(entry.service, ()) if at > window_start]
                 self._intent_times[entry.service] = [*intent_times, self._world.now]

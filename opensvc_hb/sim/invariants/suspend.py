@@ -6,8 +6,8 @@ lease is accurate again, and nothing is excused any more.
 
 A node must not obey a pill that is older than the start of its service. Two pills are exempt, because the
 node cannot tell which of the two takeovers came last. One was not in its sender's slot when the node took
-over. The other is the first word of the peer to a new daemon, and already acknowledges that daemon: a peer
-that took over while this daemon was suspended would send the same beat.
+over. The other follows two takeovers with no beat between them. It is the peer's first word after those, and
+already acknowledges a new daemon: a peer that took over while this daemon was suspended would send the same.
 
 Called by `checker`.
 """
@@ -28,7 +28,7 @@ from opensvc_hb.sim.cluster.disk_threads import beat_in_slot
 from opensvc_hb.sim.cluster.disks import READ_PAUSE_MAX_S, TRANSFER_MAX_S
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.inboxes import LAG_MAX_S
-from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.witness import Witness
 
 # A resumed daemon reads its peer's slot within this time.
 READ_S = LAG_MAX_S + RATE_RATIO_MAX * READ_PAUSE_MAX_S + 10 * TRANSFER_MAX_S
@@ -40,8 +40,9 @@ class SuspendChecker:
     """Tolerates two instances only until a resumed node can know of the takeover."""
 
     # `single_run` tells whether double starts are violations; `require` raises one if its condition fails.
-    def __init__(self, world: World, single_run: bool, require: Callable[[bool, str, str], None]) -> None:
-        self._world = world
+    def __init__(self, witness: Witness, single_run: bool, require: Callable[[bool, str, str], None]) -> None:
+        self._witness = witness
+        self._world = witness.world
         self._forbid_double_run = single_run
         self._require = require
         # The resumed nodes that cannot know yet that they were suspended, each with its number of resumes.
@@ -52,11 +53,12 @@ class SuspendChecker:
         # Nodes that were reverted to an older incarnation than their peers have heard.
         self._reverted_nodes: set[str] = set()
         self._up_since: dict[tuple[str, str], float] = {}
-        self._takeover_run_ids: dict[str, int] = {}  # by node, the daemon that made its last takeover
-        self._heard_at: dict[str, float] = {}  # by node, when it began to hear a peer's daemon
+        # By node, the daemon that made its last takeover, if it had read no beat since the peer's takeover.
+        self._unheard_takeovers: dict[str, int] = {}
+        self._heard_at: dict[str, float] = {}  # by node, when it first heard a peer after its last takeover
         # By node with an exempt pill, when it obeyed that pill; infinite until then.
         self._missed_pill_obeyed_at: dict[str, float] = {}
-        world.on_resumed = self._on_resumed
+        self._world.on_resumed = self._on_resumed
 
     def allows_double_run(self, service: str, nodes: list[str]) -> bool:
         """Tell whether a suspend excuses two instances for now; if so, schedule another check."""
@@ -95,12 +97,15 @@ class SuspendChecker:
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             peer = entry.text.split()[3]
             self._lease_lost_at[peer] = now
-            self._takeover_run_ids[node] = self._world.hosts[node].run_id
+            self._heard_at.pop(node, None)
+            self._unheard_takeovers.pop(node, None)
+            if self._witness.heard_at[node] < self._lease_lost_at.get(node, -math.inf):
+                self._unheard_takeovers[node] = self._world.hosts[node].run_id
             self._missed_pill_obeyed_at.pop(node, None)
             if self._has_unwritten_pill(peer, node):
                 self._missed_pill_obeyed_at[node] = math.inf
         elif entry.kind == "peer" and entry.facts.after == HEARD:
-            self._heard_at[node] = now
+            self._heard_at.setdefault(node, now)
         elif entry.text.endswith(DID_NOT_NOTICE) and self._is_first_word_to_new_daemon(node):
             self._missed_pill_obeyed_at[node] = math.inf
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # checked for two nodes only
@@ -126,9 +131,9 @@ class SuspendChecker:
         return self._up_since.get((node, service), 0.0) <= obeyed_at
 
     def _is_first_word_to_new_daemon(self, node: str) -> bool:
-        """Tell whether a daemon that began after a takeover is acknowledged by the first beat it hears."""
+        """Tell whether the first beat after two unheard takeovers already acknowledges a new daemon."""
         host = self._world.hosts[node]
-        is_new_daemon = self._takeover_run_ids.get(node, host.run_id) != host.run_id
+        is_new_daemon = self._unheard_takeovers.get(node, host.run_id) != host.run_id
         if host.core is None or not is_new_daemon or self._heard_at.get(node) != self._world.now:
             return False
         return all(peer.ack.sequence > 0 for peer in host.core.peers.values())

@@ -1,21 +1,29 @@
 """What must hold when a node is off: the other one takes its services over, within a bound.
 
-Called by `checker` after every step.
+A node is excused only by a fact of the world (`excuses`). Its own state may narrow an excuse, and never makes
+one. Called by `checker` after every step.
 """
 
 from __future__ import annotations
 
-from typing import AbstractSet, Callable, Mapping, Optional
+from typing import AbstractSet, Callable, Mapping
 
-from opensvc_hb.core.model.config import TakeoverPolicy
-from opensvc_hb.core.model.instance import obstacle
+from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.states import State
-from opensvc_hb.core.peers.fencing import is_pinned_to_peer
-from opensvc_hb.core.queries.silence_times import last_readable_at
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.fences import HANG_FACTOR
 from opensvc_hb.sim.cluster.hosts import Host
-from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.allowed_holds import WITHHELD_TAKEOVERS
+from opensvc_hb.sim.invariants.excuses import Excuses
+from opensvc_hb.sim.invariants.witness import Witness
+
+NO_TAKEOVER = "no takeover"
+
+# After its cause has ended, a failed claim or a failed fencing device must be tried again within these times.
+CLAIM_AGAIN_S = 30.0
+FENCE_AGAIN_S = 60.0
+UNREADABLE_TIMEOUTS = 1.7  # an unreadable beat may count as a sign of life for so many timeouts
 
 
 class TakeoverChecker:
@@ -23,12 +31,24 @@ class TakeoverChecker:
 
     # `timeouts` has each timeout that a node has announced; `must` raises a violation if its condition fails.
     def __init__(
-        self, world: World, timeouts: Mapping[str, AbstractSet[float]], must: Callable[[bool, str, str], None]
+        self,
+        witness: Witness,
+        timeouts: Mapping[str, AbstractSet[float]],
+        must: Callable[[bool, str, str], None],
     ) -> None:
-        self._world = world
+        self._witness = witness
+        self._world = witness.world
         self._announced_s = timeouts
         self._require = must
         self._probing_until: dict[str, float] = {}
+
+    def check_reasons(self, node: str, effects: tuple[fx.Effect, ...]) -> None:
+        """Check that each reason for which a step withholds a takeover is true."""
+        for entry in effects:
+            if isinstance(entry, fx.Journal) and entry.service and entry.rule in WITHHELD_TAKEOVERS:
+                excuses = Excuses(self._witness, self._world.hosts[node], entry.service)
+                text = f"{node} withholds {entry.service} by {entry.rule}, and that is not so: {entry.reason}"
+                self._require(WITHHELD_TAKEOVERS[entry.rule](excuses), text, NO_TAKEOVER)
 
     def check(self, node: str, core: NodeState, calm_since: float, late_s: float) -> None:
         """Check that a node has taken over in time from peers that are off, unless something prevents it."""
@@ -38,77 +58,107 @@ class TakeoverChecker:
         if core.phase is not Phase.RUNNING:
             self._probing_until[node] = self._world.now  # the services are still being probed
             return
-        off = {name: host for name, host in hosts.items() if not host.is_on}
-        if not off or core.in_standby() or len(hosts) != len(core.config.nodes):
+        off = {name for name, host in hosts.items() if not host.is_on}
+        host = hosts[node]
+        if not off or len(hosts) != len(core.config.nodes) or not _is_fault_free(host):
             return
-        if any(_may_run_anything(peer) for peer in core.peers.values()):
+        since = max(calm_since, self._world.switched_at, host.woke_at, self._probing_until.get(node, 0.0))
+        waited_s = self._world.now - since - late_s
+        if waited_s < host.config.longest_timeout_s:
             return
-        late_by = {name: self._late_by_s(node, core, calm_since, late_s, host) for name, host in off.items()}
-        overdue_s = {name: seconds for name, seconds in late_by.items() if seconds is not None}
         for name in core.instances:
-            others = [other for other in core.config.services[name].nodes if other != node]
-            if others and overdue_s.keys() >= set(others) and self._could_start(core, name, others):
-                seconds = min(overdue_s[other] for other in others)
-                self._require(False, f"{node} has not taken {name} {seconds:.1f} s too late", "no takeover")
+            others = set(core.config.services[name].nodes) - {node}
+            if not others or not others <= off or not _is_idle(core, name):
+                continue
+            excuses = Excuses(self._witness, host, name)
+            overdue_s = waited_s - max(self._limit_s(excuses, core.peers[other]) for other in others)
+            if overdue_s >= 0 and not self._is_excused(excuses, core, others):
+                self._require(False, f"{node} has not taken {name} {overdue_s:.1f} s too late", NO_TAKEOVER)
 
-    def _could_start(self, core: NodeState, name: str, other_nodes: list[str]) -> bool:
-        """Tell whether an instance has been idle for a while, and nothing excuses that."""
-        instance = core.instances[name]
-        service = core.config.services[name]
-        if obstacle(service, instance) or name in self._world.reservations.steal_delays_s:
-            return False
-        if service.relations or instance.switchover.until is not None:
-            return False  # such services are checked elsewhere, as are those in a switch
-        if any(is_pinned_to_peer(core, core.peers[other], name) for other in other_nodes):
-            return False
-        is_idle = instance.state is State.STOPPED and instance.verified and instance.action is None
-        return is_idle and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
-
-    def _late_by_s(
-        self, node: str, core: NodeState, stable_since: float, beat_delay_s: float, victim: Host
-    ) -> Optional[float]:
-        """Return by how many seconds a takeover is overdue; None if it is not overdue or is excused."""
-        host = self._world.hosts[node]
-        peer = core.peers[victim.config.node]
-        policies = core.config.policies
+    def _timeout_s(self, host: Host, peer: Peer) -> float:
         # The node may not have heard the peer's newest timeout, so allow for any earlier one that it knows.
-        timeouts_s = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
-        timeouts = [timeout for timeout in timeouts_s if timeout in self._announced_s.get(peer.node, ())]
-        timeout_s = max(core.config.longest_timeout_s, victim.config.longest_timeout_s, *timeouts)
-        limit_s = RATE_RATIO_MAX * (timeout_s + max(policies.wait_for_peer_s, 0.0)) + 0.2 * timeout_s
-        if peer.node in core.config.fenced:
+        known_s = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
+        announced_s = [timeout for timeout in known_s if timeout in self._announced_s.get(peer.node, ())]
+        victim = self._world.hosts[peer.node]
+        return max(host.config.longest_timeout_s, victim.config.longest_timeout_s, *announced_s)
+
+    def _limit_s(self, excuses: Excuses, peer: Peer) -> float:
+        """Return how long a takeover from a peer may take after the last fault."""
+        host = excuses.host
+        timeout_s = self._timeout_s(host, peer)
+        wait_s = timeout_s + max(host.config.policies.wait_for_peer_s, 0.0)
+        if peer.promise.until is not None:
+            wait_s += excuses.promised_s(peer.node)
+        if _has_failed_claim(peer) and excuses.may_claim_have_failed():
+            wait_s += CLAIM_AGAIN_S
+        if _has_failed_fencing(peer) and excuses.has_fencing_failed():
+            wait_s += FENCE_AGAIN_S
+        limit_s = RATE_RATIO_MAX * wait_s + 0.2 * timeout_s
+        if peer.node in host.config.fenced:
             # A device says at once that the peer is off, so no turn is awaited.
             limit_s += self._world.settings.fence_s
-        limit_s += beat_delay_s + host.reads_late_s + 0.5  # the last beat may have been delayed or unread
-        since = max(stable_since, self._world.switched_at, host.woke_at, self._probing_until.get(node, 0.0))
-        overdue_s = self._world.now - since - limit_s
-        if overdue_s < 0 or policies.takeover is TakeoverPolicy.ASK or not _is_fault_free(host):
-            return None
-        if peer.promise.until is not None and core.step_at < peer.promise.until + limit_s:
-            return None
-        if len(core.config.nodes) > 2 and peer.config_digest not in (b"", core.config.digest):
-            return None  # the peer's configuration differs, which rightly blocks a takeover
-        if not core.config.lease_links and _may_be_sending(peer, core.step_at, timeout_s):
-            return None
-        if peer.claim is not None and (peer.claim.refusals > 0 or peer.claim.refusal):
-            return None
-        if peer.fence is not None and (peer.fence.refusals > 0 or peer.node in self._world.faults.power):
-            return None
-        return overdue_s
+            if self._witness.has_seen("power"):  # an earlier request may still hang
+                limit_s += HANG_FACTOR * self._world.settings.fence_s
+        return limit_s + host.reads_late_s + 0.5  # the last beat may have been unread
+
+    def _is_excused(self, excuses: Excuses, core: NodeState, other_nodes: AbstractSet[str]) -> bool:
+        """Tell whether a fact of the world forbids a takeover, however long the node waits."""
+        if excuses.must_ask() or excuses.cannot_start() or excuses.is_pinned() or excuses.has_other_files():
+            return True
+        if core.in_standby() and excuses.was_sent_to_standby():
+            return True
+        if excuses.name in self._world.reservations.steal_delays_s:
+            return True
+        # A peer whose services are unknown may run any of them.
+        rivals = [peer for peer in core.peers.values() if peer.node in other_nodes or peer.services is None]
+        return any(self._lacks_proof(excuses, peer) for peer in rivals)
+
+    def _lacks_proof(self, excuses: Excuses, peer: Peer) -> bool:
+        """Tell whether the world denies a node the proof that a peer is dead."""
+        host = excuses.host
+        is_device_faulty = self._world.faults.power.get(peer.node, "works") != "works"
+        if peer.fence is not None and (is_device_faulty or self._world.hosts[peer.node].is_on):
+            return True
+        if _has_failed_claim(peer) and self._is_slot_useless(excuses, peer.node):
+            return True
+        timeout_s = self._timeout_s(host, peer)
+        unreadable_s = self._world.now - self._witness.unreadable_at[host.name]
+        if unreadable_s > RATE_RATIO_MAX * UNREADABLE_TIMEOUTS * timeout_s:
+            return False
+        if peer.services is None and peer.liveness is Liveness.NOT_UNDERSTOOD:
+            return True
+        return not host.config.lease_links and _may_be_sending(peer, timeout_s)
+
+    def _is_slot_useless(self, excuses: Excuses, peer: str) -> bool:
+        host = excuses.host
+        if (host.config.lease_links[peer].id, host.name) in self._world.cuts:
+            return True
+        return excuses.is_slot_stale() or excuses.is_waived()
 
 
-def _may_run_anything(peer: Peer) -> bool:
-    """Tell whether a peer's services are unknown, and it is unreadable or not known to be off."""
-    is_unfenced = peer.fence is not None and peer.fence.refusals > 0 and not peer.confirmed_dead
-    return peer.services is None and (peer.liveness is Liveness.NOT_UNDERSTOOD or is_unfenced)
+def _is_idle(core: NodeState, name: str) -> bool:
+    """Tell whether an instance has been stopped for a while; `liveness` judges all other states."""
+    instance = core.instances[name]
+    if core.config.services[name].relations or instance.switchover.until is not None:
+        return False
+    is_stopped = instance.state is State.STOPPED and instance.verified and instance.action is None
+    return is_stopped and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
 
 
-def _may_be_sending(peer: Peer, now: float, timeout_s: float) -> bool:
+def _has_failed_claim(peer: Peer) -> bool:
+    return peer.claim is not None and peer.claim.refusals > 0
+
+
+def _has_failed_fencing(peer: Peer) -> bool:
+    return peer.fence is not None and peer.fence.refusals > 0
+
+
+def _may_be_sending(peer: Peer, timeout_s: float) -> bool:
     """Tell whether unreadable messages in a peer's name may come from the peer itself."""
     # Messages that arrived for a whole timeout together with readable heartbeats are not from the peer.
-    window_s = 1.7 * timeout_s
-    bad_links = [k for k in peer.links.values() if k.refused_at is not None and now < k.refused_at + window_s]
-    return any(last_readable_at(peer) < link.refused_since + 1.1 * timeout_s for link in bad_links)
+    readable_at = max(link.heard_at or 0.0 for link in peer.links.values())
+    bad_links = [link for link in peer.links.values() if link.refused_at is not None]
+    return any(readable_at < link.refused_since + 1.1 * timeout_s for link in bad_links)
 
 
 def _is_fault_free(host: Host) -> bool:
