@@ -7,6 +7,7 @@ from contextlib import nullcontext
 import pytest
 from conversation import parse_spec
 from mutants import Edit, Mutant, applied
+from test_kept_schedules import KEPT
 
 from opensvc_hb.core.lease import claim, waiver
 from opensvc_hb.core.model import instance
@@ -15,7 +16,7 @@ from opensvc_hb.core.peers import fencing, membership
 from opensvc_hb.core.queries import silence_times
 from opensvc_hb.core.rules import monitor_table
 from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.core.services import action_results, negotiation
+from opensvc_hb.core.services import action_results, failed_start, link_wait, negotiation
 from opensvc_hb.sim.invariants import allowed_holds
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.invariants.takeover import NO_TAKEOVER
@@ -27,6 +28,7 @@ BRIEF = "links=net:10 limit_s=2.0 restart_within_s=4.0 leave_within_s=4.0"
 LEASED = "links=net:10,dio:10"
 RELATED = "services=svc1,svc2 relations=svc1/hard_anti_affinity/svc2"  # met, because svc2 stays frozen
 OPENING = "0 boot deb1; 0 boot deb2; 1 unfreeze svc1 on deb1; 2 unfreeze svc1 on deb2"
+TWO_TAKEOVERS = "each node takes over unheard, and the last one restarts its daemon as the other one wakes"
 POWER_CUT = "5 kill deb1; 30 boot deb1"
 
 
@@ -155,15 +157,29 @@ def test_sound_core_passes_the_same_power_cut(scene):
 
 @pytest.mark.parametrize("was_heard", [False, True])
 def test_old_report_of_a_takeover_is_excused_only_if_no_beat_passed_between_the_takeovers(was_heard):
-    spec = parse_spec(["links=net:2,dio:2", "start_s=0.04", "restart_within_s=8.0"])
+    scene, *lines = (line.split(maxsplit=1) for line in KEPT[TWO_TAKEOVERS].strip().splitlines())
+    spec = parse_spec(scene[1].split())
     world, network = spec.world()
     trial = Trial(spec, world, network, Checker(world, forbid_double_run=True))
-    script = "5 daemon-stop deb1; 20 daemon-pause deb2; 20.4 daemon-start deb1; 23.5 daemon-kill deb1"
     if was_heard:
-        world.timeline.after(21.0, trial.checker.witness.heard_at.update, {"deb1": 21.0})
+        world.timeline.after(59.0, trial.checker.witness.heard_at.update, {"deb1": 59.0})
     with pytest.raises(Violation, match="old word obeyed") if was_heard else nullcontext():
-        trial.safety(schedule_of(f"{script}; 23.7 daemon-resume deb2; 23.75 daemon-start deb1"))
+        trial.safety([ScriptLine(float(at), line) for at, line in lines])
     assert "P1" in trial.checker.rules
+
+
+@pytest.mark.nightly
+def test_failed_start_that_is_not_stopped_is_no_excuse():
+    script = "4 action svc1 start on deb2 fails; 4 action svc1 start on deb2 dirty; 5 switch svc1 on deb1"
+    assert violation(script) is None
+    edit = Edit(failed_start.on_start_failed, "_has_left_nothing(event)", "True")
+    assert_refuted(violation(script, edit), "S5")
+
+
+@pytest.mark.parametrize(("wait_s", "sentence"), [(60.0, "has not left"), (0.0, "before its link")])
+def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
+    edit = Edit(link_wait.ends_at, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
+    assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
 
 
 def test_repeated_offers_are_found_without_a_command():

@@ -32,6 +32,7 @@ SUBJECTS = (
     (Profile.TARGETS, ("frozen_in_agent",)),
     (Profile.RESOURCES, ("resource_upgraded",)),
     (Profile.RELOAD, ("silent_with_other_timeout",)),
+    (Profile.PARTITION, ("unheard_owner",)),
 )
 THREE_NODES = ("silent_with_other_timeout",)
 """Plots that bring about what is rare in the whole of their profile, and every profile."""
@@ -59,6 +60,13 @@ class RareScenarios(profiles.PlacementScenarios):
             f"on {name} on {node}",
         ]
         return [*self.random.choice([[freeze, off], failed_stop]), *delay_lines(repair, back_s)]
+
+    def unheard_owner(self, node):
+        """The other node does not hear this one, and its takeover fails or outlasts the cut."""
+        action = f"action {self._service()} start on {self.other(node)}"
+        fault = self.random.choice(["fails", "hangs"])
+        repair = delay_lines(["heal", f"{action} works"], self._rnd_s(2.0, 3.0))
+        return [f"{action} {fault}", f"cut all {node}>{self.other(node)}", *repair]
 
     def resource_upgraded(self, node):
         """A package manager stops a monitored resource, and leaves it stopped."""

@@ -73,7 +73,7 @@ HOLDS: Mapping[str, Hold] = {
     "D11": Hold("operators want it off, or as it is", "on {service} on {node}", Excuses.is_off_or_held),
     "O6": Hold("its start left something here", _RETRY, Excuses.has_start_to_repair),
     "O7": Hold("what is left of it here may write to its data", _RETRY, Excuses.may_be_active),
-    "S5": Hold("what is left of it there may write to its data", "", Excuses.may_be_active_elsewhere),
+    "S5": Hold("what is left of it there may write to its data", "", Excuses.is_stuck_elsewhere),
     "O15": Hold(
         "its start has failed here, and S5 or a standby forbids a retry", "", Excuses.retry_must_wait
     ),

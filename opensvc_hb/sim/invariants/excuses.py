@@ -100,20 +100,31 @@ class Excuses:
         return any(place.was_damaged() for place in [self, *self._elsewhere()])
 
     def has_failed_start(self) -> bool:
-        return (self.host.name, self.name) in self.witness.failed_starts
+        return (
+            self.host.name,
+            self.name,
+        ) in self.witness.failed_starts or self.name in self.host.runner.failed
 
     def has_start_to_repair(self) -> bool:
         """Tell whether a start has failed, and either left resources active or must not be repeated."""
         is_status_clear = self.host.runner.probe(self.name) in (Avail.UP, Avail.DOWN)
-        return self.has_failed_start() and (self.is_off_or_held() or not is_status_clear)
+        if self.name in self.host.runner.failed and not is_status_clear:
+            return True
+        return self.has_failed_start() and self.is_off_or_held()
 
     def may_be_active(self) -> bool:
         """Tell whether resources are active, or a stop that an operator ordered has left some."""
         # After a forced stop has failed, the daemon must clear the failure itself once nothing is active.
         if self.host.runner.probe(self.name) is not Avail.DOWN:
             return True
-        had_leftovers = (self.host.name, self.name) in self.witness.leftovers
-        return had_leftovers and self.name not in self.host.force_stopped
+        return self._had_leftovers() and self.name not in self.host.force_stopped
+
+    def _had_leftovers(self) -> bool:
+        return (self.host.name, self.name) in self.witness.leftovers
+
+    def is_stuck_elsewhere(self) -> bool:
+        """Tell whether another node could not stop the service. A failed start alone must be stopped."""
+        return any(other.may_be_active() and other._had_leftovers() for other in self._elsewhere())
 
     def may_be_active_elsewhere(self) -> bool:
         return any(other.may_be_active() for other in self._elsewhere())
@@ -134,7 +145,7 @@ class Excuses:
             if relation.kind is RelationKind.APART:
                 if other.may_be_active() or other.has_died():
                     return True
-            elif not is_up or (self.host.name, other.name) in self.witness.leftovers:
+            elif not is_up or other._had_leftovers():
                 return True
         return False
 

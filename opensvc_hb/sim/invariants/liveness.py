@@ -31,6 +31,7 @@ from opensvc_hb.sim.invariants.allowed_holds import (
     is_left_to_repair,
     needs_confirm_dead,
 )
+from opensvc_hb.sim.invariants.cables import check_pulled_cable
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.invariants.excuses import Excuses
 from opensvc_hb.sim.invariants.groups import group_problem
@@ -93,6 +94,8 @@ class LivenessPhase:
         self._run_operator_commands()
         self._check_targets()
         self._checker.replies.check_all_answered()
+        if check_pulled_cable(self._checker, self._spec, self._do):
+            self._await_healthy()
         check_power_cut(self._checker, self._spec.node_names, self._do, self._settle_limit_s())
 
     # -- waiting for the cluster to recover --------------------------------------------------

@@ -23,6 +23,12 @@ OrderKind = Union[Verb, Stage]
 # The commands of a schedule after which a node may have forgotten what it had stored or answered.
 STORE_FAULTS = ("store", "lose-store", "restore", "revert", "copy-on")
 
+# By action, the results that show a service neither cleanly stopped nor cleanly running.
+_LEFTOVERS = {
+    ActionVerb.STOP: (Avail.UP, Avail.MIXED, Avail.UNKNOWN),
+    ActionVerb.VERIFY: (Avail.MIXED, Avail.UNKNOWN),
+}
+
 
 @dataclass(frozen=True)
 class Order:
@@ -122,8 +128,7 @@ class Witness:
             self.start_counts[event.service] += 1
             if event.outcome is not ev.ActionResult.DONE or event.avail is not Avail.UP:
                 self.failed_starts.add((node, event.service))
-        is_still_up = event.verb is ActionVerb.STOP and event.avail is Avail.UP
-        if is_still_up or event.avail in (Avail.MIXED, Avail.UNKNOWN):
+        elif event.avail in _LEFTOVERS.get(event.verb, ()):
             self.leftovers.add((node, event.service))
 
     # -- questions ---------------------------------------------------------------------------

@@ -328,7 +328,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
 def _resource_faults(cases: PlacementScenarios) -> _Pool:
     """Return the faults of monitored resources, and those that meet them."""
     pool: _Pool = []
-    pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5)]
+    pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5), (cases.cable_pulled, 2.0)]
     pool += [(cases.restart_does_not_help, 2.0), (cases.resource_dies_on_both, 2.0)]
     pool += [(cases.not_ready, 2.0), (cases.resource_dies_after_a_switch_in_vain, 0.7)]
     if _may_cut_links(cases.spec):

@@ -470,6 +470,7 @@ class ScriptRunner:
             host.path.clear()
             host.path.other = host.path.booted_with = None
             host.runner.broken.clear()
+            host.runner.has_cable = True
             host.store.fails = False
             host.store.takes_s = 0.0
             host.guardian.make_reachable()

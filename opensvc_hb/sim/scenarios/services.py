@@ -137,6 +137,13 @@ class ServiceScenarios(NodeScenarios):
             script_lines += [f"+{self._rnd_s(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
         return script_lines
 
+    def cable_pulled(self, node: str) -> list[str]:
+        """The services of one node lose their link for a while. If a switch reboots, all nodes do."""
+        nodes = self.spec.node_names if self.random.random() < 0.3 else (node,)
+        back_s = self._rnd_s(0.3, 4.0)
+        repairs = [f"+{back_s + self._rnd_s(0.0, 0.5):.4f} cable in on {host}" for host in nodes]
+        return [*(f"cable out on {host}" for host in nodes), *repairs]
+
     def resource_dies_on_both(self, node: str) -> list[str]:
         """A resource is broken for a while on every node that runs the service."""
         name = self._service()
