@@ -2,8 +2,8 @@
 
 A start takes the disks of its service from their holder. A stop, or a failed start that leaves nothing,
 releases them; the death of a machine does not. At its next poll a node learns that its disks were taken, if
-its daemon believes that it has them, or that they are free, if the service is frozen for their loss. A paused
-machine does not poll.
+its daemon believes that it has them, or that no other host has them, if the service is frozen for their loss.
+A paused machine does not poll.
 """
 
 from __future__ import annotations
@@ -96,7 +96,8 @@ class DiskReservations:
     def _poll_disks(self) -> None:
         sim_state = self._sim_state
         for node, host in sim_state.hosts.items():
-            for name in tuple(self.unreserved_since):
+            own_disks = [name for name, holder in self._holders.items() if holder == node]  # after a kill
+            for name in [*self.unreserved_since, *own_disks]:
                 if host.core is None or host.asleep:  # the daemon may die while it handles a report
                     break
                 lost_instance = host.core.instances.get(name)
