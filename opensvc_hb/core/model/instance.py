@@ -161,7 +161,9 @@ class NextStart:
     takeover_requested: bool = False  # an operator's consent for `takeover = ask`; cleared by the start
     ignores_relations: bool = False  # set by an operator's `start --force`; valid for one start attempt
     waits_for: tuple[tuple[str, float], ...] = ()  # (node or rule ID that delays the start, deadline) pairs
-    paused_until: Optional[float] = None  # no start before this time, after a permitted start could not begin
+    paused_until: Optional[float] = (
+        None  # no start before this time, after a start or an offer came to nothing
+    )
     failure: Optional[StartFailure] = None  # the consecutive failed starts, which decide the next retry
     last_error: Optional[str] = None  # the message of the last failed start; stored until a start succeeds
     retry_requested: bool = False  # an operator's order to retry a failure, or to probe a running service

@@ -39,7 +39,7 @@ from opensvc_hb.core.rules.situation import (
     Situation,
     Verdict,
 )
-from opensvc_hb.core.rules.state_groups import IDLE
+from opensvc_hb.core.rules.state_groups import IDLE, OFFERING
 from opensvc_hb.core.rules.table import decide, strictest_rule
 from opensvc_hb.core.services import start_order, target_sync
 from opensvc_hb.core.services.split_brain import (
@@ -275,9 +275,11 @@ def apply_verdict(turn: Turn, name: str) -> None:
         elif rule.verdict is Verdict.LIFT and rule.when.disks is ReservationState.TAKEN:
             return
     if instance.next_start.paused_until is not None:
-        if turn.now < instance.next_start.paused_until and rule.verdict in _START_VERDICTS:
+        is_paused = turn.now < instance.next_start.paused_until
+        if is_paused and rule.verdict in _START_VERDICTS:
             return
-        instance = turn.put_quiet(next_start.pause(instance, None))
+        if not is_paused or rule.when.peer != OFFERING:  # the peer may still withdraw its offer
+            instance = turn.put_quiet(next_start.pause(instance, None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
         if name not in turn.config.relations.neighbours:
@@ -291,13 +293,22 @@ def apply_verdict(turn: Turn, name: str) -> None:
     elif rule.verdict is Verdict.OFFER:
         request_start(turn, instance, rule.sentence, rule.id)
     elif rule.verdict is Verdict.WITHDRAW:
-        change_state(turn, instance, State.STOPPED, rule.sentence, rule.id)
+        _withdraw(turn, instance, rule)
     elif rule.verdict is Verdict.CLAIM:
         _claim_or_fence(turn, instance)
         _note_block(turn, turn.instances[name], rule)
     else:
         instance = _end_blocked_order(turn, instance, rule)
         _note_block(turn, start_order.defer_start(turn, instance) if rule.when.peer_first else instance, rule)
+
+
+def _withdraw(turn: Turn, instance: Instance, rule: Rule) -> None:
+    """Withdraw an offer. If it gives way to a peer's offer, the next one waits for a beat."""
+    # While our store is slow, the peer reads our offer as UNKNOWN, and withdraws too. Without the pause both
+    # nodes would offer and withdraw as fast as the network allows, and neither would start.
+    if rule.when.peer == OFFERING:
+        instance = next_start.pause(instance, turn.now + turn.config.beat_interval_s)
+    change_state(turn, instance, State.STOPPED, rule.sentence, rule.id)
 
 
 def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:
