@@ -61,12 +61,14 @@ def assert_refuted(found, row):
 
 @pytest.mark.parametrize("row", allowed_holds.WITHHELD_TAKEOVERS)
 def test_false_reason_against_a_takeover_is_refuted_at_once(row):
+    """A short silence is enough; the node need not stay off."""
     assert_refuted(violation(POWER_CUT, pretext(row), with_recovery=False), row)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("row", allowed_holds.HOLDS)
 def test_false_reason_for_an_outage_is_refuted(row, monkeypatch):
+    """Both nodes are healthy, and both name the row."""
     monkeypatch.delitem(allowed_holds.WITHHELD_TAKEOVERS, row, raising=False)  # that judge would come first
     assert_refuted(violation("5 stop svc1 on deb1", pretext(row), scene=RELATED), row)
 
@@ -74,6 +76,7 @@ def test_false_reason_for_an_outage_is_refuted(row, monkeypatch):
 @pytest.mark.nightly
 @pytest.mark.parametrize("row", allowed_holds.OUTAGES_WITHOUT_PEER)
 def test_false_reason_of_the_last_node_is_refuted(row, monkeypatch):
+    """The peer's machine stays on, so only the end of the trial judges."""
     monkeypatch.delitem(allowed_holds.WITHHELD_TAKEOVERS, row, raising=False)  # that judge would come first
     assert_refuted(violation("5 heal", pretext(row), scene=f"{LEASED} {RELATED} gone=daemon-kill@deb1"), row)
 
@@ -87,6 +90,7 @@ def test_false_reason_of_the_last_node_is_refuted(row, monkeypatch):
     ],
 )
 def test_order_that_has_ended_is_no_excuse(row, order, end):
+    """The reason was true earlier in the trial."""
     found = violation(f"5 {order}; 7 {end}; 20 stop svc1 on deb1", pretext(row))
     assert_refuted(found, row)
 
@@ -94,6 +98,7 @@ def test_order_that_has_ended_is_no_excuse(row, order, end):
 @pytest.mark.nightly
 @pytest.mark.parametrize("author", [*allowed_holds.FREEZE_CAUSES, "operator", ""])
 def test_freeze_without_its_cause_is_refuted(author, monkeypatch):
+    """An ordinary stop ends with a freeze that names this author."""
     monkeypatch.setattr("opensvc_hb.core.services.agent_freeze.FROZEN_BY_AGENT", "so that nothing thaws it")
     freeze = f"Freeze({author!r}, {allowed_holds.NEW_SERVICE_REASON!r}, '')"
     frozen = f"replace(instance, freeze={freeze}), State.FROZEN_STOP, reason"
@@ -104,6 +109,7 @@ def test_freeze_without_its_cause_is_refuted(author, monkeypatch):
 @pytest.mark.nightly
 @pytest.mark.parametrize("row", allowed_holds.REPAIRS)
 def test_false_reason_of_the_resource_monitor_is_no_excuse(row):
+    """The service has really died, but the other node could take it."""
     lie = f"rule.id == ('M1' if situation.answer is ProbeStatus.UP else {row!r})"
     edit = Edit(monitor_table.decide_monitored, "rule.matches(situation)", lie)
     found = violation("5 resources svc1 down on deb1", edit, scene="monitor=switch")
@@ -143,6 +149,7 @@ BROKEN_TAKEOVERS = {
 
 @pytest.mark.parametrize("name", BROKEN_TAKEOVERS)
 def test_late_takeover_is_found_whatever_the_core_believes(name, monkeypatch):
+    """No judge may call the broken function, or believe its result."""
     monkeypatch.setattr("opensvc_hb.sim.invariants.takeover.WITHHELD_TAKEOVERS", {})  # only the time judges
     scene, edit = BROKEN_TAKEOVERS[name]
     found = violation(POWER_CUT, edit, scene=scene, with_recovery=False)
@@ -152,11 +159,13 @@ def test_late_takeover_is_found_whatever_the_core_believes(name, monkeypatch):
 
 @pytest.mark.parametrize("scene", ["", LEASED, "fence_s=1.0"])
 def test_sound_core_passes_the_same_power_cut(scene):
+    """So the mutants cause the violations, and the schedule does not."""
     assert violation(POWER_CUT, scene=scene, with_recovery=False) is None
 
 
 @pytest.mark.parametrize("was_heard", [False, True])
 def test_old_report_of_a_takeover_is_excused_only_if_no_beat_passed_between_the_takeovers(was_heard):
+    """The node obeys the report in both cases; only the witness differs."""
     scene, *lines = (line.split(maxsplit=1) for line in KEPT[TWO_TAKEOVERS].strip().splitlines())
     spec = parse_spec(scene[1].split())
     world, network = spec.world()
@@ -170,6 +179,7 @@ def test_old_report_of_a_takeover_is_excused_only_if_no_beat_passed_between_the_
 
 @pytest.mark.nightly
 def test_failed_start_that_is_not_stopped_is_no_excuse():
+    """Its leftovers keep a healthy node from the service."""
     script = "4 action svc1 start on deb2 fails; 4 action svc1 start on deb2 dirty; 5 switch svc1 on deb1"
     assert violation(script) is None
     edit = Edit(failed_start.on_start_failed, "_has_left_nothing(event)", "True")
@@ -178,11 +188,13 @@ def test_failed_start_that_is_not_stopped_is_no_excuse():
 
 @pytest.mark.parametrize(("wait_s", "sentence"), [(60.0, "has not left"), (0.0, "before its link")])
 def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
+    """The core waits for the link too long, or not at all."""
     edit = Edit(link_wait.ends_at, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
     assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
 
 
 def test_repeated_offers_are_found_without_a_command():
+    """The node withdraws each offer as soon as the peer agrees."""
     found = violation("5 heal", row="N1", verdict=Verdict.WITHDRAW, with_recovery=False)
     assert found is not None
     assert found.invariant == "offered again and again"

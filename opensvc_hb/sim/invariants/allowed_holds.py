@@ -89,7 +89,7 @@ HOLDS: Mapping[str, Hold] = {
 OUTAGES_WITHOUT_PEER: Mapping[str, Hold] = {
     **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3", "R1", "R2", "R3")},
     "O15": Hold("a try would take over from a silent node", _CONFIRM_DEAD, Excuses.retry_needs_consent),
-    "U7": Hold("takeover = ask", "start {service} on {node}", Excuses.must_ask),
+    "U7": Hold("takeover = ask", "start {service} on {node}", Excuses.is_takeover_manual),
     "U6": Hold("it may run there without a daemon", _CONFIRM_DEAD, Excuses.is_pinned),
     "U5": Hold("it may run there without a daemon", _CONFIRM_DEAD, Excuses.was_left_running),
     "U13": Hold("its slot proves nothing", _CONFIRM_DEAD, Excuses.is_slot_stale),
@@ -111,11 +111,11 @@ REPAIRS: Mapping[str, Fact] = {
 
 # The rows that withhold a takeover, each with the fact that it needs whenever a node journals it.
 WITHHELD_TAKEOVERS: Mapping[str, Fact] = {
-    "F2": Excuses.may_have_had_obstacle,
+    "F2": Excuses.may_have_met_obstacle,
     "U3": Excuses.was_restart_promised,
     "U5": Excuses.was_left_running,
     "U6": Excuses.is_pinned,
-    "U7": Excuses.must_ask,
+    "U7": Excuses.is_takeover_manual,
     "U13": Excuses.may_claim_have_failed,
     "U14": Excuses.got_unreadable_beats,
     "U15": Excuses.could_not_listen,

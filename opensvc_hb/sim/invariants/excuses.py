@@ -69,7 +69,7 @@ class Excuses:
         """Tell whether a standby was ever ordered; a node that was cut off may not know of its end."""
         return bool(self.witness.ordering_nodes(self.host.config.node, _STANDBY_STAGES))
 
-    def must_ask(self) -> bool:
+    def is_takeover_manual(self) -> bool:
         return self.host.config.policies.takeover is TakeoverPolicy.ASK
 
     def _was_declared_started(self) -> bool:
@@ -135,7 +135,7 @@ class Excuses:
 
     def retry_needs_consent(self) -> bool:
         """Tell whether a retry would take a silent peer's disks, or an operator must decide."""
-        needs_consent = self.must_ask() or self._service.reserves
+        needs_consent = self.is_takeover_manual() or self._service.reserves
         return self.retry_must_wait() or (self.has_failed_start() and needs_consent)
 
     def has_unmet_relation(self) -> bool:
@@ -157,7 +157,7 @@ class Excuses:
             return True
         return bool(self._service.replicates) and self._world.replicas.may_be_old(self.host.name, self.name)
 
-    def may_have_had_obstacle(self) -> bool:
+    def may_have_met_obstacle(self) -> bool:
         return self.witness.has_seen("file", "services", "configure") or bool(self._service.replicates)
 
     def were_disks_stolen(self) -> bool:

@@ -103,7 +103,12 @@ class TakeoverChecker:
 
     def _is_excused(self, excuses: Excuses, core: NodeState, other_nodes: AbstractSet[str]) -> bool:
         """Tell whether a fact of the world forbids a takeover, however long the node waits."""
-        if excuses.must_ask() or excuses.cannot_start() or excuses.is_pinned() or excuses.has_other_files():
+        if (
+            excuses.is_takeover_manual()
+            or excuses.cannot_start()
+            or excuses.is_pinned()
+            or excuses.has_other_files()
+        ):
             return True
         if core.in_standby() and excuses.was_sent_to_standby():
             return True

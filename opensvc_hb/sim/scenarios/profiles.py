@@ -331,6 +331,7 @@ def _resource_faults(cases: PlacementScenarios) -> _Pool:
     pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5), (cases.cable_pulled, 2.0)]
     pool += [(cases.restart_does_not_help, 2.0), (cases.resource_dies_on_both, 2.0)]
     pool += [(cases.not_ready, 2.0), (cases.resource_dies_after_a_switch_in_vain, 0.7)]
+    pool += [(cases.never_ready_without_spare, 0.7)]
     if _may_cut_links(cases.spec):
         pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.daemon_killed, 0.7)]
         pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0)]

@@ -137,6 +137,18 @@ class ServiceScenarios(NodeScenarios):
             script_lines += [f"+{self._rnd_s(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
         return script_lines
 
+    def never_ready_without_spare(self, node: str) -> list[str]:
+        """A start on n2 never gets ready while n1 is frozen; then n1 becomes a spare again."""
+        other_node = self.other(node)
+        name = self._service()
+        failed_at_s = self.spec.ready_s + 2 * self.spec.start_s + self._rnd_s(0.1, 0.5)
+        return [
+            f"action {name} start on {other_node} late 9999s",
+            f"freeze-stop {name} on {node}",
+            f"+{failed_at_s:.4f} unfreeze {name} on {node}",
+            f"+{failed_at_s:.4f} action {name} start on {other_node} works",
+        ]
+
     def cable_pulled(self, node: str) -> list[str]:
         """The services of one node lose their link for a while. If a switch reboots, all nodes do."""
         nodes = self.spec.node_names if self.random.random() < 0.3 else (node,)

@@ -131,6 +131,7 @@ def test_largest_table_that_is_sent_can_be_read(monkeypatch, limit):
 @pytest.mark.parametrize("content", [b"no zlib", zlib.compress(b"no JSON"), zlib.compress(b"{}")])
 def test_unreadable_document_is_an_alarm_until_a_readable_one_arrives(running_links, content):
     """The fault may be in the compression, in the JSON, or in its keys."""
+
     def receive(version, compressed):
         piece = PIECE_HEADER.pack(0, version, len(compressed), 0) + compressed
         running_links.documents.add_piece(make_beat(sender="deb2"), piece)

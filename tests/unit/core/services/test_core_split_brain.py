@@ -153,12 +153,14 @@ def test_resources_reported_down_are_announced_to_peer():
     ids=["the owner stays", "the owner may still yield", "the owner may have lost its disks"],
 )
 def test_start_gives_way_only_to_an_owner_that_is_known_to_stay(highest_epoch, reserves, expected):
+    """Otherwise both nodes might stop."""
     service = replace(make_config().services["svc1"], reserves=reserves)
     entry = replace(make_entry(State.STARTED, 3), highest_epoch=highest_epoch)
     assert precedence(service, "deb1", make_instance(State.STARTING, epoch=5), "deb2", entry) is expected
 
 
 def test_owner_yields_at_once_to_a_start_under_a_lease():
+    """That start has a proof, and may write to the shared disk."""
     service = make_config().services["svc1"]
     own = make_instance(State.STARTED, epoch=3)
     entry = make_entry(State.STARTING, 5)
@@ -166,6 +168,7 @@ def test_owner_yields_at_once_to_a_start_under_a_lease():
 
 
 def test_owner_with_dead_resources_yields_to_a_start_and_is_not_frozen():
+    """If the start fails, this node must be able to try again."""
     state, effects = look(node(peer_state=State.STARTING, resources=Avail.DOWN))
     assert "H5" in [entry.rule for entry in only(effects, fx.Journal)]
     assert own_state(end(state, effects)[0]) is State.STOPPED
@@ -173,6 +176,7 @@ def test_owner_with_dead_resources_yields_to_a_start_and_is_not_frozen():
 
 @pytest.mark.parametrize(("unready", "expected"), [("", State.STOPPED), ("app#1", State.FROZEN_STOP)])
 def test_cancelled_start_is_frozen_only_if_it_had_launched_the_application(unready, expected):
+    """The freeze says that both nodes ran the service."""
     state, _ = look(node(State.STARTING, action=replace(START, unready=unready), resources=Avail.DOWN))
     cancelled = ActionFinished("svc1", 5, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
     assert own_state(end(*step(state, cancelled, NOW))[0]) is expected
