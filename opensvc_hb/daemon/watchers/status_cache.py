@@ -33,8 +33,9 @@ STATUS_INTERVAL_S = 55.0
 RENEWAL_LIMIT_S = 10.0  # a round may wait twice, and `hbmgr check` waits 30 s for it
 RENEWAL_POLL_S = 0.05
 
-# The type of `Runner.status`. Arguments: svcnames, a callback that gets each answer, a time limit in seconds.
-RequestStatus = Callable[[Sequence[str], Callable[[StatusAnswer], None], float], None]
+# The type of `Runner.status`. Arguments: svcnames, a callback that gets each answer, a time limit in seconds,
+# and whether the check is urgent.
+RequestStatus = Callable[[Sequence[str], Callable[[StatusAnswer], None], float, bool], None]
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,7 @@ class StatusCache:
         self._name_by_svcname: Mapping[str, str] = {}
         self._probe_errors: dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._invalidated_at: dict[str, float] = {}  # when a change was reported, until the next answer
+        self._requested: set[str] = set()  # the services whose next check an event has asked for
         self._statuses: dict[str, _CachedStatus] = {}
         # The copy of the documents that other threads read. It is replaced once for each batch of answers,
         # before the event loop gets their reports.
@@ -114,6 +116,7 @@ class StatusCache:
         self._tasks.put(lambda: self._probe_next(svcname, invalidate))
 
     def _probe_next(self, svcname: str, invalidate: bool) -> None:
+        self._requested.add(svcname)
         if invalidate:
             self._invalidated_at[svcname] = self.clock()
         self._schedule.probe_next(svcname, self.clock(), invalidate)
@@ -165,7 +168,10 @@ class StatusCache:
             due_at = self._schedule.next_at()
             if due_at is None or due_at > self.clock():
                 break
-            self.request_status(self._schedule.take_due(self.clock()), self._on_answer, self.limit_s)
+            svcnames = self._schedule.take_due(self.clock())
+            is_urgent = not self._requested.isdisjoint(svcnames)
+            self._requested.difference_update(svcnames)
+            self.request_status(svcnames, self._on_answer, self.limit_s, is_urgent)
         with contextlib.suppress(queue.Empty):
             task = self._tasks.get(timeout=None if due_at is None else max(0.0, due_at - self.clock()))
             while task is not None:

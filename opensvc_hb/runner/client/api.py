@@ -149,6 +149,7 @@ class Runner:
         svcnames: Sequence[str],
         callback: Callable[[StatusAnswer], None],
         limit_s: float = STATUS_LIMIT_S,
+        at_once: bool = False,  # the check does not yield to the node's other work
     ) -> None:
         """Request these services' statuses within `limit_s`; `callback` gets each on the runner thread."""
         pending_names = dict.fromkeys(svcnames)  # changed only on the runner thread
@@ -167,7 +168,9 @@ class Runner:
                 callback(QueryFailed(svcname, run_result.detail, was_in_batch=len(svcnames) > 1))
 
         first_svcname, *other_svcnames = svcnames
-        request = Request("", first_svcname, 0, ActionVerb.STATUS, limit_s, others=tuple(other_svcnames))
+        request = Request(
+            "", first_svcname, 0, ActionVerb.STATUS, limit_s, at_once=at_once, others=tuple(other_svcnames)
+        )
         self._commands.put(Submit(request, on_finished, on_evaluated=on_evaluated))
 
     def compare(self, callback: Callable[[object], None]) -> None:

@@ -115,7 +115,8 @@ def _handle_order(
 ) -> bool:
     _set_process_name(f"{request.verb.value}:{request.svcname}")
     write_line(1, separator_line(request))
-    process_baseline.begin_action(request.svcname, _NICE_VALUES.get(request.verb, 0))
+    is_awaited = request.verb is ActionVerb.STATUS and request.at_once  # a recovery may wait for this status
+    process_baseline.begin_action(request.svcname, 0 if is_awaited else _NICE_VALUES.get(request.verb, 0))
 
     def send_report(report: WorkerReport) -> None:
         write_line(worker_fds.result, report.encode())

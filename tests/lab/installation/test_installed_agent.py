@@ -252,3 +252,20 @@ def test_check_after_a_repair_waits_for_the_agents_new_status(lab):
     n2.write("opt/hook", "#!/bin/sh\n", 0o755)
     result = n2.hbmgr("check")
     assert "does not exist" not in " ".join((result.out + result.err).split())
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("timeout_s", [10.0])
+def test_service_without_link_moves_although_its_program_does_not_end(lab):
+    """The agent calls such an address up, and would wait for the program."""
+    n1, n2 = lab.nodes
+    _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 2\n")
+    [span] = lab.living("web")
+    n1.run(["kill", "-STOP", str(span.pid)]).check()
+    lab.cut("n1", "eth1")
+    lab.wait_state("n2", "web", "STARTED")
+    assert (_runs_on(lab), n1.state("web")) == (["n2"], "STOPPED")
+    assert n1.run(["kill", "-0", str(span.pid)]).status != 0
+    lab.heal("n1", "eth1")
+    lab.wait(lambda: n2.hbmgr("switch", "web").status == 0, "n1 is a spare node again")

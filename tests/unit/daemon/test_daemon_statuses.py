@@ -238,7 +238,9 @@ class Bench:
         self.questions = queue.Queue()
         self.reports = queue.Queue()
         self.statuses = StatusCache(
-            lambda svcnames, callback, limit_s: self.questions.put((svcnames, callback, limit_s)),
+            lambda svcnames, callback, limit_s, at_once: self.questions.put(
+                (svcnames, callback, limit_s, at_once)
+            ),
             lambda report: self.reports.put((report, threading.current_thread().name)),
             logging.getLogger("test.statuses"),
             clock=lambda: self.now_s,
@@ -247,7 +249,7 @@ class Bench:
         self.statuses.start()
 
     def next_question(self, *svcnames):
-        asked, callback, limit_s = self.questions.get(timeout=LIMIT_S)
+        asked, callback, limit_s, self.was_urgent = self.questions.get(timeout=LIMIT_S)
         assert (asked, limit_s) == (svcnames, 30.0)
         return callback
 
@@ -267,6 +269,16 @@ def bench():
 
 def services(*svcnames):
     return [Service(f"hb-{svcname}", svcname, ("n1", "n2")) for svcname in svcnames]
+
+
+def test_only_a_check_that_was_asked_for_is_urgent(bench):
+    """At a low priority, the check after a crash takes seconds on a busy node."""
+    bench.statuses.set_services(services("svc1"))
+    bench.next_question("svc1")(evaluated("svc1", {}))
+    assert not bench.was_urgent
+    bench.statuses.probe_next("svc1")
+    bench.next_question("svc1")
+    assert bench.was_urgent
 
 
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
@@ -383,7 +395,7 @@ def test_status_thread_wakes_by_itself_when_probe_is_due():
     """With a real clock a service is evaluated again and again, without being asked."""
     count = threading.Semaphore(0)
 
-    def ask(svcnames, callback, limit_s):
+    def ask(svcnames, callback, limit_s, at_once):
         assert svcnames == ("svc1",)
         count.release()
         callback(evaluated("svc1", UP))

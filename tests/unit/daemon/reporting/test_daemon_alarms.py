@@ -15,16 +15,17 @@ from core_builders import (
     make_peer,
 )
 
-from opensvc_hb.agent.resource import UNREACHED
+from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Attempt, Claim, Liveness
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.core.storage.reservations import BY_WATCH
+from opensvc_hb.core.writers import instance_health
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.commands import rule_advice
@@ -240,7 +241,10 @@ def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
 def test_alarm_about_lost_link_does_not_suggest_starting_service():
     """Users reach the service on the other node."""
     [rule] = [rule for rule in RULES if rule.id == "O9"]
-    text = advice(pair(State.STARTED), "svc1", rule, f"ip#1 is down ({UNREACHED}interface eth0 has no link)")
+    state = pair(State.STARTED)
+    reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", Cause.NO_LINK),)
+    instance = instance_health.note_failures(state.instances["svc1"], reports, all_up=False)
+    text = advice(replace(state, instances={"svc1": instance}), "svc1", rule)
     assert text.endswith("to have it where users reach it: hbmgr switch svc1")
 
 
