@@ -96,7 +96,7 @@ def _without_name(finding: FindingStatus, services: Container[str]) -> tuple[str
     """Return a finding's service, and its text and command with a mark in place of that service's name."""
     service = finding["service"]
     command = finding["command"]
-    text = finding["text"].removesuffix(command).rstrip()
+    text = decode_status(finding).cause
     if finding["id"] == "configuration-error" and finding["subject"] in services:
         service = finding["subject"]
         text = text.removeprefix(f"{service}: ")

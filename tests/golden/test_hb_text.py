@@ -30,6 +30,7 @@ from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
+from opensvc_hb.node.finding.edge import finding_of_error_line
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.sim.cluster.world import World
 
@@ -133,7 +134,7 @@ def test_the_status_page_puts_alarms_first(world, check):
     notices = DaemonProblems(
         store="no space",
         store_damage="no copy can be read",
-        services=("web.env:3: app#1.start: 'x' is not an integer",),
+        services=[finding_of_error_line("web.env:3: app#1.start: 'x' is not an integer")],
     )
     check("status-alarms.txt", status_text(page(world, NODES[1], notices)))
 

@@ -12,6 +12,7 @@ from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.findings import (
     WELL,
     findings_of,
@@ -106,9 +107,7 @@ def remarks(document: st.NodeStatus) -> list[str]:
     """Return the status's `notes` that are no findings. They describe settings."""
     finding_texts = set()
     for finding in findings_of(document):
-        finding_texts.add(
-            f"{finding['service']}: {finding['text'].removesuffix(finding['command']).rstrip()}"
-        )
+        finding_texts.add(f"{finding['service']}: {decode_status(finding).cause}")
     return [note for note in document["notes"] if note not in finding_texts]
 
 

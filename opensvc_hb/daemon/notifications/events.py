@@ -14,7 +14,8 @@ from typing import Any, Optional, Sequence
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.core.rules.running import RETRY_NOW_RULE
-from opensvc_hb.node.status_types import AlarmStatus
+from opensvc_hb.node.findings import is_alarm
+from opensvc_hb.node.status_types import AlarmStatus, FindingStatus
 from opensvc_hb.parsing.printable import printable, without_middle
 
 EVENT_FORMAT_VERSION = 1
@@ -31,6 +32,7 @@ _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "STOPPING", "ST
 _HISTORY_LENGTH = 16  # how many past runs and failures of a service are kept, to find its last outage
 
 Event = dict[str, Any]  # the JSON object that the notify command reads from its standard input
+_ENDANGERED_IDS = ("not-protected", "protection-unknown", "service-down", "service-twice")
 _AlarmKey = tuple[str, str, str, int]  # an alarm's ID, service, subject, and an index among duplicates
 
 
@@ -125,6 +127,21 @@ class AlarmChanges:
         self._sent: dict[_AlarmKey, AlarmStatus] = {}
         self._seen: dict[_AlarmKey, AlarmStatus] = {}
         self.has_unconfirmed = False  # an alarm was seen only once, so another check is due soon
+
+    def unprotected_services(self, findings: Sequence[FindingStatus]) -> list[AlarmStatus]:
+        """Return the findings `not-protected` that count as alarms.
+
+        A new one counts only if no node has an alarm, which would name the cause. One that was sent lasts
+        as long as its service is in danger.
+        """
+        endangered = {finding["service"] for finding in findings if finding["id"] in _ENDANGERED_IDS}
+        by_service = {}
+        for alarm in self._sent.values():
+            if alarm["id"] == "not-protected" and alarm["service"] in endangered:
+                by_service[alarm["service"]] = alarm
+        if not any(map(is_alarm, findings)):
+            by_service.update({each["service"]: each for each in findings if each["id"] == "not-protected"})
+        return list(by_service.values())
 
     def update(self, alarms: Sequence[AlarmStatus], at_s: float, wall_time: str) -> list[Event]:
         """Return events for the new alarms, then for the cleared alarms."""

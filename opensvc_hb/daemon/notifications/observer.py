@@ -22,7 +22,7 @@ from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationQueue
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
-from opensvc_hb.node.findings import findings_of, is_alarm
+from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.status_types import NodeStatus
 
 log = logging.getLogger("observer")
@@ -106,16 +106,16 @@ class Observer:
         self._send_summary()
 
     def _observe_loop(self) -> None:
-        try:
-            while self._wait_for_check():
+        while self._wait_for_check():
+            try:
                 while self._obsolete_files:
                     with contextlib.suppress(OSError):
                         self._obsolete_files.pop().unlink()
                 if self._has_output():
                     self._check_status()
                 self._send_summary()
-        except Exception:  # log unexpected errors; `hbmgr status` still works without this thread
-            log.exception("the observer thread ended: alarms are not told, and metrics grow old")
+            except Exception:  # an unexpected error must not end this thread
+                log.exception("alarms and metrics were not updated; the next check tries again")
 
     def _has_output(self) -> bool:
         return self.directory is not None or self.notifications.command is not None
@@ -137,9 +137,7 @@ class Observer:
         if status is None or status["phase"] != "running":
             return
         alarms = [alarm for alarm in status["alarms"] if alarm["id"] != "notify-fails"]
-        # Without an alarm on any node, nobody else would say that a service has lost its protection.
-        if not any(map(is_alarm, findings_of(status))):
-            alarms += [finding for finding in findings_of(status) if finding["id"] == "not-protected"]
+        alarms += self._alarm_changes.unprotected_services(findings_of(status))
         for event in self._alarm_changes.update(alarms, boottime(), format_wall_time()):
             service = status["services"].get(event["service"])
             if service is not None:  # an alarm has only the service's name in the heartbeat

@@ -560,6 +560,8 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
         unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
+    if resource.cause is not None:
+        shown["cause"] = resource.cause.value
     [told] = resource_reports(read_status({"resources": {"app#1": shown}}))
     assert told.status is answer
     assert manager in told.detail

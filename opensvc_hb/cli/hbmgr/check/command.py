@@ -38,6 +38,7 @@ from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.node.finding.checks import HINT
+from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.file_errors import (
     raised_errors,
 )
@@ -376,4 +377,4 @@ def fails_check(finding: FindingStatus) -> bool:
 
 
 def _cause(finding: FindingStatus) -> str:
-    return finding["text"].removesuffix(finding["command"]).rstrip(": ")
+    return decode_status(finding).cause.rstrip(": ")

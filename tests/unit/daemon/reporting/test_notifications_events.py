@@ -29,7 +29,7 @@ from opensvc_hb.daemon.notifications.events import (
     summary_of,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.node.finding.encoding import encode_alarm
+from opensvc_hb.node.finding.encoding import encode_alarm, encode_status
 from opensvc_hb.node.finding.record import ERROR, Finding
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
@@ -382,3 +382,19 @@ def test_notification_of_an_alarm_has_the_agents_name_of_the_service():
     wait_for(lambda: events, "the alarm is sent")
     observer.close()
     assert (events[0]["service"], events[0]["svcname"]) == ("www", "web")
+
+
+@pytest.mark.parametrize("later_id", ["not-protected", "protection-unknown", "service-down"])
+def test_lost_protection_is_over_only_when_the_service_is_out_of_danger(later_id):
+    """Another alarm must not end it."""
+    changes = AlarmChanges("n1")
+
+    def notified(*findings):
+        alarms = changes.unprotected_services([encode_status(finding) for finding in findings])
+        return [event["event"] for event in changes.update(alarms, 0.0, "")]
+
+    lost = Finding("not-protected", ERROR, "web", quoted="no node could take it over")
+    other = Finding("link-down", ERROR, node="n1", quoted="a link is down")
+    assert notified(lost) + notified(lost) == ["alarm"]
+    assert notified(lost._replace(id=later_id), other) == []
+    assert notified(other) == ["alarm-over"]
