@@ -193,6 +193,14 @@ def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
     assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
 
 
+@pytest.mark.nightly
+def test_slow_start_that_stays_failed_although_it_is_up_is_found():
+    """No other node can take the service, so only O11 ends the failure."""
+    script = "4 action svc1 start on deb2 late 70s; 5 freeze-stop svc1 on deb1; 80 hold svc1 on deb1"
+    assert "O11" in execute_trial(parse_spec(["links=net:10"]), schedule_of(script)).rules
+    assert violation(script, scene="limit_s=100.0", row="O11") is not None
+
+
 def test_repeated_offers_are_found_without_a_command():
     """The node withdraws each offer as soon as the peer agrees."""
     found = violation("5 heal", row="N1", verdict=Verdict.WITHDRAW, with_recovery=False)

@@ -110,7 +110,8 @@ class Excuses:
         is_status_clear = self.host.runner.probe(self.name) in (Avail.UP, Avail.DOWN)
         if self.name in self.host.runner.failed and not is_status_clear:
             return True
-        return self.has_failed_start() and self.is_off_or_held()
+        is_up = self.host.runner.probe(self.name) is Avail.UP
+        return self.has_failed_start() and self.is_off_or_held() and not is_up
 
     def may_be_active(self) -> bool:
         """Tell whether resources are active, or a stop that an operator ordered has left some."""
