@@ -14,9 +14,14 @@ from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationStats
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.finding.edge import finding_of_error_line
 
 ERRORS = DaemonProblems(
-    store="no space", services=("/etc/opensvc/svc1.env:3: wrong", "/etc/opensvc/db.env:1: svc1")
+    store="no space",
+    services=(
+        finding_of_error_line("/etc/opensvc/svc1.env:3: wrong"),
+        finding_of_error_line("/etc/opensvc/db.env:1: svc1"),
+    ),
 )
 
 
