@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 from typing import Callable, Mapping, Optional, cast
 
-from opensvc_hb.agent import run_tool
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
@@ -132,7 +131,7 @@ class Components:
         node = loaded.config.node
         settings = loaded.files.settings
         self._failures = FailureWatch(
-            MainProcesses(root, run_tool.run),
+            MainProcesses(root),
             lambda: self.board.loaded.holdings,
             self._on_sign_of_failure,
         )

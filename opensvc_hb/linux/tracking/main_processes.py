@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
 from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit, was_stopped
 from opensvc_hb.linux.managers.unit_groups import template_of, unit_of_group, units_of
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.process.table import Process, read_pid, ticks_now
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
@@ -35,10 +38,17 @@ class MainProcess(NamedTuple):
     container: Optional[Container] = None
 
 
+def _run_query(argv: Sequence[str], limit_s: float) -> CommandResult:
+    try:
+        return Program(argv).run(limit_s)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ActionError(f"{argv[0]} does not answer") from error
+
+
 class MainProcesses:
     """Asks the kernel and the managers of this node."""
 
-    def __init__(self, root: Root, run: Run) -> None:
+    def __init__(self, root: Root, run: Run = _run_query) -> None:
         self._search = ServiceProcesses(str(root.top), "", has_scopes=False, runtime=str(root.run))
         self._run = run
 
