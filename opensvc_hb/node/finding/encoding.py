@@ -48,7 +48,7 @@ def decode_status(fields: Mapping[str, Any], node: str = "") -> Finding:
         variant=fields.get("variant", ""),
         node=fields.get("node", node),
         is_advisory=fields.get("advisory", False),
-        quoted=fields.get("cause") or cause_in_old_status(fields),
+        quoted=fields.get("cause") or cause_in_old_status(fields) or fields.get("id") or "alarm",
     )
 
 
