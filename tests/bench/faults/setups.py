@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
+import shutil
 import subprocess
 import threading
 import time
@@ -72,6 +74,14 @@ class Setup:
         """Return when n1 runs the application, and the software has nothing left to do."""
 
 
+@functools.cache
+def _our_packages() -> Path:
+    """Return the folder with the packages of this tree, which a run builds once."""
+    folder = BUILD_DEB.parents[1] / "build/bench/packages"
+    subprocess.run([BUILD_DEB, folder], check=True, stdout=subprocess.DEVNULL)
+    return folder
+
+
 class Ours(Setup):
     """`hbmgr setup` and `hbmgr add`, with no keyword."""
 
@@ -85,7 +95,7 @@ class Ours(Setup):
         self.timeout_s = timeout_s
 
     def install(self, system: CleanSystem) -> None:
-        subprocess.run([BUILD_DEB, system.root / "today"], check=True, stdout=subprocess.DEVNULL)
+        shutil.copytree(_our_packages(), system.root / "today")
         system.run(self.installation)
 
     def configure(self, site: Site, application: Application) -> None:
@@ -94,7 +104,7 @@ class Ours(Setup):
         disk = f"--disk {DATA_DISK} --mount {application.data} --mkfs"
         site.n1.run(f"hbmgr add cache {application.add_options} --ip {ADDRESS} {disk} --start", READY_LIMIT_S)
         site.n1.run("hbmgr off cache", READY_LIMIT_S)
-        site.run_on_both("systemctl disable --now opensvc-hb")
+        site.run_on_both("hbmgr leave; systemctl disable --now opensvc-hb")
 
     def begin(self, site: Site, application: Application) -> None:
         site.run_on_both("systemctl enable --now opensvc-hb")
