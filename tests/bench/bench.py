@@ -36,7 +36,7 @@ from goals import with_goals  # noqa: E402
 from keepalived import Keepalived  # noqa: E402
 from machine import LabError  # noqa: E402
 from pacemaker import Pacemaker  # noqa: E402
-from plan import Plan, column_of, say  # noqa: E402
+from plan import AT_ONCE, Plan, column_of, say  # noqa: E402
 
 RESULTS = TREE / "build/bench"
 SOFTWARE = (Opensvc, Pacemaker, Keepalived)
@@ -60,6 +60,7 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--agent", type=Path, action="append", default=[], metavar="DIR", help="a real agent, for faults"
     )
+    parser.add_argument("--at-once", type=int, default=AT_ONCE, help=f"clusters for faults; {AT_ONCE}")
     parser.add_argument("--output", type=Path, help=f"JSON; default {RESULTS}/BENCHMARKS.json")
     earlier = "earlier runs; of what was measured again, the last one"
     parser.add_argument("--table", type=Path, nargs="+", metavar="FILE", help=f"print {earlier}")
@@ -68,6 +69,8 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     for name in options.benchmarks:
         if name not in BENCHMARKS:
             parser.error(f"no benchmark {name} (have {', '.join(BENCHMARKS)})")
+    if options.at_once < 1:
+        parser.error("--at-once must be 1 or more")
     if "agent" in options.software and not options.agent:
         parser.error("--software agent needs --agent DIR")
     return options
@@ -149,6 +152,7 @@ def run(options: argparse.Namespace) -> int:
         options.application,
         options.fault,
         tuple(tree.resolve() for tree in options.agent),
+        options.at_once,
     )
     machine, time_before, began_at = figures.machine_facts(versions), processor_time(), time.monotonic()
     path = options.output or RESULTS / f"{'-'.join(options.benchmarks) or 'all'}.json"

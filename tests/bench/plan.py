@@ -13,6 +13,7 @@ import figures
 from figures import Figure, Target
 
 FULL_FACTOR = 3
+AT_ONCE = 4
 Kind = TypeVar("Kind", bound=type)
 
 
@@ -35,6 +36,7 @@ class Plan:
         services, timeout_s, repeat: () or 0 for the default of each benchmark.
         applications, faults: the rows of the table of faults; () for all.
         agents: the files of real OpenSVC agents, each of which gets a column in that table.
+        at_once: the number of its samples that run side by side.
     """
 
     columns: tuple[str, ...]
@@ -45,6 +47,7 @@ class Plan:
     applications: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
     agents: tuple[Path, ...] = ()
+    at_once: int = AT_ONCE
     figures: list[Figure] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     speeds_s: list[float] = field(default_factory=list)

@@ -19,7 +19,6 @@ from faults.site import Files
 from plan import Plan, say
 
 TIMEOUT_S = 5.0  # the default of `hbmgr setup`
-SITES_AT_ONCE = 7
 LOGS = Path(__file__).resolve().parents[3] / "build/bench/faults"
 
 
@@ -49,7 +48,7 @@ def _measure_column(plan: Plan, setup: Setup) -> dict[tuple[str, str], list[floa
     if not applications or not faults:
         return {}
     jobs = []
-    with contextlib.ExitStack() as kept, ThreadPoolExecutor(SITES_AT_ONCE) as pool:
+    with contextlib.ExitStack() as kept, ThreadPoolExecutor(plan.at_once) as pool:
         blank = kept.enter_context(installed(setup))
         for application in applications:
             with plan.attempt(f"{setup.column} {application}"):
