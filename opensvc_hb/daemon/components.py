@@ -74,7 +74,7 @@ from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carrie
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
-from opensvc_hb.linux.tracking.main_processes import MainProcesses
+from opensvc_hb.linux.tracking.main_processes import MainProcesses, run_query
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
@@ -131,7 +131,7 @@ class Components:
         node = loaded.config.node
         settings = loaded.files.settings
         self._failures = FailureWatch(
-            MainProcesses(root),
+            MainProcesses(root, partial(run_query, action_env)),
             lambda: self.board.loaded.holdings,
             self._on_sign_of_failure,
         )

@@ -8,9 +8,9 @@ wants. Nothing is restarted here. Runs in: a thread of its own.
 from __future__ import annotations
 
 import logging
-import subprocess
 import threading
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
@@ -19,14 +19,14 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.hangs.finder import RunningService, Stall, StallFinder
 from opensvc_hb.linux.hangs.namespaces import OtherNamespaces
 from opensvc_hb.linux.hangs.port_history import POLL_INTERVAL_S
 from opensvc_hb.linux.hangs.record import Hang, write_hangs
-from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.process.programs import Program
+from opensvc_hb.linux.tracking.main_processes import run_query
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, identity_of, names_of
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
@@ -114,22 +114,21 @@ class HangWatch:
         has_scopes = root.top == Path("/")
         search = ServiceProcesses(str(root.top), str(root.locks), has_scopes, runtime=str(root.run))
         search.track(holdings, container_ids)
-        return [
-            RunningService(svcname, services[svcname].start_limit_s, [member.process for member in members])
-            for svcname, members in search.find(svcnames).items()
-        ]
+        members = search.find(svcnames)
+        found = []
+        for svcname in sorted(svcnames):
+            processes = [member.process for member in members.get(svcname, ())]
+            addresses = names_of(map(identity_of, holdings.get(svcname, ())), HoldingKind.ADDRESS)
+            found.append(RunningService(svcname, services[svcname].start_limit_s, processes, addresses))
+        return found
 
     def _container_ids(self, holding: Holding) -> list[str]:
-        from opensvc_hb.linux.containers.declared import Containers  # imported late to save memory
-
+        run = partial(run_query, self.environment)
         try:
-            return [container.id for container in Containers([holding], self._run).existing()]
-        except (ActionError, OSError, subprocess.TimeoutExpired) as error:
+            return [container.id for container in Containers([holding], run).existing()]
+        except (ActionError, OSError) as error:
             self._warn(f"{holding}: {error}")
             return []
-
-    def _run(self, argv: Sequence[str], limit_s: float) -> CommandResult:
-        return Program(argv, self.environment, folder="/").run(limit_s)
 
     def _warn(self, problem: str) -> None:
         if problem != self._last_warning:

@@ -7,13 +7,14 @@ Runs in: the daemon's hangs thread.
 
 from __future__ import annotations
 
+import ipaddress
 from dataclasses import dataclass
 from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.hangs.activity import read_activity, socket_inodes
 from opensvc_hb.linux.hangs.port_history import PortHistory, Queue, Reason, traffic_of
 from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, tcp_sockets
-from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.process.table import Process, list_processes
 
 REST_POLLS = 12  # a stalled port that concerns no service's client is left alone for so long
 _CONNECTION_STATES = frozenset(TcpState) - {
@@ -30,6 +31,7 @@ class RunningService(NamedTuple):
     svcname: str
     start_limit_s: float
     processes: Sequence[Process]
+    addresses: Sequence[str] = ()
 
 
 class Stall(NamedTuple):
@@ -117,11 +119,9 @@ class StallFinder:
         )
 
     def _examine(self, endpoint: _Endpoint, port: _Port) -> Optional[Stall]:
-        for service in self._find_services(port.svcname):
-            holders = [process for process in service.processes if socket_inodes(process) & port.inodes]
-            if holders:
-                break
-        else:
+        service = self._service_at(endpoint, port)
+        holders = [] if service is None else _holders_of(port, service.processes)
+        if service is None or not holders:
             port.svcname = None
             port.resting_polls = REST_POLLS
             return None
@@ -135,6 +135,20 @@ class StallFinder:
             return Stall(service.svcname, endpoint.port, activity.server, history.reason, history.is_hung)
         return None
 
+    def _service_at(self, endpoint: _Endpoint, port: _Port) -> Optional[RunningService]:
+        """Return the service whose process listens there, or else the one whose address the clients use."""
+        services = list(self._find_services(port.svcname))
+        for service in services:
+            if _holders_of(port, service.processes):
+                return service
+        # A program that somebody has restarted by hand has lost the service's tag.
+        waiting = [connection for connection in self._connections_at(endpoint) if not connection.inode]
+        addresses = {str(ipaddress.ip_address(connection.address)) for connection in waiting}
+        for service in services:
+            if not addresses.isdisjoint(service.addresses):
+                return service._replace(processes=_holders_of(port, list_processes().values()))
+        return None
+
     def _traffic(self, holders: Sequence[Process]) -> dict[int, int]:
         """Return the traffic on all ports of these processes."""
         inodes = set().union(*map(socket_inodes, holders))
@@ -143,6 +157,10 @@ class StallFinder:
             if port.inodes & inodes:
                 traffic.update(traffic_of(self._connections_at(endpoint)))
         return traffic
+
+
+def _holders_of(port: _Port, processes: Iterable[Process]) -> list[Process]:
+    return [process for process in processes if socket_inodes(process) & port.inodes]
 
 
 def _endpoint_of(listener: TcpSocket) -> _Endpoint:

@@ -38,9 +38,10 @@ class MainProcess(NamedTuple):
     container: Optional[Container] = None
 
 
-def _run_query(argv: Sequence[str], limit_s: float) -> CommandResult:
+def run_query(environment: Mapping[str, str], argv: Sequence[str], limit_s: float) -> CommandResult:
+    """Ask a manager from a thread of the daemon; raises ActionError."""
     try:
-        return Program(argv).run(limit_s)
+        return Program(argv, environment, folder="/").run(limit_s)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ActionError(f"{argv[0]} does not answer") from error
 
@@ -48,7 +49,7 @@ def _run_query(argv: Sequence[str], limit_s: float) -> CommandResult:
 class MainProcesses:
     """Asks the kernel and the managers of this node."""
 
-    def __init__(self, root: Root, run: Run = _run_query) -> None:
+    def __init__(self, root: Root, run: Run) -> None:
         self._search = ServiceProcesses(str(root.top), "", has_scopes=False, runtime=str(root.run))
         self._run = run
 

@@ -127,6 +127,14 @@ def test_a_scan_of_a_port_that_never_accepts_restarts_nothing(server, sent, verd
     assert server.verdict() == verdict
 
 
+def test_a_server_that_was_restarted_by_hand_is_found_by_the_address_of_its_clients(server):
+    """Its process has no tag of the service."""
+    server.service = server.service._replace(processes=[], addresses=["127.0.0.1"])
+    server.connect()
+    server.verdict(STALL_POLLS + 1)
+    assert server.listener.getsockname()[1] in [stall.port for stall in server.finder.poll()]
+
+
 def test_a_port_of_no_service_is_not_reported(server):
     """The node's own servers are not the cluster's concern."""
     server.service = server.service._replace(processes=[])
