@@ -44,6 +44,7 @@ from opensvc_hb.node.finding.record import ERROR, Finding, Severity
 CPU_SHARE = 0.0008
 STATUS_INTERVALS_MAX = 5  # but only up to this multiple
 OVERDUE_S = 180.0  # results are too old if the next round has not ended this long after it was due
+INTERFACE_SETTLES_S = 20.0  # an interface that was set up has its addresses after this time
 # While a service moves or a daemon restarts, no node describes the service. Its last result holds until the
 # first round after this time.
 RESULT_KEPT_S = 30.0
@@ -130,7 +131,7 @@ class NodeComparer:
         self._wakeup.notify()
 
     def recheck_start_error(self, svcname: str) -> None:
-        """If this node's last check found an error for a service, repeat it soon. Runs in: any thread."""
+        """Check a service soon whose interface has changed; at once after an error. Runs in: any thread."""
         self._doubted_svcnames.put(svcname)
         self._wakeup.notify()
 
@@ -199,6 +200,8 @@ class NodeComparer:
             while not self._doubted_svcnames.empty():
                 if self._doubted_svcnames.get() in self.start_errors:
                     self._due_at = boottime()
+                else:
+                    self._due_at = min(self._due_at, boottime() + INTERFACE_SETTLES_S)
             wakes_at = min(self._settled_at, self._due_at)
             if state and (self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at):
                 try:

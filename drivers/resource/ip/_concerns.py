@@ -16,6 +16,7 @@ from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
 # systemd-networkd's state file for each interface, named by the interface's index.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")
 MANAGER_DEVICES = Path("/run/NetworkManager/devices")  # NetworkManager's state file for each interface
+IFUPDOWN_STATES = Path("/run/network")  # ifdown empties the state file of an interface
 _NETWORKD_FOLDERS = ("/usr/lib", "/lib", "/usr/local/lib", "/run", "/etc")
 _KEEP_CONFIG_VALUES = ("static", "yes", "true", "on", "1")
 _STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
@@ -25,9 +26,16 @@ def link_findings(interface: Interface) -> Iterator[Finding]:
     name = interface.name
     if not interface.is_up:
         cause = f"interface {name} is not set up, which it must also be after a boot"
-        yield Finding(cause, f"ip link set {name} up", keyword="ipdev")
+        yield Finding(cause, command_to_set_up(name), keyword="ipdev")
     elif not has_uplink(interface):
         yield Finding(f"interface {name} {NO_LINK_TEXT}", keyword="ipdev")
+
+
+def command_to_set_up(name: str, ifupdown_states: Path = IFUPDOWN_STATES) -> str:
+    """After `ifdown`, only `ifup` also brings the node's address and routes back."""
+    state_file = ifupdown_states / f"ifstate.{name}"
+    was_taken_down = state_file.exists() and not text_of(state_file)
+    return f"ifup {name}" if was_taken_down else f"ip link set {name} up"
 
 
 def netmask_concerns(

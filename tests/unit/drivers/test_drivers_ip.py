@@ -197,6 +197,14 @@ def test_address_on_interface_without_link_is_reported_as_unreachable(tmp_path):
     assert made.held() == ()
 
 
+def test_advice_after_ifdown_is_ifup(tmp_path):
+    """With only its link set up, the interface has no subnet, and clients do not reach the service."""
+    (tmp_path / "ifstate.eth0").write_text("\n")
+    (tmp_path / "ifstate.eth1").write_text("eth1\n")
+    commands = [module("ip._concerns").command_to_set_up(name, tmp_path) for name in ("eth0", "eth1", "eth2")]
+    assert commands == ["ifup eth0", "ip link set eth1 up", "ip link set eth2 up"]
+
+
 def test_gratuitous_arp_is_sent_at_each_status_check(tmp_path):
     """By the service's first one for all; of what was given back nothing is said."""
     network = FakeNetwork()

@@ -405,7 +405,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
     add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
     add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
-    add_value(parser, "--app-check", "URL|COMMAND", "succeeds while the application answers")
+    add_single(parser, "--app-check", "URL|COMMAND", "succeeds while the application answers")
     add_value(parser, "--failback", "SECONDS", "after which it returns to its first node")
     add_value(
         parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
