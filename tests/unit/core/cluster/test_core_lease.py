@@ -332,7 +332,7 @@ def test_service_found_down_after_failed_stop_becomes_stopped(news):
 
 
 @pytest.mark.parametrize("verified", [True, False])
-@pytest.mark.parametrize(("after_s", "state"), [(0.5, State.STOPPING), (30.0, State.START_FAILED)])
+@pytest.mark.parametrize(("after_s", "state"), [(0.5, State.STOPPED), (30.0, State.START_FAILED)])
 def test_start_action_killed_by_guardian_process_is_retried(after_s, state, verified):
     """It was killing what ran before, also of an earlier daemon; on a node alone nobody else starts it."""
     node = running(state=State.STOPPING)
@@ -346,7 +346,8 @@ def test_start_action_killed_by_guardian_process_is_retried(after_s, state, veri
     node = replace(node, instances={"svc1": starting}, lease=lease)
     failed = ActionFinished("svc1", 41, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, 1, "killed")
     after, _ = step(node, failed, NOW + after_s)
-    assert after.instances["svc1"].state is state
+    assert after.instances["svc1"].state is State.STOPPING
+    assert after.instances["svc1"].action.success_state is state
 
 
 def test_failed_operator_stop_is_not_retried_automatically():

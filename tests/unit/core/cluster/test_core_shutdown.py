@@ -298,6 +298,9 @@ def test_shutdown_announcement_waits_until_status_of_every_service_is_probed(kin
     assert only(effects, fx.Exit) == []
     event = ActionFinished("svc1", verify.action_id, verify.verb, ActionResult.DONE, Avail.UP)
     state, effects = step(state, event, NOW + 0.2)
+    if kind is StopKind.TRY_LEAVE:  # this leave first waits to hear whether the peer can take the service
+        assert only(effects, fx.RunAction) == []
+        _, effects = receive(state, make_beat(config, [make_entry(State.STOPPED)]), NOW + 0.3)
     if kind is not StopKind.RESTART:
         assert [a.verb for a in only(effects, fx.RunAction)] == [ActionVerb.STOP]
     else:
