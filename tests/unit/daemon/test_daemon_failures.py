@@ -60,17 +60,20 @@ def test_end_of_a_main_process_has_only_its_service_checked(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("shown", "was_ordered"),
+    ("shown", "last_job", "was_ordered"),
     [
-        ("ActiveState=failed\nResult=signal\nJob=", False),
-        ("ActiveState=deactivating\nResult=signal\nJob=", False),
-        ("ActiveState=activating\nResult=success\nJob=77", True),
-        ("ActiveState=inactive\nResult=success\nJob=", True),
+        ("ActiveState=failed\nResult=signal\nJob=", "start", False),
+        ("ActiveState=deactivating\nResult=signal\nJob=", "start", False),
+        ("ActiveState=activating\nResult=success\nJob=77", "start", True),
+        ("ActiveState=inactive\nResult=success\nJob=", "stop", True),
+        ("ActiveState=inactive\nResult=success\nJob=", "", True),
+        ("ActiveState=inactive\nResult=success\nJob=", "start", False),
     ],
 )
-def test_systemd_tells_a_restart_by_hand_from_a_crash(tmp_path, shown, was_ordered):
+def test_systemd_tells_a_restart_by_hand_from_a_crash(tmp_path, shown, last_job, was_ordered):
     """The monitor must not race with `systemctl restart`."""
-    processes = MainProcesses(Root(tmp_path), lambda argv, _limit_s: CommandResult(argv, 0, shown, ""))
+    outputs = {"systemctl": shown, "journalctl": last_job}
+    processes = MainProcesses(Root(tmp_path), lambda argv, _: CommandResult(argv, 0, outputs[argv[0]], ""))
     assert processes.was_ordered_to_end(MainProcess(read_pid(os.getpid()), "db.service")) is was_ordered
 
 
