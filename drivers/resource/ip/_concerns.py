@@ -32,7 +32,7 @@ def link_findings(interface: Interface) -> Iterator[Finding]:
 
 
 def command_to_set_up(name: str, ifupdown_states: Path = IFUPDOWN_STATES) -> str:
-    """After `ifdown`, only `ifup` also brings the node's address and routes back."""
+    """After ifdown, only ifup also brings the node's address and routes back."""
     state_file = ifupdown_states / f"ifstate.{name}"
     was_taken_down = state_file.exists() and not text_of(state_file)
     return f"ifup {name}" if was_taken_down else f"ip link set {name} up"
