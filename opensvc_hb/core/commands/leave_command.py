@@ -93,7 +93,7 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
         group = widest_group(state, name)
         node = choose_node(state, group).node
         if node and not why_pinned(state, group) and not refusal(state, group[0]):
-            related_moves.move_group(turn, group, node, "switch for hbmgr leave")
+            related_moves.move_group(turn, group, node, f"{turn.config.node} leaves")
             switched += group
     turn.update(leave=replace(order, switched=tuple(switched)))
 
