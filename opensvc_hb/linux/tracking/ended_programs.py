@@ -6,14 +6,19 @@ Runs in: the process of an action or a query.
 
 from __future__ import annotations
 
+import contextlib
 import math
+import os
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import all_pids
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.process_tags import TagReader
 
-# The wait for a start script that has left no process. It may have asked a manager that we do not know, so
-# the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).
+# The wait for a start script whose processes have ended. They may have asked a manager that we do not know,
+# so the wait is not 0: on the last node, such a start then counts as slow (`core/services/failed_start`).
 NO_PROCESS_WAIT_S = 3.0
 
 
@@ -27,7 +32,31 @@ def unit_wait_limit_s(unit: Unit, belongings: Belongings, svcname: str) -> float
         return math.inf
 
 
-def script_wait_limit_s(belongings: Belongings, svcname: str) -> float:
+class LaunchRecord:
+    """Did a start script leave a process when it returned? Only then can the kernel show a program's end."""
+
+    def __init__(self, runtime: str, svcname: str, rid: str) -> None:
+        self._runtime = runtime
+        self._svcname = svcname
+        self._rid = rid
+        self._path = f"{runtime}/{svcname}.{rid}.no-process"
+
+    @property
+    def had_process(self) -> bool:
+        return not os.access(self._path, os.F_OK)
+
+    def note_return(self, script_pid: int) -> None:
+        tags = TagReader(self._runtime)
+        tags.reload()
+        younger_pids = (pid for pid in all_pids() if pid > script_pid)
+        with contextlib.suppress(OSError):  # a full /run must not fail a start
+            if any(tags.belongs_to(pid, self._svcname, self._rid) for pid in younger_pids):
+                run_file.remove(self._path)
+            else:
+                run_file.put(self._path, b"")
+
+
+def script_wait_limit_s(belongings: Belongings, svcname: str, had_process: bool) -> float:
     """Return how long after its start a script may still come up, if none of its processes is left."""
     try:
         if belongings.unseen(tuple):
@@ -36,7 +65,8 @@ def script_wait_limit_s(belongings: Belongings, svcname: str) -> float:
             return _containers_wait_limit_s(belongings, svcname)
     except HbError:
         return math.inf
-    return NO_PROCESS_WAIT_S
+    # A script without a process may have asked another host, or a manager that we do not know.
+    return NO_PROCESS_WAIT_S if had_process else math.inf
 
 
 def _containers_wait_limit_s(belongings: Belongings, svcname: str) -> float:

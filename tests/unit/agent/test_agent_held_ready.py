@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import signal
+
 import pytest
 from agent_site import BASE, Site
+from waiting import wait_for
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.core.model.states import Avail
@@ -123,7 +127,7 @@ def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts
 
 @pytest.mark.parametrize(
     ("program", "keyword", "limit_s"),
-    [("true", "", 3.0), ("sleep 60 & echo $! >$0.pid", "", 60.0), ("true", "untracked = at\n", 60.0)],
+    [("true", "", 60.0), ("sleep 60 & echo $! >$0.pid", "", 60.0), ("true", "untracked = at\n", 60.0)],
 )
 def test_start_script_is_awaited_only_while_its_program_may_run(site, program, keyword, limit_s):
     """Untracked work has no process that we could see."""
@@ -138,6 +142,10 @@ def test_start_script_is_awaited_only_while_its_program_may_run(site, program, k
     assert adapter(site).start("svc") == 0
     try:
         assert adapter(site).examine("svc", was_started=True).awaits == (("app#1", limit_s),)
+        if program != "true":
+            os.kill(int(script.with_suffix(".sh.pid").read_text()), signal.SIGKILL)
+            short_wait = (("app#1", 3.0),)
+            wait_for(lambda: adapter(site).examine("svc", was_started=True).awaits == short_wait, "its end")
     finally:
         adapter(site).stop("svc")
 
