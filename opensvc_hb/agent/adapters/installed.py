@@ -322,7 +322,7 @@ class InstalledAdapter(InstalledServices):
             return min(READY_TIMEOUT_S, unit_wait_limit_s(unit, app, svcname))
         if app is None or started_by(str(self._root.run), svcname):  # the agent's processes name no resource
             return READY_TIMEOUT_S
-        return min(READY_TIMEOUT_S, script_wait_limit_s(app, svcname, had_process=False))
+        return min(READY_TIMEOUT_S, script_wait_limit_s(app, svcname, has_launched=False))
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""

@@ -39,11 +39,11 @@ class LaunchRecord:
         self._runtime = runtime
         self._svcname = svcname
         self._rid = rid
-        self._path = f"{runtime}/{svcname}.{rid}.no-process"
+        self._path = f"{runtime}/{svcname}.{rid}.launched"
 
     @property
-    def had_process(self) -> bool:
-        return not os.access(self._path, os.F_OK)
+    def has_launched(self) -> bool:
+        return os.access(self._path, os.F_OK)
 
     def note_return(self, script_pid: int) -> None:
         tags = TagReader(self._runtime)
@@ -51,12 +51,14 @@ class LaunchRecord:
         younger_pids = (pid for pid in all_pids() if pid > script_pid)
         with contextlib.suppress(OSError):  # a full /run must not fail a start
             if any(tags.belongs_to(pid, self._svcname, self._rid) for pid in younger_pids):
-                run_file.remove(self._path)
-            else:
                 run_file.put(self._path, b"")
 
+    def remove(self) -> None:
+        with contextlib.suppress(OSError):  # the record only shortens a wait
+            run_file.remove(self._path)
 
-def script_wait_limit_s(belongings: Belongings, svcname: str, had_process: bool) -> float:
+
+def script_wait_limit_s(belongings: Belongings, svcname: str, has_launched: bool) -> float:
     """Return how long after its start a script may still come up, if none of its processes is left."""
     try:
         if belongings.unseen(tuple):
@@ -66,7 +68,7 @@ def script_wait_limit_s(belongings: Belongings, svcname: str, had_process: bool)
     except HbError:
         return math.inf
     # A script without a process may have asked another host, or a manager that we do not know.
-    return NO_PROCESS_WAIT_S if had_process else math.inf
+    return NO_PROCESS_WAIT_S if has_launched else math.inf
 
 
 def _containers_wait_limit_s(belongings: Belongings, svcname: str) -> float:
