@@ -352,7 +352,7 @@ def test_service_with_broken_file_or_removed_heartbeat_section_stays_known_but_i
         site.root,
         "n1",
         files,
-        DeclaredServices((), (file_error("services", error),)),
+        DeclaredServices((), (file_error(f"{site.root.etc}/db2.env", error, ["db2"]),)),
         in_force(files, "db", "db2"),
     )
     assert {name: service.obstacle for name, service in loaded.config.services.items()} == {

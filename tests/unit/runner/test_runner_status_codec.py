@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.runner.protocol.status_codec import FROZEN_TEXT, IN_ACTION_TEXT, resource_reports
 
 
@@ -13,7 +14,7 @@ def document(status, log="", **rest):
 
 
 def answer(**words):
-    [report] = resource_reports(document(**words))
+    [report] = resource_reports(read_status(document(**words)))
     return report
 
 
@@ -45,4 +46,4 @@ def test_unmonitored_or_disabled_resource_is_not_reported():
     found = document(status="down")
     found["resources"]["app#1"]["disable"] = True
     found["resources"]["fs#1"] = {"status": "down", "monitor": False}
-    assert resource_reports(found) == ()
+    assert resource_reports(read_status(found)) == ()

@@ -274,7 +274,7 @@ def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
     answers = []
     world.runner().declare(answers.append)
     wait_for(lambda: answers, "the declarations")
-    assert answers[0].errors == ("[-10, '-10']", "[-10, '-10']")
+    assert tuple(finding.line for finding in answers[0].findings) == ("[-10, '-10']", "[-10, '-10']")
 
 
 def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplog):
