@@ -175,8 +175,8 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("operator", ["n1", "n2"])
-def test_hold_off_and_on_work_on_either_node_while_a_restart_waits_for_the_link(lab, operator):
-    """`hold` and `off` cancel the restart. `on` then chooses the node that users can reach."""
+def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link(lab, operator):
+    """`hold` and `off` end the wait. `on` then chooses the node that users can reach."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     address += "restart = 5\nready_timeout = 600\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
@@ -184,10 +184,10 @@ def test_hold_off_and_on_work_on_either_node_while_a_restart_waits_for_the_link(
     lab.hand_over("web")
     node = lab.node(operator)
     lab.cut("n1", "eth1")
-    lab.wait(lambda: texts(lab, "n1", "M4"), "the restart waits")
+    lab.wait(lambda: texts(lab, "n1", "M20"), "the address waits")
     assert "FROZEN_START on n1" in node.hbmgr("hold", "web").check().out
     node.hbmgr("on", "web")
-    lab.wait(lambda: len(texts(lab, "n1", "M4")) == 2, "the next restart waits")
+    lab.wait(lambda: len(texts(lab, "n1", "M20")) >= 2, "the address waits again")
     assert "FROZEN_STOP on n1" in node.hbmgr("off", "web").check().out
     assert "STARTED on n2" in node.hbmgr("on", "web").check().out
     assert not lab.overlaps()
