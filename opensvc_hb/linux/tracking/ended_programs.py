@@ -12,7 +12,7 @@ import os
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.kernel_files import all_pids
+from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.process_tags import TagReader
@@ -48,7 +48,9 @@ class LaunchRecord:
     def note_return(self, script_pid: int) -> None:
         tags = TagReader(self._runtime)
         tags.reload()
-        younger_pids = (pid for pid in all_pids() if pid > script_pid)
+        pids = all_pids()
+        last_pid = int(text_of("/proc/loadavg").rpartition(" ")[2] or script_pid)
+        younger_pids = (pid for pid in pids if is_allocated_between(pid, script_pid, last_pid))
         with contextlib.suppress(OSError):  # a full /run must not fail a start
             if any(tags.belongs_to(pid, self._svcname, self._rid) for pid in younger_pids):
                 run_file.put(self._path, b"")
@@ -56,6 +58,13 @@ class LaunchRecord:
     def remove(self) -> None:
         with contextlib.suppress(OSError):  # the record only shortens a wait
             run_file.remove(self._path)
+
+
+def is_allocated_between(pid: int, first_pid: int, last_pid: int) -> bool:
+    """Tell whether a pid follows `first_pid`, up to `last_pid`. The kernel's numbers wrap around."""
+    if first_pid <= last_pid:
+        return first_pid < pid <= last_pid
+    return pid > first_pid or pid <= last_pid
 
 
 def script_wait_limit_s(belongings: Belongings, svcname: str, has_launched: bool) -> float:

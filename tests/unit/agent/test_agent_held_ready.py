@@ -11,6 +11,7 @@ from waiting import wait_for
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.core.model.states import Avail
+from opensvc_hb.linux.tracking.ended_programs import is_allocated_between
 from opensvc_hb.linux.tracking.started_flag import set_started
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -148,6 +149,14 @@ def test_start_script_is_awaited_only_while_its_program_may_run(site, program, k
             wait_for(lambda: adapter(site).examine("svc", was_started=True).awaits == short_wait, "its end")
     finally:
         adapter(site).stop("svc")
+
+
+@pytest.mark.parametrize(
+    ("script_pid", "last_pid", "younger"), [(300, 305, [301]), (32765, 305, [300, 301, 32767])]
+)
+def test_older_action_is_no_program_of_its_script_when_pids_wrap(script_pid, last_pid, younger):
+    pids = (300, 301, 32760, 32767)
+    assert [pid for pid in pids if is_allocated_between(pid, script_pid, last_pid)] == younger
 
 
 def test_failed_optional_resource_does_not_fail_start(site):
