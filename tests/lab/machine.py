@@ -260,11 +260,18 @@ class Machine:
         """Stop every process of the machine, process 1 included, as a paused VM stops."""
         self.paused = True
         os.kill(self.pid, signal.SIGSTOP)
+        signalled = set()
         while True:  # a process may have forked before its turn came
-            running = [pid for pid, state in self.processes().items() if state not in "Tt"]
+            # After vfork, a parent stays in state D for as long as its child is stopped.
+            running = [
+                pid
+                for pid, state in self.processes().items()
+                if state not in ("TtD" if pid in signalled else "Tt")
+            ]
             if not running:
                 return
             node_init.signal_all(running, signal.SIGSTOP)
+            signalled.update(running)
 
     def resume(self) -> None:
         """Let every process run on from where it stood."""
