@@ -82,7 +82,7 @@ def judge(status: int, output: str, folder: Path) -> tuple[Outcome, str]:
 
 
 class RunningStage:
-    """The processes of a stage, in a process group of their own, and the folder of their output."""
+    """The processes of a stage, in a session of their own, and the folder of their output."""
 
     def __init__(self, stage: Stage, results: Path) -> None:
         self.stage = stage
@@ -100,7 +100,8 @@ class RunningStage:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 env=environment,
-                preexec_fn=os.setpgrp,
+                # The kernel shares the processors among sessions, and each node of a lab is one.
+                start_new_session=True,
             )
 
     def output(self) -> str:

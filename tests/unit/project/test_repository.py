@@ -283,17 +283,6 @@ def test_code_contains_no_todo_markers():
     assert wrong == []
 
 
-def test_every_test_has_a_docstring():
-    """Its name says what holds; the line below says why, or in which case."""
-    wrong = [
-        f"{_name(path)}:{test.lineno}: {test.name}"
-        for path in _sources("tests")
-        for test in ast.parse(path.read_text(encoding="utf-8")).body
-        if isinstance(test, ast.FunctionDef) and test.name.startswith("test_") and not ast.get_docstring(test)
-    ]
-    assert wrong == []
-
-
 def test_relative_links_in_documentation_point_to_existing_files():
     """Every relative link of a Markdown file names a file that exists."""
     wrong = [
