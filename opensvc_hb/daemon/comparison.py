@@ -25,8 +25,8 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 from opensvc_hb.node.comparison_records import (
+    UNLIKE,
     Description,
-    Differences,
     Endpoint,
     NodeDocument,
     PeerDescription,
@@ -34,11 +34,14 @@ from opensvc_hb.node.comparison_records import (
     RoundTasks,
     decode_document,
     decode_results,
+    encode_differences,
     encode_document,
     encode_tasks,
+    is_local_data,
+    not_compared,
 )
 from opensvc_hb.node.finding.checks import short_line, without_fix
-from opensvc_hb.node.finding.record import ERROR, Finding, Severity
+from opensvc_hb.node.finding.record import Finding
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
 CPU_SHARE = 0.0008
@@ -143,33 +146,28 @@ class NodeComparer:
         for node, document in documents.items():
             for svcname, findings in document.checked.items():
                 checked[node, svcname] = [finding._replace(node=node) for finding in findings]
-            for svcname, text, _ in document.observed:
-                finding = Finding("undeclared-use", Severity.UNKNOWN, quoted=text, node=node)
-                checked.setdefault((node, svcname), []).append(finding)
+            for finding in document.observed:
+                checked.setdefault((node, finding.service), []).append(finding._replace(node=node))
             for svcname, result in document.all_results().items():
-                compared[node, svcname] = list(_difference_findings(node, result))
+                compared[node, svcname] = _about(node, result)
         for node, svcname, warnings in _warnings_after_moves(state, documents):
-            compared[node, svcname] = list(_difference_findings(node, Differences(warnings=warnings)))
-        for svcname, finding in self._data_on_absent_peers(state):
-            checked.setdefault((finding.node, svcname), []).append(finding)
+            compared[node, svcname] = _about(node, warnings)
+        for finding in self._data_on_absent_peers(state):
+            checked.setdefault((finding.node, finding.service), []).append(finding)
         return Evidence(checked=checked, compared=compared, is_overdue=boottime() > self._due_at + OVERDUE_S)
 
-    def _data_on_absent_peers(self, state: NodeState) -> Iterator[tuple[str, Finding]]:
-        """Yield the last warnings of data on the nodes that do not report, each after its svcname."""
+    def _data_on_absent_peers(self, state: NodeState) -> Iterator[Finding]:
+        """Yield the last warnings of data on the nodes that do not report."""
         documents = self._live_node_documents(state)
         for node, received in self._peer_documents.items():
             if node not in state.peers or documents.get(node, _NO_DOCUMENT) is not _NO_DOCUMENT:
                 continue
-            for svcname, text, is_data in received.document.observed:
-                if is_data:
-                    finding = Finding.of("undeclared-use/absent", Severity.UNKNOWN, peer=node, reason=text)
-                    yield svcname, finding._replace(node=node)
+            for finding in filter(is_local_data, received.document.observed):
+                yield finding._replace(node=node, variant="absent").with_facts(peer=node)
 
     def findings(self, state: NodeState) -> dict[str, list[ReplyLine]]:
-        """Return the answer to the request `compare`, by the kinds of `Differences`."""
-        lines = {
-            "warnings": [ReplyLine(svcname, "", text) for svcname, text, _ in self._own_document.observed]
-        }
+        """Return the answer to the request `compare`, with the keys of `encode_differences`."""
+        lines = {"warnings": [ReplyLine(use.service, "", use.cause) for use in self._own_document.observed]}
         documents = self._live_node_documents(state)
         remedy = (
             "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
@@ -334,13 +332,13 @@ class NodeComparer:
         shortest_s = self._published.loaded.files.settings.status_interval_s
         return min(max(shortest_s, cpu_s / CPU_SHARE), STATUS_INTERVALS_MAX * shortest_s)
 
-    def _kept_results(self, former: NodeDocument, running: Sequence[str]) -> dict[str, Differences]:
+    def _kept_results(self, former: NodeDocument, running: Sequence[str]) -> dict[str, Sequence[Finding]]:
         """Return the former results of the services that were not compared again, unless they are too old."""
         now = boottime()
         results = {}
         for name, result in former.all_results().items():
             # If the service has come to this node, only a warning still matters: see `_warnings_after_moves`.
-            if name not in self._last_compared and (name not in running or result.warnings):
+            if name not in self._last_compared and (name not in running or _warnings_in(result)):
                 results[name] = result
         ends = {name: self._kept_until.get(name, now + RESULT_KEPT_S) for name in results}
         self._kept_until = {name: end for name, end in ends.items() if now < end}
@@ -386,7 +384,7 @@ def _spare_nodes(state: NodeState, name: str) -> list[str]:
 
 def _warnings_after_moves(
     state: NodeState, documents: Mapping[str, NodeDocument]
-) -> Iterator[tuple[str, str, str]]:
+) -> Iterator[tuple[str, str, list[Finding]]]:
     """Yield node, svcname and warnings for each node that has handed a service to a node which differed.
 
     Until its next comparison, the former node would otherwise count as equal.
@@ -394,13 +392,14 @@ def _warnings_after_moves(
     names = {service.svcname: name for name, service in state.config.services.items()}
     for new_node, document in documents.items():
         for svcname, result in {**document.kept, **document.results}.items():
-            spare_nodes = _spare_nodes(state, names.get(svcname, "")) if result.warnings else []
+            spare_nodes = _spare_nodes(state, names.get(svcname, "")) if _warnings_in(result) else []
             if new_node in spare_nodes:
                 continue
             for node in spare_nodes:
                 is_compared = svcname in documents[node].results
-                if not is_compared and documents[node].all_results().get(svcname) == Differences():
-                    yield node, svcname, result.warnings
+                results = documents[node].all_results()
+                if not is_compared and svcname in results and not results[svcname]:
+                    yield node, svcname, _warnings_in(result)
 
 
 def _spare_node_texts(
@@ -408,8 +407,8 @@ def _spare_node_texts(
 ) -> Iterator[tuple[str, str]]:
     """Yield what a spare node's document has against a start of a service, each text after its kind."""
     svcname = state.config.services[name].svcname
-    no_result = Differences(unknown=f"{node} was not compared with the running node: {remedy}")
-    yield from document.results.get(svcname, no_result).by_kind().items()
+    no_result = not_compared(f"{node} was not compared with the running node: {remedy}")
+    yield from encode_differences(document.results.get(svcname, [no_result])).items()
     for finding in document.checked.get(svcname, ()):
         if finding.prevents and not _is_ruled_out(state, name, node):
             yield "errors", f"a start on {node} would fail: {without_fix(finding).cause}"
@@ -422,10 +421,9 @@ def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
     return bool(state.peers[node].table[name].problem)
 
 
-def _difference_findings(node: str, differences: Differences) -> Iterator[Finding]:
-    if differences.errors:
-        yield Finding("nodes-differ", ERROR, quoted=differences.errors, subject=node, node=node)
-    if differences.warnings:
-        yield Finding("node-unlike", Severity.UNKNOWN, quoted=differences.warnings, subject=node, node=node)
-    if differences.unknown:
-        yield Finding("not-checked", Severity.UNKNOWN, quoted=differences.unknown, subject=node, node=node)
+def _warnings_in(result: Sequence[Finding]) -> list[Finding]:
+    return [finding for finding in result if finding.id == UNLIKE.id]
+
+
+def _about(node: str, result: Sequence[Finding]) -> list[Finding]:
+    return [finding._replace(subject=node, node=node) for finding in result]

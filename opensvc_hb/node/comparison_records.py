@@ -6,17 +6,24 @@ The other side may be of another release, so unknown keys are ignored, and the e
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.node.finding.checks import check_finding, without_fix
 from opensvc_hb.node.finding.edge import facts_of_old_check, is_old_data_warning
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.parsing.printable import printable
 
 Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
+TEXT_CHARS_MAX = 2000
+# The result of a comparison has at most one finding of each of these kinds, and none for an equal node.
+START_FAILS = Finding("nodes-differ", Severity.ERROR)
+UNLIKE = Finding("node-unlike", Severity.UNKNOWN)
+_NOT_COMPARED = Finding("not-checked", Severity.UNKNOWN, variant="comparison")
+_KEY_BY_ID = {START_FAILS.id: "errors", UNLIKE.id: "warnings", _NOT_COMPARED.id: "unknown"}
 
 
 class DescribedFact(NamedTuple):
@@ -38,14 +45,6 @@ class Endpoint(NamedTuple):
     address: str
 
 
-class Observation(NamedTuple):
-    """A warning of data or work that a service's file does not declare."""
-
-    svcname: str
-    text: str
-    is_data: bool = False  # True for data that stay on the node; they matter even while it is away
-
-
 @dataclass(frozen=True)
 class Description:
     """What a service needs, as the node that runs it sees that."""
@@ -65,18 +64,6 @@ class PeerDescription:
 
 
 @dataclass(frozen=True)
-class Differences:
-    """How a node differs from a description. All texts are empty for an equal node."""
-
-    errors: str = ""  # the differences that make a start fail
-    warnings: str = ""
-    unknown: str = ""  # the reason why the nodes were not compared
-
-    def by_kind(self) -> dict[str, str]:
-        return {kind: text for kind, text in asdict(self).items() if text}
-
-
-@dataclass(frozen=True)
 class RoundTasks:
     """What a worker is to do in one round, by svcname."""
 
@@ -92,9 +79,9 @@ class RoundResults:
     """A worker's answer, by svcname. A task that has hung has no entry."""
 
     descriptions: Mapping[str, Description] = field(default_factory=dict)
-    differences: Mapping[str, Differences] = field(default_factory=dict)
+    differences: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
     checked: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
-    observed: Sequence[Observation] = ()
+    observed: Sequence[Finding] = ()
     cpu_s: float = 0.0
 
     def answers_all(self, tasks: RoundTasks) -> bool:
@@ -113,15 +100,35 @@ class NodeDocument:
     served: Mapping[str, str] = field(default_factory=dict)  # each peer's request that the round has answered
     key: object = None  # the ID of the cluster key behind the digests; None before the first round
     descriptions: Mapping[str, Description] = field(default_factory=dict)
-    observed: Sequence[Observation] = ()
+    observed: Sequence[Finding] = ()
     checked: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
-    results: Mapping[str, Differences] = field(default_factory=dict)
-    kept: Mapping[str, Differences] = field(default_factory=dict)  # former results without a description
+    results: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
+    # The former results of the services that no node describes now.
+    kept: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
 
-    def all_results(self) -> dict[str, Differences]:
+    def all_results(self) -> dict[str, Sequence[Finding]]:
         """Return the result for each service. A node does not differ from its own description."""
-        described = dict.fromkeys(self.descriptions, Differences())
+        described = dict.fromkeys(self.descriptions, ())
         return {**self.kept, **described, **self.results}
+
+
+def not_compared(reason: str) -> Finding:
+    return _NOT_COMPARED.with_facts(reason=reason)
+
+
+def undeclared_use(svcname: str, reason: str, is_data: bool = False) -> Finding:
+    """Return the finding of data or work that a service's file does not declare."""
+    kind = "undeclared-use/data" if is_data else "undeclared-use/work"
+    return Finding.of(kind, Severity.UNKNOWN, service=svcname, reason=reason)
+
+
+def is_local_data(finding: Finding) -> bool:
+    """Tell whether an undeclared use is of data that stay on their node, and so matter while it is away."""
+    return finding.variant == "data"
+
+
+def encode_differences(findings: Sequence[Finding]) -> dict[str, str]:
+    return {_KEY_BY_ID[finding.id]: printable(finding.cause, TEXT_CHARS_MAX) for finding in findings}
 
 
 def encode_tasks(tasks: RoundTasks) -> list[object]:
@@ -157,7 +164,7 @@ def decode_tasks(encoded: Any) -> RoundTasks:
 def encode_results(results: RoundResults) -> dict[str, object]:
     return {
         "running": _map_values(_encode_description, results.descriptions),
-        "described": _map_values(Differences.by_kind, results.differences),
+        "described": _map_values(encode_differences, results.differences),
         "checked": _map_values(_encode_findings, results.checked),
         **_encode_observations(results.observed, "local"),
         "cpu_s": results.cpu_s,
@@ -184,8 +191,8 @@ def encode_document(document: NodeDocument) -> dict[str, object]:
         "descriptions": _map_values(_encode_description, document.descriptions),
         **_encode_observations(document.observed, "observed"),
         "checked": _map_values(_encode_findings, document.checked),
-        "results": _map_values(Differences.by_kind, document.results),
-        "kept": _map_values(Differences.by_kind, document.kept),
+        "results": _map_values(encode_differences, document.results),
+        "kept": _map_values(encode_differences, document.kept),
     }
 
 
@@ -213,14 +220,14 @@ def _map_values(convert: Callable[[Source], Target], by_name: Mapping[str, Sourc
 def _encode_description(description: Description) -> object:
     """Return a list of rows; a description that has none travels as the result that follows from it."""
     if description.failure or not description.has_file:
-        return Differences(unknown=description.failure).by_kind()
+        return {"unknown": description.failure} if description.failure else {}
     endpoint_rows = [DescribedFact(_DRILL_ORIGIN, port, address) for port, address in description.endpoints]
     return sorted((*description.facts, *endpoint_rows))
 
 
 def _decode_description(encoded: Any) -> Description:
     if isinstance(encoded, dict):
-        return Description(failure=_decode_differences(encoded).unknown, has_file=bool(encoded))
+        return Description(failure=_unknown_reason(encoded), has_file=bool(encoded))
     facts = []
     endpoints = []
     for row in encoded:
@@ -232,9 +239,21 @@ def _decode_description(encoded: Any) -> Description:
     return Description(facts, endpoints)
 
 
-def _decode_differences(encoded: Any) -> Differences:
-    others = [text for kind, text in encoded.items() if kind not in ("errors", "warnings")]
-    return Differences(encoded.get("errors", ""), encoded.get("warnings", ""), "; ".join(others))
+def _decode_differences(encoded: Any) -> Sequence[Finding]:
+    findings = []
+    for kind in (START_FAILS, UNLIKE):
+        text = encoded.get(_KEY_BY_ID[kind.id])
+        if text:
+            findings.append(kind._replace(quoted=text))
+    reason = _unknown_reason(encoded)
+    if reason:
+        findings.append(not_compared(reason))
+    return findings
+
+
+def _unknown_reason(encoded: Any) -> str:
+    """A kind of result that only a later release knows counts as unknown."""
+    return "; ".join(text for kind, text in encoded.items() if kind not in ("errors", "warnings"))
 
 
 def _encode_findings(findings: Sequence[Finding]) -> object:
@@ -263,15 +282,15 @@ def _decode_findings(encoded: Any) -> Sequence[Finding]:
     return findings
 
 
-def _encode_observations(observations: Sequence[Observation], key: str) -> dict[str, object]:
+def _encode_observations(observations: Sequence[Finding], key: str) -> dict[str, object]:
     """A row has only the two columns that 0.4.0 accepts, so the third has a key of its own."""
-    encoded: dict[str, object] = {key: [(each.svcname, each.text) for each in observations]}
+    encoded: dict[str, object] = {key: [(each.service, each.cause) for each in observations]}
     if observations:
-        encoded["is_data"] = [each.is_data for each in observations]
+        encoded["is_data"] = [is_local_data(each) for each in observations]
     return encoded
 
 
-def _decode_observations(encoded: Any, key: str) -> list[Observation]:
+def _decode_observations(encoded: Any, key: str) -> list[Finding]:
     rows = encoded.get(key, ())
     flags = encoded.get("is_data") or [is_old_data_warning(text) for _, text in rows]
-    return [Observation(svcname, text, flags[index]) for index, (svcname, text) in enumerate(rows)]
+    return [undeclared_use(svcname, text, flags[index]) for index, (svcname, text) in enumerate(rows)]

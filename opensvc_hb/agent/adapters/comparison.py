@@ -36,11 +36,17 @@ from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.settings import guess_config_paths, login_users, server_packages
 from opensvc_hb.linux.tracking.strangers import tcp_listeners
-from opensvc_hb.node.comparison_records import DescribedFact, Description, Differences, Endpoint
+from opensvc_hb.node.comparison_records import (
+    START_FAILS,
+    UNLIKE,
+    DescribedFact,
+    Description,
+    Endpoint,
+    not_compared,
+)
+from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
-from opensvc_hb.parsing.printable import printable
 
-TEXT_CHARS_MAX = 2000
 DIFFS_MAX = 5  # the most differences that one warning lists
 FILES_MAX = 300  # the most files that are read in one directory tree
 _ENTRIES_MAX = 30  # the most entries of one directory whose owners are read
@@ -277,15 +283,13 @@ def _owner_facts(top_dir: Path, uids: list[int], has_containers: bool) -> Iterat
             yield Fact("gid of", grp.getgrgid(file_stat.st_gid).gr_name)
 
 
-class _Difference(NamedTuple):
-    """One fact that has another value on this node."""
-
-    name: str  # the word that accepts it in `accept_differences`
-    text: str
-    is_error: bool  # True if it makes a start fail
+def _fact_finding(theirs: DescribedFact, variant: str, prevents: bool, **facts: str) -> Finding:
+    """Return the finding about one fact. Its subject is the word that `accept_differences` takes."""
+    finding = START_FAILS if prevents else UNLIKE
+    return finding._replace(subject=theirs.name, variant=variant).with_facts(kind=theirs.kind, **facts)
 
 
-def _difference_text(theirs: DescribedFact, own_value: str, owner: str) -> str:
+def _other_value(theirs: DescribedFact, own_value: str, owner: str) -> Finding:
     fix = "make it equal"
     if theirs.kind in KINDS:
         fix = KINDS[theirs.kind].fix.format(name=theirs.name, value=theirs.value, owner=owner)
@@ -293,8 +297,11 @@ def _difference_text(theirs: DescribedFact, own_value: str, owner: str) -> str:
     there = _shown(theirs.value)
     if theirs.kind == "file" and own_value and theirs.value:  # the running node's copy may be the wrong one
         fix = "compare both copies, and put the right one on both nodes"
-    difference = "differs" if here == there else f"is {here} ({owner}: {there})"
-    return f"{theirs.kind} {theirs.name} {difference}: {theirs.fix or fix}"
+    variant = "content" if here == there else "value"
+    prevents = _prevents_start(theirs, own_value)
+    return _fact_finding(
+        theirs, variant, prevents, here=here, there=there, peer=owner, advice=theirs.fix or fix
+    )
 
 
 def _shown(value: str) -> str:
@@ -441,52 +448,51 @@ class NodeComparison:
                 facts.append(DescribedFact("", "file", path, fix="remove it"))
         return facts
 
-    def _difference(self, owner: str, theirs: DescribedFact) -> Optional[_Difference]:
+    def _difference(self, owner: str, theirs: DescribedFact) -> Optional[Finding]:
         kind = theirs.kind
         name = theirs.name
         is_of_driver = "#" in theirs.origin
         if kind not in (*KINDS, "settings in") and not is_of_driver:
-            return _Difference(name, f"{kind} {name}: not compared", is_error=False)
+            return _fact_finding(theirs, "unread", prevents=False, reason="not compared")
         own_fact = self._driver_facts.get((theirs.origin, kind, name), Fact(kind, name))
         try:
             own_value = self._fact_value(own_fact)
         except ActionError as error:  # the probe's tool fails, so a start would fail too
-            return _Difference(name, f"{kind} {name}: {error}", is_error=theirs.must_exist)
+            return _fact_finding(theirs, "unread", prevents=theirs.must_exist, reason=str(error))
         if own_value == theirs.value:
             return None
         if kind in ("permissions of", "address of") and not (own_value and theirs.value):
             return None  # a missing file or name is reported elsewhere
-        return _Difference(
-            name, _difference_text(theirs, own_value, owner), _prevents_start(theirs, own_value)
-        )
+        return _other_value(theirs, own_value, owner)
 
-    def compare(self, owner: str, description: Description) -> Differences:
-        errors = []
-        warnings = []
+    def differences(self, owner: str, description: Description) -> Iterator[Finding]:
+        """Yield a finding for each fact that differs here. Only a harmless one can be accepted."""
         for fact in self._facts_to_compare(description.facts):
             difference = self._difference(owner, fact)
-            if difference is None:
-                continue
-            if difference.is_error:
-                errors.append(difference)
-            elif not self._is_accepted(difference.name):
-                warnings.append(difference)
-        return Differences(self._error_text(errors), self._warning_text(owner, warnings), description.failure)
+            if difference is not None and (difference.prevents or not self._is_accepted(fact.name)):
+                yield difference
 
-    def _error_text(self, errors: Sequence[_Difference]) -> str:
-        if not errors:
-            return ""
-        causes = "; ".join(error.text for error in errors)
-        return printable(f"a start on {self._loader.node} would fail: {causes}", TEXT_CHARS_MAX)
+    def compare(self, owner: str, description: Description) -> list[Finding]:
+        """Return the differences as one finding for each level."""
+        differences = list(self.differences(owner, description))
+        errors = [difference for difference in differences if difference.prevents]
+        warnings = [difference for difference in differences if not difference.prevents]
+        findings = []
+        if errors:
+            causes = "; ".join(error.line for error in errors)
+            findings.append(START_FAILS._replace(subject=self._loader.node).with_facts(causes=causes))
+        if warnings:
+            findings.append(self._joined_warnings(owner, warnings))
+        if description.failure:
+            findings.append(not_compared(description.failure))
+        return findings
 
-    def _warning_text(self, owner: str, warnings: Sequence[_Difference]) -> str:
-        if not warnings:
-            return ""
+    def _joined_warnings(self, owner: str, warnings: Sequence[Finding]) -> Finding:
         shown = warnings[:DIFFS_MAX]
-        causes = "; ".join(warning.text for warning in shown)
+        causes = "; ".join(warning.line for warning in shown)
         if len(warnings) > DIFFS_MAX:
             causes += "; and more"
-        patterns = [warning.name.replace(" ", "?") for warning in shown]
+        patterns = [warning.subject.replace(" ", "?") for warning in shown]
         accepted = " ".join(dict.fromkeys((*self._accepted, *patterns)))
-        advice = f"To accept that, write  accept_differences = {accepted}  into [{self.section}]"
-        return printable(f"{self._loader.node} differs from {owner}: {causes}. {advice}", TEXT_CHARS_MAX)
+        finding = UNLIKE._replace(subject=self._loader.node)
+        return finding.with_facts(peer=owner, causes=causes, accepted=accepted, section=self.section)

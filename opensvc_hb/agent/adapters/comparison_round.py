@@ -22,12 +22,12 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
     Description,
-    Differences,
-    Observation,
     RoundResults,
     RoundTasks,
     decode_tasks,
     encode_results,
+    not_compared,
+    undeclared_use,
 )
 from opensvc_hb.node.finding.record import Finding
 
@@ -49,7 +49,7 @@ def run_comparisons(
     warnings = _run_each(this_round.observe, tasks.to_describe)
     observed = []
     for svcname in tasks.to_describe:
-        observed += [Observation(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
+        observed += [undeclared_use(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
     descriptions = _run_each(this_round.describe, tasks.to_describe)
     differences = _run_each(this_round.compare, tasks.to_compare)
     checked = _run_each(findings_of, tasks.to_check)
@@ -76,7 +76,7 @@ class _Round:
         self._tasks = tasks
         self._applications_of = applications_of
         self._observer = Observer(loader.root, tasks.holdings)
-        self.local_data: list[Observation] = []  # the data that `describe` has found not to move
+        self.local_data: list[Finding] = []  # the data that `describe` has found not to move
 
     def observe(self, svcname: str) -> list[str]:
         if find_script_service(self._root, svcname) is not None:
@@ -97,12 +97,12 @@ class _Round:
             holdings = self._tasks.holdings.get(svcname, ())
             config = comparison.config
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
-                self.local_data.append(Observation(svcname, text, is_data=True))
+                self.local_data.append(undeclared_use(svcname, text, is_data=True))
             return comparison.describe()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))
 
-    def data_left_behind(self) -> list[Observation]:
+    def data_left_behind(self) -> list[Finding]:
         """Return the warnings of the services that ran here earlier."""
         absent = [name for name in self._tasks.to_check if name and name not in self._tasks.to_describe]
         svcnames = [name for name in absent if has_records(self._root, name)]
@@ -111,7 +111,7 @@ class _Round:
         observed = []
         for svcname in svcnames:
             observed += [
-                Observation(svcname, text, is_data=svcname in warnings)
+                undeclared_use(svcname, text, is_data=svcname in warnings)
                 for text in warnings.get(svcname, [unknown])
             ]
         return observed
@@ -126,14 +126,14 @@ class _Round:
         section = self._loader.settings_section
         return local_data_warnings(self._root, config, holdings, section, runs_here=False)
 
-    def compare(self, svcname: str) -> Differences:
+    def compare(self, svcname: str) -> list[Finding]:
         peer = self._tasks.to_compare[svcname]
         try:
             if find_script_service(self._root, svcname) is not None:
-                return Differences()
+                return []
             return self._comparison(svcname).compare(peer.owner, peer.description)
         except DRIVER_ERRORS as error:  # a driver may raise anything
-            return Differences(unknown=self._failure_text(error))
+            return [not_compared(self._failure_text(error))]
 
     def _comparison(self, svcname: str) -> NodeComparison:
         holdings = self._tasks.holdings.get(svcname, ())

@@ -352,6 +352,24 @@ _CHECKS = {
     **{f"{finding_id}/check-with-fix": _CHECK + ":" for finding_id in _CHECK_IDS},
 }
 
+_FACT_CASES = {
+    "value": "{kind} {subject} is {here} ({peer}: {there}): {advice}",
+    "content": "{kind} {subject} differs: {advice}",
+    "unread": "{kind} {subject}: {reason}",
+}
+_COMPARISON = {
+    **{f"nodes-differ/{case}": text for case, text in _FACT_CASES.items()},
+    **{f"node-unlike/{case}": text for case, text in _FACT_CASES.items()},
+    "nodes-differ": "a start on {subject} would fail: {causes}",
+    "node-unlike": (
+        "{subject} differs from {peer}: {causes}. To accept that, write  accept_differences = {accepted}  "
+        "into [{section}]"
+    ),
+    "not-checked/comparison": "{reason}",
+    "undeclared-use/data": "{reason}",
+    "undeclared-use/work": "{reason}",
+}
+
 _VERDICT = {
     "undeclared-use/absent": "the last report of {peer} named {reason}",
     "needs-repair/unknown-accepted": (
@@ -374,5 +392,6 @@ TEXTS = {
     **_SERVICES,
     **_SERVICE_FILES,
     **_CHECKS,
+    **_COMPARISON,
     **_VERDICT,
 }

@@ -364,7 +364,8 @@ def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
     comparison = NodeComparison(site.adapter.loader(), "web@test", (), b"key")
     description = comparison.describe()
     script.write_text("two")
-    assert comparison.compare("n2", description).warnings.endswith(f"= {script}  into [env]")
+    (finding,) = comparison.compare("n2", description)
+    assert finding.cause.endswith(f"= {script}  into [env]")
 
 
 def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):

@@ -148,7 +148,7 @@ def after_boot(root, holdings=(DISK,)):
     tasks = RoundTasks([], {}, ["", "db"], {"db": holdings}, b"key")
     (root.run / "hb.comparison").write_text(json.dumps(encode_tasks(tasks)))
     results = run_comparisons(Loader(root, "n1"), lambda _name: {}, lambda _name: [])
-    return [observation.text for observation in decode_results(results).observed]
+    return [finding.cause for finding in decode_results(results).observed]
 
 
 @pytest.fixture(params=["open file", "short write", "volume"])
