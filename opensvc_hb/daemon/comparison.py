@@ -10,20 +10,20 @@ from __future__ import annotations
 
 import hmac
 import json
-import logging
 import os
-import threading
 from dataclasses import replace
 from typing import Callable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import TRANSITIONAL, UP
+from opensvc_hb.daemon.comparison_pace import RECHECK_S, RecheckPace
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.records import Evidence
+from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
+from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node.comparison_records import (
     UNLIKE,
     Description,
@@ -81,8 +81,10 @@ class _OwnInputs(NamedTuple):
     configuration: object
 
 
-class NodeComparer:
+class NodeComparer(Worker):
     """The comparison thread."""
+
+    retry_max_s = RECHECK_S
 
     def __init__(
         self,
@@ -94,6 +96,7 @@ class NodeComparer:
         # called with the svcnames whose `start_errors` have changed, before the peers and clients hear of it
         on_start_errors: Callable[[Sequence[str]], None] = lambda _svcnames: None,
     ) -> None:
+        super().__init__("comparison", age_max_s=ASKING_AGE_MAX_S)
         self._published = board
         self._tasks_path = tasks_path
         self._run_round = run_round
@@ -101,9 +104,9 @@ class NodeComparer:
         self._on_change = on_change
         self._on_start_errors = on_start_errors
         self._kept_until: dict[str, float] = {}  # by svcname, when a result without a description ends
-        self._wakeup = Wakeup()
+        self._pace = RecheckPace()
+        self._is_incomplete = False  # whether a task of the last round has given no result
         self._new_clients: TimedQueue[Reply] = TimedQueue()
-        self._doubted_svcnames: TimedQueue[str] = TimedQueue()
         self._last_instances: object = None  # only the event loop writes this field and the next
         self._settled_at = 0.0
         # The comparison thread replaces these three values as a whole, so any thread may read them.
@@ -115,9 +118,8 @@ class NodeComparer:
         self._waiting_clients: list[Reply] = []
         self._last_inputs: Optional[_OwnInputs] = None
         self._last_compared: Mapping[str, PeerDescription] = {}
-        self.documents = Documents(self._wakeup.notify)
+        self.documents = Documents(self.wake)
         self.documents.publish(encode_document(NodeDocument(self._request_id)))
-        self.start = threading.Thread(target=self._compare_loop, name="comparison", daemon=True).start
 
     def follow(self, state: NodeState) -> None:
         """Put the next round off until the services have settled. Runs in: the event loop."""
@@ -126,17 +128,20 @@ class NodeComparer:
             former_settled_at = self._settled_at
             self._settled_at = boottime() + SETTLE_DELAY_S
             if boottime() >= former_settled_at:  # otherwise the thread wakes at that time
-                self._wakeup.notify()
+                self.wake()
 
     def refresh(self, reply: Reply) -> None:
         """Have all nodes compare now, and then reply with the findings. Runs in: any thread."""
         self._new_clients.put(reply)
-        self._wakeup.notify()
+        self.wake()
 
     def recheck_start_error(self, svcname: str) -> None:
         """Check a service soon whose interface has changed; at once after an error. Runs in: any thread."""
-        self._doubted_svcnames.put(svcname)
-        self._wakeup.notify()
+        self.submit(lambda: self._advance_check(svcname))
+
+    def _advance_check(self, svcname: str) -> None:
+        wait_s = 0.0 if svcname in self.start_errors else INTERFACE_SETTLES_S
+        self._due_at = min(self._due_at, boottime() + wait_s)
 
     def evidence(self, state: NodeState) -> Evidence:
         """Return what the checks and the comparisons of the live nodes have found. Runs in: any thread."""
@@ -191,26 +196,23 @@ class NodeComparer:
                 documents[peer.node] = _NO_DOCUMENT
         return documents
 
-    def _compare_loop(self) -> None:
-        while True:
-            self._published.yield_to_actions()
-            state = self._published.state
-            while not self._doubted_svcnames.empty():
-                if self._doubted_svcnames.get() in self.start_errors:
-                    self._due_at = boottime()
-                else:
-                    self._due_at = min(self._due_at, boottime() + INTERFACE_SETTLES_S)
-            wakes_at = min(self._settled_at, self._due_at)
-            if state and (self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at):
-                try:
-                    self._compare_once(state)
-                except Exception:  # an unexpected error must not end this thread; the results become unknown
-                    self._publish_document(NodeDocument(self._request_id))
-                    self._due_at = boottime() + self._interval_s(0.0)
-                    logging.getLogger("daemon").exception("the nodes were not compared")
-                self._on_change()
-                wakes_at = self._settled_at if boottime() < self._settled_at < self._due_at else self._due_at
-            self._wakeup.wait(wakes_at - boottime() if state else None)
+    def work(self) -> Optional[float]:
+        self._published.yield_to_actions()
+        state = self._published.state
+        if state is None:
+            return None
+        wakes_at = min(self._settled_at, self._due_at)
+        if self._waiting_clients or not self._new_clients.empty() or boottime() >= wakes_at:
+            self._compare_once(state)
+            self._on_change()
+            wakes_at = self._settled_at if boottime() < self._settled_at < self._due_at else self._due_at
+        return wakes_at - boottime()
+
+    def discard(self) -> None:
+        """Make the results unknown, until a full round succeeds."""
+        self._publish_document(NodeDocument(self._request_id))
+        self._due_at = boottime()
+        self._on_change()
 
     def _compare_once(self, state: NodeState) -> None:
         """Run a round if one is due or its inputs have changed; answer the clients once all nodes have."""
@@ -219,9 +221,23 @@ class NodeComparer:
             self._request_id = os.urandom(8).hex()
         self._peer_documents = self._decode_peer_documents()
         self._update_own_document(state)
+        self._pace.note_findings(boottime(), self._open_findings(state))
+        self._due_at = min(self._due_at, self._pace.due_at(self._interval_s(0.0)))
         while self._waiting_clients and self._have_peers_answered(state):
             reply = self._waiting_clients.pop(0)
             reply({"ok": True, "ports": self._endpoints(state), **self.findings(state)})
+
+    def _open_findings(self, state: NodeState) -> set[object]:
+        """Return the findings that a round here could end. A difference may be repaired on either node."""
+        evidence = self.evidence(state)
+        keys: set[object] = {"incomplete"} if self._is_incomplete else set()
+        for (node, svcname), findings in evidence.checked.items():
+            if node == state.config.node:
+                keys.update((svcname, finding.key) for finding in findings)
+        for (node, svcname), findings in evidence.compared.items():
+            if node == state.config.node or svcname in self._own_document.descriptions:
+                keys.update((svcname, finding.key) for finding in findings)
+        return keys
 
     def _decode_peer_documents(self) -> dict[str, _Received]:
         received = self.documents.received(lambda _node, encoded: decode_document(encoded))
@@ -256,6 +272,7 @@ class NodeComparer:
             self._on_request()
 
         tasks = self._tasks(state, to_compare, is_full_round)
+        began_at = boottime()
         results = self._run_worker(tasks)
         self._last_inputs = inputs
         # A result does not count if its service has come to this node during the round.
@@ -264,8 +281,11 @@ class NodeComparer:
         differences = {name: result for name, result in results.differences.items() if name in still_stopped}
         if is_full_round:
             self._due_at = boottime() + self._interval_s(results.cpu_s)
+            self._is_incomplete = False
+            self._pace.note_round(boottime(), results.cpu_s or boottime() - began_at)
             self._note_start_errors(results)
-        if self.start_errors or not results.answers_all(tasks):
+        self._is_incomplete = self._is_incomplete or not results.answers_all(tasks)
+        if self.start_errors or self._is_incomplete:
             self._due_at = min(self._due_at, boottime() + self._interval_s(0.0))
 
         kept = self._kept_results(former, inputs.running)

@@ -1,8 +1,7 @@
 """The components of a running daemon, other than its event loop.
 
-A new component is created in a method of its own, started in `start`, given a changed configuration in
-`_on_config_changed` if it depends on that, and shut down in `close`. Its problems are collected in
-`_collect_problems`.
+A new component is created in a method of its own, and given a changed configuration in `_on_config_changed`
+if it depends on that. Its thread is listed in `_list_workers`, and its problems in `_collect_problems`.
 
 Runs in: main thread; `_on_config_changed` in the configuration thread, `_collect_problems` in any thread.
 """
@@ -11,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import os
-import threading
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -42,6 +40,7 @@ from opensvc_hb.daemon.journal.reader import last_ran_elsewhere
 from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
 from opensvc_hb.daemon.journal_exchange import JournalExchange
 from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
+from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
 from opensvc_hb.daemon.process import crash_mark
@@ -61,10 +60,12 @@ from opensvc_hb.daemon.watchers.interfaces import InterfaceWatch, plan_rechecks
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.daemon.watchers.node_health import NodeHealth, unwritable_dir_error
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
-from opensvc_hb.daemon.watchers.silence_history import SilenceTracker, silences_path
+from opensvc_hb.daemon.watchers.silence_history import Silence, SilenceTracker, add_silence, silences_path
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.stray_holdings import StrayWatch
 from opensvc_hb.daemon.watchers.writes import WriteWatch
+from opensvc_hb.daemon.workers.errands import Errands
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.fencing.tried import FenceLog
 from opensvc_hb.guardian.client import GuardianUpdate
 from opensvc_hb.guardian.reset import Machine, Resetter
@@ -101,7 +102,8 @@ class Components:
         self.board = PublishedState(loaded, inherited.incarnations)
         self._new_boot_id = inherited.new_boot_id
         self._etcd_identities = EtcdIdentities(root.var / "hb.etcd")
-        self._silence_tracker = SilenceTracker(silences_path(root))
+        self.errands = Errands()
+        self._silence_tracker = SilenceTracker(silences_path(root), self._save_silence)
         action_env = environment_for_actions(os.environ)
         self._disk_process = DiskProcess(action_env)
         access_rights = rights_of(settings.control_group, settings.control_admin_group)
@@ -110,6 +112,7 @@ class Components:
         self._create_actors(loaded, action_env)
         self._create_reloader(loaded)
         self._create_control(loaded.config.node, access_rights)
+        self._workers = self._list_workers()
         self._apply_services(loaded)
 
     def _create_recorders(self, loaded: Loaded, access_rights: AccessRights) -> None:
@@ -121,8 +124,14 @@ class Components:
         self._journal = JournalThread(journal_writer, on_write=self._journal_exchange.wake)
         self._store = StoreThread(self._inherited_state.store, self._inbox.put)
         self._state_files = StateFiles(settings.openha_tree)
-        notify = self._runner.notify
-        self._notifier = EventDispatcher(node, settings, notify, self._status, self.board.svcname_of)
+        self._notifier = EventDispatcher(
+            node,
+            settings,
+            self._runner.notify,
+            self._sight,
+            self.board.svcname_of,
+            self._root.run / "hb.notified",
+        )
 
     def _create_watchers(
         self, root: Root, runner: Runner, loaded: Loaded, action_env: Mapping[str, str]
@@ -145,7 +154,9 @@ class Components:
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
         )
         self._adapt_commands = partial(reword, root, choose_agent(root).active)
-        self._reports = ReportExchange(self.board, self._judge, self._adapt_commands)
+        self._reports = ReportExchange(
+            self.board, self._judge, self._adapt_commands, self._notifier.observer.check_soon
+        )
         self._comparisons = NodeComparer(
             self.board,
             str(root.run / "hb.comparison"),
@@ -154,6 +165,7 @@ class Components:
             self._reports.wake,
             self._status_cache.renew,
         )
+        self._awaited_programs = slow_actions.AwaitedPrograms(root)
         self._has_crashed = crash_mark.set_mark(root)
         self._openha_detector = OpenHaDetector(root, clock=boottime)
         self._openha_detector.check()  # logs a running OpenHA
@@ -197,6 +209,7 @@ class Components:
             heard_at=self.board.heard_at,
             incarnation_of=self.board.incarnation_of,
             history=fence_log,
+            run_errand=self.errands.run,
         )
         self._reservations = ReservationWatch(self._inbox.put, action_env)
         self._clients = ClientExchange(self.board, str(self._root.run), Kernel())
@@ -269,32 +282,41 @@ class Components:
         self._request_handler = RequestHandler(self._inbox, self._sources, access_rights)
         self._control_server = ControlServer(self._root.socket, self._request_handler.handle, access_rights)
 
+    def _list_workers(self) -> list[Worker]:
+        """Return the workers in the order of their start, except the control socket and the recorders."""
+        workers: list[Worker] = [
+            self.errands,
+            *self._notifier.workers,
+            self._state_files,
+            self._interfaces,
+            self._failures,
+            self._status_cache,
+            self.configuration,
+            self._file_check,
+            self._watch,
+            self._agent.flag_watch,
+            self._drop_in_watch,
+            self._health,
+            self._fences,
+            self._reservations,
+            self._strays,
+            self._hangs,
+            self._awaited_programs,
+            self._comparisons,
+            self._reports,
+            self._journal_exchange,
+            self._clients,
+        ]
+        if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
+            workers.append(WriteWatch(self._root, lambda: self.configuration.loaded.holdings))
+        return workers
+
     def start(self) -> None:
         """Start the components' threads, beginning with the links."""
         start_links(self._links)
         self._inherited_state.supervisor.start(self._inherited_state.found_guardian)
-        self._store.start()
-        self._journal.start()
-        self._interfaces.start()
-        self._failures.start()
-        self._status_cache.start()
-        self.configuration.start()
-        self._file_check.start()
-        self._watch.start()
-        self._health.start()
-        self._state_files.start()
-        self._notifier.start()
-        self._fences.start()
-        self._reservations.start()
-        self._drop_in_watch.start()
-        self._strays.start()
-        self._hangs.start()
-        if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
-            WriteWatch(self._root, lambda: self.configuration.loaded.holdings).start()
-        self._comparisons.start()
-        self._reports.start()
-        self._journal_exchange.start()
-        self._clients.start()
+        for worker in (self._store, self._journal, *self._workers):
+            worker.start()
         self._control_server.start(accept_now=False)
 
     def publish(self, state: NodeState) -> None:
@@ -309,9 +331,8 @@ class Components:
         # Once a heartbeat was sent, record this boot, so that a restarted daemon need not listen first.
         # The store must be written first. Until then it has what the boot has voided, such as `confirm-dead`.
         if self._new_boot_id and state.sequence > 0 and self.executor.has_stored:
-            boot_args = (self._root, self._new_boot_id)
+            self.errands.run("boot", partial(save_boot_id, self._root, self._new_boot_id))
             self._new_boot_id = ""
-            threading.Thread(target=save_boot_id, args=boot_args, name="boot", daemon=True).start()
         self._agent.follow(state, self._status_cache.probe_next)
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
@@ -323,25 +344,13 @@ class Components:
     def close(self) -> None:
         """Shut all components down; pending decisions are stored and reported first."""
         crash_mark.remove_mark(self._root)
-        self._health.close()
-        self._interfaces.close()
-        self._failures.close()
-        self._strays.close()
-        self._hangs.close()
-        self._file_check.closing.set()
         self._inherited_state.supervisor.close()
-        self._watch.close()
-        self._drop_in_watch.close()
-        self._agent.close()
-        self._control_server.stop()
-        self.configuration.close()
-        self._status_cache.close()
-        self._state_files.close()
+        self._control_server.close()
+        for worker in reversed(self._workers):
+            worker.close()
         self._notifier.close()
-        self._fences.close()
-        self._reservations.close()
         self._runner.close()
-        self._journal.stop()
+        self._journal.close()
         self._store.close()
         self._disk_process.close()
 
@@ -363,6 +372,8 @@ class Components:
 
     def _apply_services(self, loaded: Loaded) -> None:
         services = loaded.config.services
+        conf_files = [Path(path) for path, _size, _ctime in loaded.listing if path.endswith(".conf")]
+        self._conf_services = frozenset(path.stem for path in conf_files if path.parent == self._root.etc)
         self._fences.use(devices_of(loaded.config.node, loaded.files.settings.fences, services.values()))
         self._agent.watch_frozen_flags(services)
         self._status_cache.set_services(services.values())
@@ -431,12 +442,18 @@ class Components:
         return resetter.reset(reason, should_crash)
 
     def _kill_stop_program(self, svcname: str, fallback: Callable[[], None]) -> None:
-        slow_actions.kill_awaited_program(self._root, svcname, "stop", fallback)
+        kill = partial(slow_actions.kill_awaited_program, self._root, svcname, "stop", fallback)
+        self.errands.run("end a program", kill)
 
-    def _status(self) -> Optional[NodeStatus]:
-        if self.board.state is None:
+    def _save_silence(self, path: Path, silence: Silence) -> None:
+        self.errands.run("silences", partial(add_silence, path, silence))
+
+    def _sight(self) -> Optional[Sight]:
+        state = self.board.state
+        if state is None:
             return None
-        return cast(NodeStatus, self._sources.adapt_commands(full_status(self._sources, self.board.state)))
+        status = cast(NodeStatus, self._sources.adapt_commands(full_status(self._sources, state)))
+        return Sight(status, self._comparisons.evidence(state))
 
     def _judge(self, state: NodeState) -> ClusterVerdict:
         inputs = AlarmInput(state, boottime(), self._collect_problems(), self._sources.counters())
@@ -453,7 +470,7 @@ class Components:
     def _recheck_faults(self) -> None:
         """Ask again about all that has an alarm here, because an operator may just have repaired it."""
         if not all(status.is_healthy for status in self._fences.statuses.values()):
-            self._fences.poll_now()
+            self._fences.wake()
         verdict = self._reports.verdict
         if not verdict:
             return
@@ -471,6 +488,7 @@ class Components:
     def _collect_problems(self) -> DaemonProblems:
         journal_stats = self._journal.statistics()
         backlog_text = f"{journal_stats.unwritten} entries wait for space, {journal_stats.lost} were lost"
+        workers = (self._store, self._journal, self._control_server, *self._workers)
         return DaemonProblems(
             store=self._store.problem,
             memory_only=self._store.memory_only,
@@ -489,7 +507,7 @@ class Components:
             state_files=self._state_files.problem,
             openha=self._openha_detector.check(),
             pid=os.getpid(),
-            awaited_programs=slow_actions.awaited_programs(self._root, self.board.state, boottime()),
+            awaited_programs=self._awaited_programs.find(self.board.state, boottime()),
             takeovers=self._notifier.takeovers,
             notify=self._notifier.statistics(),
             metrics=self._notifier.metrics_problem,
@@ -500,5 +518,6 @@ class Components:
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,
             peer_versions=self._journal_exchange.peer_versions,
-            conf_services=frozenset(path.stem for path in self._root.etc.glob("*.conf")),
+            conf_services=self._conf_services,
+            workers=[worker.health for worker in workers],
         )

@@ -9,8 +9,6 @@ Runs in: its own thread.
 
 from __future__ import annotations
 
-import logging
-import threading
 import time
 from pathlib import Path
 from typing import Any, Mapping, Optional
@@ -25,10 +23,8 @@ from opensvc_hb.daemon.journal.origins import ServiceOrigins
 from opensvc_hb.daemon.journal.reader import journal_lines_from, tail_lines
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import JOURNAL_TOPIC, Documents
-from opensvc_hb.linux.wakeup import Wakeup
-
-log = logging.getLogger("daemon")
 
 BATCH_BYTES = 96 << 10  # the most journal bytes in one message, shared among all peers
 LINE_BYTES_MAX = 16 << 10  # a longer journal entry is not sent to the peers
@@ -39,33 +35,30 @@ PAUSE_MAX_S = 1.0
 _TIMESTAMP_MAX_S = 1e10  # larger timestamps are invalid, and could not be printed as dates
 
 
-class JournalExchange:
+class JournalExchange(Worker):
     """The thread that sends this node's journal, stores the peers' journals, and updates `origins`."""
+
+    first_wait_s = EXCHANGE_PAUSE_S
 
     def __init__(self, published: PublishedState, own: JournalWriter) -> None:
         self._published_state = published
         self._journal = own
-        self._wakeup = Wakeup()
-        self.wake = self._wakeup.notify
+        super().__init__("journal-exchange")
         self.documents = Documents(self.wake, JOURNAL_TOPIC)
         self.origins = ServiceOrigins(own.path, own.node)
         self._peer_journals: dict[str, JournalWriter] = {}
         self.peer_versions: Mapping[str, str] = {}  # by node; replaced as a whole, so any thread may read it
-        self.start = threading.Thread(target=self._exchange_loop, name="journal-exchange", daemon=True).start
 
-    def _exchange_loop(self) -> None:
-        while True:
-            self._wakeup.wait(None if self._published_state.state else EXCHANGE_PAUSE_S)
-            self._published_state.yield_to_actions()
-            start_cpu_s = time.thread_time()
-            try:
-                self.origins.update()
-                time.sleep(EXCHANGE_PAUSE_S)
-                if self._published_state.state:
-                    self.exchange(self._published_state.state)
-                time.sleep(min(PAUSE_MAX_S, PAUSE_PER_CPU_S * (time.thread_time() - start_cpu_s)))
-            except Exception as error:  # keep the thread alive; disk errors are logged without traceback
-                log.error("journal exchange: %s", error, exc_info=not isinstance(error, OSError))
+    def work(self) -> Optional[float]:
+        self._published_state.yield_to_actions()
+        start_cpu_s = time.thread_time()
+        self.origins.update()
+        self.pause(EXCHANGE_PAUSE_S)
+        if self._published_state.state is None:
+            return EXCHANGE_PAUSE_S
+        self.exchange(self._published_state.state)
+        self.pause(min(PAUSE_MAX_S, PAUSE_PER_CPU_S * (time.thread_time() - start_cpu_s)))
+        return None
 
     def exchange(self, state: NodeState) -> None:
         """Store the lines that have arrived, and publish what each peer needs next."""

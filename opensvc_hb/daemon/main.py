@@ -13,7 +13,6 @@ import logging
 import os
 import signal
 import sys
-import threading
 from dataclasses import replace
 
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
@@ -22,7 +21,7 @@ from opensvc_hb.daemon.components import Components
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, protocol_errors
 from opensvc_hb.daemon.configuration.directories import make_folders, separate_from_agent
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.configuration.reloading import ConfigReloader, query_services
+from opensvc_hb.daemon.configuration.reloading import query_services
 from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.process import boot_detection, daemon_lock, logging_setup
@@ -86,7 +85,7 @@ def _run_components(
         inbox.put(event)
     daemon = Components(root, runner, agent, inbox, loaded_config, inherited_state)
     systemd = SystemdStatus(notifier)
-    _install_signals(inbox, daemon.configuration, systemd)
+    _install_signals(inbox, daemon, systemd)
     daemon.start()
     daemon.board.realtime = become_realtime(realtime_results)
     gc.freeze()
@@ -103,7 +102,7 @@ def _run_components(
     daemon.close()
 
 
-def _install_signals(inbox: Inbox, configuration: ConfigReloader, systemd_status: SystemdStatus) -> None:
+def _install_signals(inbox: Inbox, daemon: Components, systemd_status: SystemdStatus) -> None:
     """Let signals end the daemon, reload the files, and change the log level; no handler waits."""
 
     def request_stop() -> None:
@@ -112,14 +111,14 @@ def _install_signals(inbox: Inbox, configuration: ConfigReloader, systemd_status
         inbox.put(DaemonStopping(stop_kind))
 
     def on_stop(_signum: int, _frame: object) -> None:
-        threading.Thread(target=request_stop, name="stop", daemon=True).start()
+        daemon.errands.run("stop", request_stop)
 
     def on_reload(_signum: int, _frame: object) -> None:
         if not systemd_status.is_ready:  # still starting: systemd must not be told READY=1 yet
-            configuration.reload()
+            daemon.configuration.reload()
             return
         systemd_status.notifier.reloading()
-        configuration.reload(lambda _loaded: systemd_status.notifier.ready())
+        daemon.configuration.reload(lambda _loaded: systemd_status.notifier.ready())
 
     signal.signal(signal.SIGTERM, on_stop)
     signal.signal(signal.SIGINT, on_stop)

@@ -6,8 +6,6 @@ no finding permits or prevents a start. Runs in: its own thread.
 
 from __future__ import annotations
 
-import logging
-import threading
 import time
 from typing import Any, Callable, Mapping, NamedTuple, Optional
 
@@ -15,9 +13,9 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict
 from opensvc_hb.daemon.verdict.records import NodeReport, decode_report, encode_report
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import REPORT_TOPIC, Documents
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.wakeup import Wakeup
 
 POLL_S = 5.0  # many alarms begin or end by time alone, so no event announces them
 POLL_PER_SERVICE_S = 0.15  # each service makes a round dearer, so a large cluster polls less often
@@ -37,7 +35,7 @@ class _Received(NamedTuple):
     report: NodeReport
 
 
-class ReportExchange:
+class ReportExchange(Worker):
     """The thread that sends this node's report. `reword` adapts the commands in it to this node's agent."""
 
     def __init__(
@@ -45,18 +43,19 @@ class ReportExchange:
         published: PublishedState,
         judge: Callable[[NodeState], ClusterVerdict],
         reword: Callable[[Mapping[str, Any]], Mapping[str, Any]],
+        on_change: Callable[[], None] = lambda: None,  # called if a finding has begun or ended
     ) -> None:
+        super().__init__("reports")
+        self._on_change = on_change
+        self._finding_keys: set[object] = set()
         self._published = published
         self._judge = judge
         self._reword = reword
-        self._wakeup = Wakeup()
         self._last_inputs: object = None  # only the event loop writes this field
         # The thread replaces these two values as a whole, so any thread may read them.
         self._received: Mapping[str, _Received] = {}
         self.verdict: Optional[ClusterVerdict] = None
-        self.wake = self._wakeup.notify
         self.documents = Documents(self.wake, REPORT_TOPIC)
-        self.start = threading.Thread(target=self._exchange_loop, name="reports", daemon=True).start
 
     def follow(self, state: NodeState) -> None:
         """Wake the thread if a service, a peer or a link has changed. Runs in: the event loop."""
@@ -82,6 +81,10 @@ class ReportExchange:
         """Decode the reports that have arrived, and publish this node's."""
         self._received = self._decode_reports(now)
         self.verdict = self._judge(state)
+        finding_keys: set[object] = {finding.key for finding in self.verdict.findings}
+        if finding_keys != self._finding_keys:
+            self._finding_keys = finding_keys
+            self._on_change()
         document = {
             **self._reword(encode_report(self.verdict.own_report)),
             "renewal": now // RENEWAL_S,
@@ -103,21 +106,19 @@ class ReportExchange:
             received[node] = _Received(incarnation, renewal, renewed_at, report)
         return received
 
-    def _exchange_loop(self) -> None:
-        while True:
-            self._wakeup.wait(poll_interval_s(len(self._published.loaded.config.services)))
-            time.sleep(PAUSE_MIN_S)
-            self._published.yield_to_actions()
-            began_cpu_s = time.thread_time()
-            try:
-                if self._published.state is not None:
-                    self.exchange(self._published.state, boottime())
-            except Exception:  # an unexpected error must not leave an old report in force
-                self.verdict = None
-                self.documents.publish({})
-                logging.getLogger("daemon").exception("this node's findings were not sent")
-            cpu_s = time.thread_time() - began_cpu_s
-            time.sleep(min(RENEWAL_S, PAUSE_PER_CPU_S * cpu_s))
+    def work(self) -> float:
+        self.pause(PAUSE_MIN_S)
+        self._published.yield_to_actions()
+        began_cpu_s = time.thread_time()
+        if self._published.state is not None:
+            self.exchange(self._published.state, boottime())
+        self.pause(min(RENEWAL_S, PAUSE_PER_CPU_S * (time.thread_time() - began_cpu_s)))
+        return poll_interval_s(len(self._published.loaded.config.services))
+
+    def discard(self) -> None:
+        """Leave no old report in force."""
+        self.verdict = None
+        self.documents.publish({})
 
 
 def _decode(node: str, document: Any) -> Optional[tuple[Optional[NodeReport], object]]:

@@ -72,7 +72,12 @@ def _look_up(database: str, name_or_id: object, do_lookup: Callable[[], _Answer]
     lookup_key = (database, name_or_id)
     with _lookups_lock:
         is_any_pending = any(lookup.is_alive() for lookup in _pending_lookups.values())
-        lookup = _pending_lookups.get(lookup_key) or _Lookup(do_lookup)
+        try:
+            lookup = _pending_lookups.get(lookup_key) or _Lookup(do_lookup)
+        except RuntimeError:  # the node cannot create a thread
+            if lookup_key not in _finished_lookups:
+                raise LookupTimedOutError from None
+            return _finished_lookups[lookup_key].result()
         _pending_lookups[lookup_key] = lookup
     lookup.join(SHORT_WAIT_S if is_any_pending else WAIT_S)
     with _lookups_lock:

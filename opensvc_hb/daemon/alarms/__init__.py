@@ -19,6 +19,7 @@ from opensvc_hb.daemon.alarms import (
     replicas,
     service_files,
     services,
+    sources,
 )
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.node.finding.record import Finding
@@ -57,6 +58,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Finding]]] = (
     service_files.peer_file_alarms,
     daemon_itself.file_problems,
     daemon_itself.delivery_alarms,
+    sources.source_alarms,
 )
 
 

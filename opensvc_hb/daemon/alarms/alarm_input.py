@@ -13,6 +13,7 @@ from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.daemon.workers.health import WorkerHealth
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.linux.hangs.finder import Stall
 from opensvc_hb.node.finding.record import Finding
@@ -71,6 +72,7 @@ class DaemonProblems:
     resources: Sequence[Finding] = ()
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
     stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
+    workers: Sequence[WorkerHealth] = ()  # the daemon's threads
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none
     conf_services: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 

@@ -5,7 +5,7 @@ An action whose program is ended treats that as a failure, and continues with th
 
 Reading a process's command line may hang with that process, so a separate thread does it.
 
-Runs in: threads of its own, for the control threads and for the event loop.
+Runs in: the worker `slow-actions`; `kill_awaited_program` as an errand.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import RunningAction
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.process.table import (
     Process,
@@ -40,7 +41,6 @@ SLOW_ACTION_S = 60.0
 PROC_SCAN_TIMEOUT_S = 0.5
 QUERY_S = 0.5
 KILL_GRACE_S = 5.0  # between SIGTERM and SIGKILL
-_SCAN_LOCK = threading.Lock()  # held by the thread that scans the processes
 _PROCESS_NAME_BYTES = 15
 _PROC_READ_BYTES = 1 << 20
 _VERBS = (ActionVerb.START, ActionVerb.STOP)
@@ -71,28 +71,37 @@ def long_actions(state: NodeState, now: float) -> Iterator[tuple[str, Service, R
                 yield name, service, action, limit_s
 
 
-def awaited_programs(root: Root, state: Optional[NodeState], now: float) -> Mapping[str, str]:
-    """Return, by hb name, which program each long action waits for, if that is known."""
-    slow_actions = [] if state is None else list(long_actions(state, now))
-    program_by_service: dict[str, str] = {}
+class AwaitedPrograms(Worker):
+    """The worker that looks at the processes, whenever somebody asks during a long action."""
 
-    def scan_processes() -> None:
-        if not _SCAN_LOCK.acquire(blocking=False):
-            return  # the previous scan still hangs, and a new scan would hang too
-        try:
-            processes = list_processes()
-            for name, service, action, _ in slow_actions:
-                program = awaited_program(root, service.svcname, action.verb.value, processes)
-                if program is not None:
-                    program_by_service[name] = program.text
-        finally:
-            _SCAN_LOCK.release()
+    def __init__(self, root: Root) -> None:
+        super().__init__("slow-actions")
+        self._root = root
+        self._actions: list[tuple[str, Service, RunningAction, float]] = []
+        self._programs: Mapping[str, str] = {}
+        self._has_scanned = threading.Event()
 
-    if slow_actions:
-        thread = threading.Thread(target=scan_processes, name="look at work", daemon=True)
-        thread.start()
-        thread.join(PROC_SCAN_TIMEOUT_S)
-    return dict(program_by_service)
+    def find(self, state: Optional[NodeState], now: float) -> Mapping[str, str]:
+        """Return, by hb name, which program each long action waits for, if a short wait finds that out."""
+        self._actions = [] if state is None else list(long_actions(state, now))
+        if not self._actions:
+            return {}
+        self._has_scanned.clear()
+        self.wake()
+        return self._programs if self._has_scanned.wait(PROC_SCAN_TIMEOUT_S) else {}
+
+    def work(self) -> None:
+        actions = self._actions
+        if not actions:
+            return
+        processes = list_processes()
+        programs = {}
+        for name, service, action, _ in actions:
+            program = awaited_program(self._root, service.svcname, action.verb.value, processes)
+            if program is not None:
+                programs[name] = program.text
+        self._programs = programs
+        self._has_scanned.set()
 
 
 def awaited_program(root: Root, svcname: str, verb: str, processes: Processes) -> Optional[SlowProgram]:
@@ -131,24 +140,20 @@ def _pidfd_pids(pid: int) -> list[int]:
 
 def kill_awaited_program(root: Root, svcname: str, verb: str, on_no_program: Callable[[], None]) -> None:
     """Kill the program that an action waits for, with everything it started; the action continues."""
-
     # `on_no_program`: called if the action waits for no program.
-    def kill_tree() -> None:
-        processes = list_processes()
-        program = awaited_program(root, svcname, verb, processes)
-        if program is None or _ends_by_itself(program.process):
-            on_no_program()
-            return
-        log.warning("%s: an operator ends %s", svcname, program.text)
-        process_tree = [processes[pid] for pid in with_descendants([program.process.pid], processes)]
-        for process in process_tree:
-            signal_process(process, signal.SIGTERM)
-        with contextlib.suppress(OSError):
-            ended_within(program.process.pid, KILL_GRACE_S)
-        for process in process_tree:
-            signal_process(process, signal.SIGKILL)
-
-    threading.Thread(target=kill_tree, name="end a tool", daemon=True).start()
+    processes = list_processes()
+    program = awaited_program(root, svcname, verb, processes)
+    if program is None or _ends_by_itself(program.process):
+        on_no_program()
+        return
+    log.warning("%s: an operator ends %s", svcname, program.text)
+    process_tree = [processes[pid] for pid in with_descendants([program.process.pid], processes)]
+    for process in process_tree:
+        signal_process(process, signal.SIGTERM)
+    with contextlib.suppress(OSError):
+        ended_within(program.process.pid, KILL_GRACE_S)
+    for process in process_tree:
+        signal_process(process, signal.SIGKILL)
 
 
 def _ends_by_itself(process: Process) -> bool:

@@ -7,11 +7,9 @@ thread. Runs in: its own thread.
 
 from __future__ import annotations
 
-import logging
 import math
-import threading
 import time
-from typing import Mapping, Sequence
+from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.clients.connection_list import encode
@@ -20,22 +18,19 @@ from opensvc_hb.daemon.clients.kernel import Kernel
 from opensvc_hb.daemon.clients.own_clients import OwnClients
 from opensvc_hb.daemon.clients.service_addresses import AddressUse, address_use, addresses_by_svcname
 from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import CLIENTS_TOPIC, Documents
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import all_records
-from opensvc_hb.linux.wakeup import Wakeup
 from opensvc_hb.node.ownership import Holding
-
-log = logging.getLogger("daemon")
 
 REFRESH_S = 1.0  # the kernel reports no new connection, so its counters are polled
 REFRESH_PER_CPU_S = 50  # a long list is refreshed less often, and so takes a fiftieth of one processor
 REFRESH_MAX_S = 30.0
 SETTLE_S = 0.1  # this pause after an event batches a burst, and leaves the processor to a short start or stop
-RETRY_S = 10.0
 
 
-class ClientExchange:
+class ClientExchange(Worker):
     """The thread that sends this node's connections, and tickles those that this node has inherited."""
 
     def __init__(self, published: PublishedState, runtime_dir: str, kernel: Kernel) -> None:
@@ -47,10 +42,13 @@ class ClientExchange:
         self._refresh_at = 0.0
         self._sent: object = None  # the contents of this node's document; None before the first
         self._last_inputs: object = None  # only the event loop writes this field
-        self._wakeup = Wakeup()
-        self.wake = self._wakeup.notify
+        self._has_news = False
+        super().__init__("clients")
         self.documents = Documents(self.wake, CLIENTS_TOPIC)
-        self.start = threading.Thread(target=self._exchange_loop, name="clients", daemon=True).start
+
+    def wake(self) -> None:
+        self._has_news = True
+        super().wake()
 
     def follow(self, state: NodeState) -> None:
         """Wake the thread if a service or a peer has changed. Runs in: the event loop."""
@@ -94,21 +92,18 @@ class ClientExchange:
             self.documents.publish({"connections": encode(connections), "to": receivers})
         self._sent = (connections, receivers)
 
-    def _exchange_loop(self) -> None:
-        due_at = math.inf
-        has_news = False
-        while True:
-            if self._wakeup.wait(None if due_at == math.inf else due_at - boottime()):
-                has_news = True
-                time.sleep(SETTLE_S)
-            state = self._published.state
-            if state is None:
-                continue
-            try:
-                if has_news:
-                    self.take_news(state, self._published.loaded.holdings, boottime())
-                    has_news = False
-                due_at = self.do_due_work(state, boottime())
-            except Exception:  # an unexpected error must not end this thread
-                log.exception("waiting clients may not learn of a move")
-                due_at = boottime() + RETRY_S
+    def work(self) -> Optional[float]:
+        has_news = self._has_news
+        if has_news:
+            self.pause(SETTLE_S)
+            self._has_news = False
+        state = self._published.state
+        if state is None:
+            return None
+        if has_news:
+            self.take_news(state, self._published.loaded.holdings, boottime())
+        due_at = self.do_due_work(state, boottime())
+        return None if due_at == math.inf else due_at - boottime()
+
+    def discard(self) -> None:
+        self._has_news = True  # the failed round may have taken only a part of them

@@ -6,14 +6,12 @@ names. Runs in: a thread of its own, because a file system or a name service may
 
 from __future__ import annotations
 
-import logging
-import threading
-
 from opensvc_hb.daemon.configuration.composing import compose_config
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.reloading import ConfigReloader, LostProtectionError, refusal_findings
 from opensvc_hb.daemon.watchers.inotify import directory_state
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.finding.file_errors import (
     located_errors,
@@ -23,13 +21,14 @@ from opensvc_hb.node.finding.record import Finding
 CHECK_INTERVAL_S = 10.0
 
 
-class ConfigFileChecker(threading.Thread):
+class ConfigFileChecker(Worker):
     """Reports errors of the cluster's files, and reloads services whose change the watch has missed."""
 
+    first_wait_s = CHECK_INTERVAL_S
+
     def __init__(self, configuration: ConfigReloader) -> None:
-        super().__init__(name="file-check", daemon=True)
+        super().__init__("file-check")
         self.errors: tuple[Finding, ...] = ()  # only those seen twice in a row: a file may be half written
-        self.closing = threading.Event()
         self._configuration = configuration
         self._last_errors: tuple[Finding, ...] = ()
         self._last_files_state: object = None
@@ -59,9 +58,6 @@ class ConfigFileChecker(threading.Thread):
         self.errors = errors if self._last_errors else ()
         self._last_errors = errors
 
-    def run(self) -> None:
-        while not self.closing.wait(CHECK_INTERVAL_S):
-            try:
-                self.check()
-            except Exception:  # an unexpected error must not end this thread
-                logging.getLogger("configuration").exception("the cluster's files could not be checked")
+    def work(self) -> float:
+        self.check()
+        return CHECK_INTERVAL_S

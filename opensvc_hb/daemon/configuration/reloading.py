@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import queue
-import threading
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import attrgetter
@@ -27,9 +26,12 @@ from opensvc_hb.daemon.configuration.settings import waiting_for_restart
 from opensvc_hb.daemon.inbox import Inbox, Reconfigured
 from opensvc_hb.daemon.watchers.fences import validate_devices
 from opensvc_hb.daemon.watchers.inotify import directory_state
+from opensvc_hb.daemon.watchers.node_health import fork_error
+from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.links.manager import Links
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node import run_history
 from opensvc_hb.node.finding.file_errors import (
@@ -98,7 +100,7 @@ def refusal_findings(root: Root, error: HbError) -> tuple[Finding, ...]:
 
 
 @dataclass(eq=False)
-class ConfigReloader:
+class ConfigReloader(Worker):
     """Reads the configuration again on request (`reload`), and hands it to the event loop."""
 
     root: Root
@@ -115,16 +117,17 @@ class ConfigReloader:
     # given a key's fingerprint, returns the live peers that report that they lack the key
     peers_lacking_key: Callable[[bytes], Sequence[str]]
 
+    retry_max_s = SERVICE_LIST_RETRY_S
+    close_wait_s = 5.0
+
     def __post_init__(self) -> None:
         self._startup_settings = self.loaded.files.settings
         self._has_reloaded = False
         # by svcname, the last difference that caused a reload; used only by the statuses thread
         self._last_mismatch: dict[str, tuple[list[str], list[str]]] = {}
-        self._requests: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
-        self._thread = threading.Thread(target=self._serve_requests, name="configuration", daemon=True)
-
-    def start(self) -> None:
-        self._thread.start()
+        self._reloaded_at = boottime()
+        self._retry: Optional[Callable[[], None]] = None  # the repetition of a reload that has raised
+        super().__init__("configuration", age_max_s=ASKING_AGE_MAX_S)
 
     def reload(
         self,
@@ -137,13 +140,13 @@ class ConfigReloader:
         # A forced reload accepts the files even if protection is lost or services are forgotten.
         # `names_to_forget`: removed services whose files are not waited for. `only_services`: the cluster's
         # files are not read again.
-        self._requests.put(partial(self._handle_reload, on_done, is_final, names_to_forget, only_services))
+        self.submit(partial(self._handle_reload, on_done, is_final, names_to_forget, only_services))
 
     def compare_holdings(self, svcname: str, holding_names: list[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
         pair = (holding_names, comparable_names(self.loaded.holdings.get(svcname, ())))
         # Reload only once for the same difference: a second reload would not remove it either.
-        if pair[0] != pair[1] and self._last_mismatch.get(svcname) != pair and self._requests.empty():
+        if pair[0] != pair[1] and self._last_mismatch.get(svcname) != pair and not self.has_tasks:
             self._last_mismatch[svcname] = pair
             self.reload(only_services=True)
         elif pair[0] == pair[1]:
@@ -158,39 +161,39 @@ class ConfigReloader:
         if self.is_outdated():
             self.reload()
 
-    def close(self) -> None:
+    def close(self, limit_s: Optional[float] = None) -> None:
         """Stop the thread after its current work, and close the links."""
-        self._requests.put(None)
-        if self._thread.is_alive():
-            self._thread.join(5.0)
+        super().close(limit_s)
         self.links.close(LINKS_CLOSE_WAIT_S)
 
-    def _serve_requests(self) -> None:
-        while True:
-            try:
-                request = self._requests.get(timeout=self._next_reload_s())
-            except queue.Empty:
-                self.reload()
-                continue
-            if request is None:
-                return
-            request()
+    def work(self) -> Optional[float]:
+        """Repeat a reload that has failed, or that has left something missing."""
+        if self._retry is not None:
+            self._retry()
+            self._retry = None
+        interval_s = self._next_reload_s()
+        if interval_s is None:
+            return None
+        wait_s = self._reloaded_at + interval_s - boottime()
+        if wait_s <= 0:
+            self.reload()
+        return wait_s
 
     def _handle_reload(
         self, on_done: Callable[[Loaded], None], is_forced: bool, forget: tuple[str, ...], only_services: bool
     ) -> None:
         try:
             self._reload_files(is_forced, forget, only_services)
-            on_done(self.loaded)
-        except Exception:
-            log.exception("the configuration could not be read again; the last one stays in force")
-            on_done(
-                replace(
-                    self.loaded,
-                    problems=(file_error("reload", "failed, see the daemon's log"),),
-                    refused=True,
-                )
+        except Exception:  # the caller gets an answer, and the worker reports the error
+            self._retry = partial(
+                self._reload_files, is_forced=False, names_to_forget=forget, only_services=only_services
             )
+            problem = file_error("reload", "failed, see the daemon's log")
+            on_done(replace(self.loaded, problems=(problem,), refused=True))
+            raise
+        finally:
+            self._reloaded_at = boottime()
+        on_done(self.loaded)
 
     def _next_reload_s(self) -> Optional[float]:
         """Return the seconds until the next automatic reload; None for never."""
@@ -239,6 +242,9 @@ class ConfigReloader:
             )
         links: Optional[Links] = None
         if _get_link_settings(files) != _get_link_settings(old.files):
+            if fork_error():  # the node would fall silent, because the new links could not start
+                self._refuse_reload(HbError("changed links need new threads, which this node cannot create"))
+                return
             # No heartbeat is sent until the new links exist, so wait only briefly for a hung disk's thread.
             min_timeout_s = min((link.timeout_s for link in old.files.links), default=LINKS_CLOSE_WAIT_S)
             self.links.erase_later(link_ids - {link.id for link in files.links})

@@ -18,6 +18,7 @@ Runs in: control thread, which accepts, and a thread for each client.
 from __future__ import annotations
 
 import contextlib
+import errno
 import logging
 import os
 import socket
@@ -37,11 +38,14 @@ from opensvc_hb.daemon.access.connection import (
     read_request,
 )
 from opensvc_hb.daemon.access.rights import READ_WRITE_BITS, ROOT_ONLY, AccessRights, restrict_access
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.errors import ExitCode, HbError
 
 log = logging.getLogger(__name__)
 
 ACCEPT_RETRY_S = 1.0
+LAST_ANSWERS_S = 2.0  # the time that clients get to read their answers when the daemon ends
 
 
 class ControlSocketError(HbError):
@@ -63,8 +67,10 @@ class Limits:
     slow_s: float = 10.0  # the time a client has to write its request or read its answer
 
 
-class ControlServer:
-    """The control socket of one daemon: made at once, answered from `start` to `stop`."""
+class ControlServer(Worker):
+    """The control socket of one daemon: made at once, answered from `start` to `close`."""
+
+    retry_max_s = ACCEPT_RETRY_S
 
     # The caller holds the daemon's lock. `path`: a socket left by a dead daemon is replaced.
     # `handle_request`: one call at a time; an `HbError` that it raises becomes the answer. `rights`: the
@@ -79,11 +85,12 @@ class ControlServer:
         self._clients: dict[ClientConnection, threading.Thread] = {}
         # Only one client is served at a time, because each busy thread delays the heartbeat threads.
         self._request_lock = threading.Lock()
-        self._accepting = threading.Event()
-        self._is_stopping = threading.Event()
+        self._is_open = False
         self._stop_timeout_s = 0.0
-        self._thread = threading.Thread(target=self._run, name="control", daemon=True)
         self._listener = self._open_listener()
+        self._spare_fd: Optional[int] = None  # the descriptor that makes room for a client if none is left
+        self._callers = Readable(lambda: (self._listener.fileno(),) if self._is_open else ())
+        super().__init__("control", self._callers)
         # A forked child must close the socket, or clients would wait on it after the daemon has died.
         self_ref = weakref.ref(self)
         os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
@@ -92,11 +99,12 @@ class ControlServer:
         """Start the thread; unless `accept_now` is set, it does not answer until `open` is called."""
         if accept_now:
             self.open()
-        self._thread.start()
+        super().start()
 
     def open(self) -> None:
         """Begin to answer, including clients that connected earlier and are waiting."""
-        self._accepting.set()
+        self._is_open = True
+        self.wake()
 
     def use(self, access_rights: AccessRights) -> None:
         """Let these groups connect from now on; raises OSError."""
@@ -104,18 +112,12 @@ class ControlServer:
             self._rights = access_rights
             restrict_access(self._path, access_rights.groups, READ_WRITE_BITS if access_rights.groups else 0)
 
-    def stop(self, limit_s: float = 2.0) -> None:
+    def close(self, limit_s: Optional[float] = None) -> None:
         """Deliver the pending answers, for at most `limit_s` seconds, and close the socket."""
+        self._stop_timeout_s = LAST_ANSWERS_S if limit_s is None else limit_s
+        super().close(self._stop_timeout_s + 1.0)
         if self._thread.ident is None:
-            self._path.unlink(missing_ok=True)
-            self._listener.close()
-            return
-        self._stop_timeout_s = limit_s
-        self._is_stopping.set()
-        self.open()
-        with contextlib.suppress(OSError):  # the thread has already closed the socket
-            self._listener.shutdown(socket.SHUT_RDWR)
-        self._thread.join(limit_s + 1.0)
+            self.finish()
 
     def close_descriptors(self) -> None:
         """Close this process's descriptors of the server, without shutting the connections down."""
@@ -134,43 +136,49 @@ class ControlServer:
             group_ids = self._rights.groups
             restrict_access(temp_path, group_ids, READ_WRITE_BITS if group_ids else 0)
             listener.listen(self._limits.max_connections)
+            listener.setblocking(False)
             temp_path.replace(self._path)
         except OSError as error:
             listener.close()
             raise ControlSocketError(f"{self._path}: cannot be made: {error.strerror or error}") from error
         return listener
 
-    def _run(self) -> None:
-        self._accepting.wait()
-        try:
-            while not self._is_stopping.is_set():
+    def work(self) -> None:
+        with contextlib.suppress(ConnectionError, BlockingIOError):  # the client has given up
+            if self._callers.ready:
                 self._accept_client()
-        except Exception:  # log unexpected errors; the services keep running without this thread
-            log.exception("the control thread ended; no command is answered any more")
-        finally:
-            self._path.unlink(missing_ok=True)
-            self._listener.close()
-            self._shut_down_clients()
+        if self._spare_fd is None:
+            self._spare_fd = os.open(os.devnull, os.O_RDONLY)
+
+    def finish(self) -> None:
+        self._path.unlink(missing_ok=True)
+        self._listener.close()
+        self._release_spare()
+        self._shut_down_clients()
+
+    def _release_spare(self) -> None:
+        if self._spare_fd is not None:
+            os.close(self._spare_fd)
+            self._spare_fd = None
 
     def _accept_client(self) -> None:
-        """Wait for a client, and start its thread."""
+        """Accept a client, and start its thread."""
         try:
             client_socket, _ = self._listener.accept()
-            if not self._make_room():
-                busy_answer = error_answer(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
-                with client_socket:
-                    client_socket.setblocking(False)
-                    client_socket.send(encode_answer(busy_answer))
-                return
-            client = ClientConnection(client_socket)
-        except ConnectionError:
-            return
         except OSError as error:
-            # Out of descriptors or memory. The client stays in the backlog; pause to avoid a busy loop.
-            if not self._is_stopping.is_set():
-                log.warning("control socket: no more callers for %g s: %s", ACCEPT_RETRY_S, error.strerror)
-                self._is_stopping.wait(ACCEPT_RETRY_S)
+            if error.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
+            self._release_spare()  # answer here, so that an operator learns why
+            client_socket, _ = self._listener.accept()
+            self._serve(ClientConnection(client_socket), only_once=True)
             return
+        if not self._make_room():
+            busy_answer = error_answer(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
+            with client_socket:
+                client_socket.setblocking(False)
+                client_socket.send(encode_answer(busy_answer))
+            return
+        client = ClientConnection(client_socket)
         thread = threading.Thread(target=self._serve, args=(client,), name="control-client", daemon=True)
         self._clients[client] = thread
         try:
@@ -206,7 +214,7 @@ class ControlServer:
         """Answer one client until it disconnects, is too slow, or the daemon ends."""
         limits = self._limits
         try:
-            while not self._is_stopping.is_set():
+            while not self.is_closing:
                 line = client.read_line(limits.line_bytes, 1.0 if only_once else limits.idle_s, limits.slow_s)
                 if line is None:
                     return

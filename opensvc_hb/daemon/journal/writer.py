@@ -37,6 +37,7 @@ from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import ALIVE, ALIVE_EVERY_S
 from opensvc_hb.daemon.access.rights import READ_BIT, restrict_access
 from opensvc_hb.daemon.journal.format import decode_record, encode_record, format_wall_time, journal_files
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger(__name__)
@@ -189,8 +190,10 @@ class JournalWriter:
                 file_paths[file_number - 1].replace(file_paths[file_number])
 
 
-class JournalThread:
+class JournalThread(Worker):
     """Runs a `JournalWriter` in a thread, so that a slow disk does not delay the callers."""
+
+    close_wait_s = 2.0
 
     # `writer`: from now on only the thread uses it, except for `stamp`. `queue_max`: how many entries may
     # wait for the disk; beyond that the oldest is dropped and counted. `on_write`: called after each write.
@@ -200,17 +203,13 @@ class JournalThread:
         self._writer = writer
         self._on_write = on_write
         self._queue_max = queue_max
-        self._changed = threading.Condition()
+        self._lock = threading.Lock()
         self._queue: deque[JournalRecord] = deque()
         self._on_written: list[Callable[[], None]] = []
         self._drop_count = 0
-        self._stopping = False
+        self._alive_due_at = boottime() + ALIVE_EVERY_S
         self._writer_statistics = writer.statistics
-        self._thread = threading.Thread(target=self._write_loop, name="journal", daemon=True)
-
-    def start(self) -> None:
-        """Start the thread; entries that were queued earlier are kept."""
-        self._thread.start()
+        super().__init__("journal")
 
     def stamp(self, entry: Journal) -> JournalRecord:
         """Return the entry as a record with the current time, to be passed to `put` now or later."""
@@ -218,18 +217,18 @@ class JournalThread:
 
     def put(self, record: JournalRecord) -> None:
         """Queue a record. Never blocks, never fails."""
-        with self._changed:
+        with self._lock:
             self._queue.append(record)
             if len(self._queue) > self._queue_max:
                 self._queue.popleft()
                 self._drop_count += 1
-            self._changed.notify()
+        self.wake()
 
     def when_written(self, on_written: Callable[[], None]) -> None:
         """Call `on_written` in the journal thread once all queued records are written, or have failed."""
-        with self._changed:
+        with self._lock:
             self._on_written.append(on_written)
-            self._changed.notify()
+        self.wake()
 
     def set_readers(self, reader_gids: tuple[int, ...]) -> None:
         """Let the members of these groups read the files from now on, and no others."""
@@ -237,40 +236,30 @@ class JournalThread:
 
     def statistics(self) -> JournalStatistics:
         """Return how many entries wait (for the thread, or for space), and how many were lost."""
-        with self._changed:
+        with self._lock:
             waiting_count = len(self._queue) + self._writer_statistics.unwritten
             waited_s = self._writer.clock() - self._queue[0].at_s if self._queue else 0.0
             if self._writer_statistics.unwritten or len(self._queue) >= self._queue_max:
                 waited_s = float("inf")
             return JournalStatistics(waiting_count, self._drop_count + self._writer_statistics.lost, waited_s)
 
-    def stop(self, limit_s: float = 2.0) -> None:
-        """Write the queued records, for at most `limit_s` seconds, and stop the thread."""
-        with self._changed:
-            self._stopping = True
-            self._changed.notify()
-        self._thread.join(limit_s)
+    def work(self) -> float:
+        with self._lock:
+            records = list(self._queue)
+            self._queue.clear()
+            callback_count = len(self._on_written)
+        if records or callback_count or self._writer_statistics.unwritten:
+            self._writer.append(records)
+        elif boottime() >= self._alive_due_at:
+            self._writer.write_alive()
+        else:
+            return self._alive_due_at - boottime()
+        self._alive_due_at = boottime() + ALIVE_EVERY_S
+        self._writer_statistics = self._writer.statistics
+        self._on_write()
+        for _ in range(callback_count):
+            self._on_written.pop(0)()
+        return WRITE_RETRY_S if self._writer_statistics.unwritten else ALIVE_EVERY_S
 
-    def _write_loop(self) -> None:
-        try:
-            while True:
-                pause_s = WRITE_RETRY_S if self._writer_statistics.unwritten else ALIVE_EVERY_S
-                with self._changed:
-                    self._changed.wait_for(lambda: self._queue or self._on_written or self._stopping, pause_s)
-                    records = list(self._queue)
-                    callbacks = self._on_written
-                    self._queue.clear()
-                    self._on_written = []
-                    is_stopping = self._stopping
-                if records or callbacks or is_stopping or self._writer_statistics.unwritten:
-                    self._writer.append(records)
-                else:
-                    self._writer.write_alive()
-                with self._changed:
-                    self._writer_statistics = self._writer.statistics
-                for callback in (self._on_write, *callbacks):
-                    callback()
-                if is_stopping:
-                    return
-        except Exception:  # log unexpected errors; the daemon keeps working without a journal
-            log.exception("the journal thread ended; events are not written any more")
+    def finish(self) -> None:
+        self.work()  # the last records

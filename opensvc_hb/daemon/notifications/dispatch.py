@@ -9,15 +9,19 @@ Runs in: `dispatch` in the event loop; the rest in any thread.
 from __future__ import annotations
 
 from dataclasses import asdict
+from pathlib import Path
 from typing import Callable, Optional, cast
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.notifications.events import TAKEOVER_EVENT, EventFilter
+from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
+from opensvc_hb.daemon.notifications.notified_file import save_notified, take_notified
 from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.queue import NotificationQueue, RunNotifyCommand
-from opensvc_hb.node.status_types import NodeStatus, NotifyStatus
+from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.node.status_types import NotifyStatus
 
 
 class EventDispatcher:
@@ -28,24 +32,26 @@ class EventDispatcher:
         node: str,
         settings: Settings,
         run_notify: RunNotifyCommand,  # runs the notify command through the runner process
-        # returns the document of `hbmgr status`; None until the daemon has one
-        status: Callable[[], Optional[NodeStatus]],
+        sight: Callable[[], Optional[Sight]],  # returns None until the daemon has a status
         # returns a service's OpenSVC name (svcname), given its heartbeat name
         svcname_of: Callable[[str], str],
+        notified_path: Path,  # the file that tells the next daemon which findings were notified
     ) -> None:
+        self._notified_path = notified_path
         self._svcname_of = svcname_of
         self._event_filter = EventFilter()
         self._notifications = NotificationQueue(settings.notify, run_notify, settings.notify_user)
-        self._observer = Observer(node, status, self._notifications, settings.metrics_directory)
+        self._metrics = MetricsFile(settings.metrics_directory)
+        inherited = take_notified(notified_path, settings.notify)
+        self.observer = Observer(node, sight, self._notifications, self._metrics, inherited)
+        self.workers = (self._metrics, self.observer)
         self.takeovers = 0  # takeovers begun here since the daemon started; written by the event loop
-
-    def start(self) -> None:
-        self._observer.start()
 
     def use(self, settings: Settings) -> None:
         """Apply the current settings of hb.conf."""
         self._notifications.use(settings.notify, settings.notify_user)
-        self._observer.use(settings.metrics_directory)
+        self._metrics.use(settings.metrics_directory)
+        self.observer.check_soon()
 
     def dispatch(self, record: JournalRecord) -> None:
         """Log a journal record, and send its notification if it has one. Never blocks."""
@@ -55,9 +61,9 @@ class EventDispatcher:
         if event is not None:
             self.takeovers += event["event"] == TAKEOVER_EVENT and event["to"] == "STARTING"
             if event["event"] == TAKEOVER_EVENT and self._notifications.command is not None:
-                self._observer.gather(event)
+                self.observer.gather(event)
             self._notifications.put(event)
-        self._observer.wake()
+        self.observer.check_soon()
 
     def statistics(self) -> Optional[NotifyStatus]:
         """Return statistics of the notifications; None if no `notify` command is configured."""
@@ -68,9 +74,12 @@ class EventDispatcher:
     @property
     def metrics_problem(self) -> str:
         """Return why the file of metrics is not written, "" when it is."""
-        return self._observer.problem
+        return self._metrics.problem
 
     def close(self) -> None:
-        """Pass the queued notifications to the runner, and stop."""
-        self._observer.close()
+        """Pass the queued notifications to the runner. Close the workers first."""
         self._notifications.close()
+        command = self._notifications.command
+        stats = self._notifications.statistics()
+        if command is not None and not (stats.problem or stats.failed or stats.dropped):
+            save_notified(self._notified_path, command, self.observer.changes.counted)

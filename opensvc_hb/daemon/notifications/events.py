@@ -1,10 +1,10 @@
 """Selects the events that deserve a notification.
 
 These are each change of a service's state in the event journal, including the begin and the end of a
-takeover, and each alarm of `hbmgr status` when it begins and when it ends. An event carries one sentence that
+takeover, and each finding when it begins and when it ends (`changes`). An event carries one sentence that
 can be sent as it is.
 
-Pure. Called by the event loop (`EventFilter.event_for`) and the observer thread (`AlarmChanges`).
+Pure. Called by the event loop (`EventFilter.event_for`) and the observer thread (`finding_event`).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Any, Optional, Sequence
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.core.rules.running import RETRY_NOW_RULE
-from opensvc_hb.node.findings import is_alarm
-from opensvc_hb.node.status_types import AlarmStatus, FindingStatus
+from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import printable, without_middle
 
 EVENT_FORMAT_VERSION = 1
@@ -32,8 +32,6 @@ _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "STOPPING", "ST
 _HISTORY_LENGTH = 16  # how many past runs and failures of a service are kept, to find its last outage
 
 Event = dict[str, Any]  # the JSON object that the notify command reads from its standard input
-_ENDANGERED_IDS = ("not-protected", "protection-unknown", "service-down", "service-twice")
-_AlarmKey = tuple[str, str, str, int]  # an alarm's ID, service, subject, and an index among duplicates
 
 
 def make_event(
@@ -56,6 +54,24 @@ def make_event(
         "peer": peer,
         "away_s": down_s,
         **dict.fromkeys(("command", "alarm", "subject", "severity", "details"), ""),
+    }
+
+
+def finding_event(kind: str, finding: Finding, status: NodeStatus, at_s: float, wall_time: str) -> Event:
+    """Return the event `ALARM` or `ALARM_OVER_EVENT`. Sites' commands know only errors and warnings."""
+    node = status["node"]
+    text = f"{finding.service}: {finding.line}" if finding.service else finding.line
+    if finding.node not in ("", node, finding.subject):
+        text = f"on {finding.node}: {text}"
+    service = status["services"].get(finding.service)
+    svcname = service["service"] if service else finding.service
+    record = JournalRecord(at_s, wall_time, node, finding.service, kind, "", text, "")
+    return {
+        **make_event(kind, record, svcname, text if kind == ALARM else f"over: {text}"),
+        "alarm": finding.id,
+        "subject": finding.subject,
+        "severity": "error" if finding.prevents else "warning",
+        "command": finding.command if kind == ALARM else "",
     }
 
 
@@ -114,64 +130,3 @@ class EventFilter:
         if after != "STARTING":
             text = f"{node} took {svcname} over from {peer}: {after}"
         return make_event(TAKEOVER_EVENT, record, svcname, text, peer)
-
-
-class AlarmChanges:
-    """Detects new and cleared alarms. Used by one thread.
-
-    An alarm counts after two checks in a row. A changed text is not a new alarm.
-    """
-
-    def __init__(self, node: str) -> None:
-        self._node = node
-        self._sent: dict[_AlarmKey, AlarmStatus] = {}
-        self._seen: dict[_AlarmKey, AlarmStatus] = {}
-        self.has_unconfirmed = False  # an alarm was seen only once, so another check is due soon
-
-    def unprotected_services(self, findings: Sequence[FindingStatus]) -> list[AlarmStatus]:
-        """Return the findings `not-protected` that count as alarms.
-
-        A new one counts only if no node has an alarm, which would name the cause. One that was sent lasts
-        as long as its service is in danger.
-        """
-        endangered = {finding["service"] for finding in findings if finding["id"] in _ENDANGERED_IDS}
-        by_service = {}
-        for alarm in self._sent.values():
-            if alarm["id"] == "not-protected" and alarm["service"] in endangered:
-                by_service[alarm["service"]] = alarm
-        if not any(map(is_alarm, findings)):
-            by_service.update({each["service"]: each for each in findings if each["id"] == "not-protected"})
-        return list(by_service.values())
-
-    def update(self, alarms: Sequence[AlarmStatus], at_s: float, wall_time: str) -> list[Event]:
-        """Return events for the new alarms, then for the cleared alarms."""
-        active = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
-        changed_alarms = [alarm for alarm in alarms if alarm not in active.values()]
-        for alarm in changed_alarms:
-            identity = (alarm["id"], alarm["service"], alarm["subject"])
-            number = 0  # tells apart the alarms that have the same identity
-            while (*identity, number) in active:
-                number += 1
-            active[(*identity, number)] = alarm
-        new = {key: alarm for key, alarm in active.items() if key in self._seen and key not in self._sent}
-        cleared_alarms = {key: alarm for key, alarm in self._sent.items() if key not in active}
-        self._seen = active
-        self._sent = {key: alarm for key, alarm in {**self._sent, **new}.items() if key in active}
-        self.has_unconfirmed = len(self._sent) < len(active)
-
-        def to_event(event_type: str, alarm: AlarmStatus) -> Event:
-            service = alarm["service"]
-            text = alarm["text"]
-            record = JournalRecord(at_s, wall_time, self._node, service, event_type, "", text, "")
-            line = f"{service}: {text}" if service else text
-            command = alarm["command"]
-            if event_type != ALARM:
-                line = f"over: {line}"
-                command = ""
-            alarm_fields = {"alarm": alarm["id"], "subject": alarm["subject"], "severity": alarm["severity"]}
-            return {**make_event(event_type, record, service, line), **alarm_fields, "command": command}
-
-        return [
-            *(to_event(ALARM, alarm) for alarm in new.values()),
-            *(to_event(ALARM_OVER_EVENT, alarm) for alarm in cleared_alarms.values()),
-        ]

@@ -18,6 +18,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.control.documents import shown_state
 from opensvc_hb.daemon.openha.state_file_format import remove_state_files, state_file, write_state
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("state-files")
@@ -40,83 +41,54 @@ def states_to_write(state: NodeState) -> Mapping[ServiceNode, State]:
     return states
 
 
-class StateFiles:
+class StateFiles(Worker):
     """The thread that keeps the state files up to date, from `start` to `close`."""
+
+    close_wait_s = WRITER_WAIT_S
 
     # `clock` returns the seconds of CLOCK_BOOTTIME.
     def __init__(self, compat_dir: Optional[Path], clock: Callable[[], float] = boottime) -> None:
         self._clock = clock
         self._compat_dir = compat_dir
         self._node_state: Optional[NodeState] = None
-        self._has_new_state = False
-        self._is_closing = False
         self.problem = ""  # why a state file cannot be written; "" if all can be written
         self._on_disk: dict[ServiceNode, State] = {}
         self._written_services: set[str] = set()
         self._rewrite_all_at = 0.0
-        self._condition = threading.Condition()
         # This lock is held during writes, so that nothing goes to the old directory after it was changed.
         self._write_lock = threading.Lock()
-        self._thread = threading.Thread(target=self._write_loop, name="state-files", daemon=True)
-
-    def start(self) -> None:
-        self._thread.start()
+        super().__init__("state-files")
 
     def offer(self, state: NodeState) -> None:
         """Queue the newest state for writing, if it differs from the previous state."""
         if self._compat_dir is None:
             return
-        with self._condition:
-            old_state = self._node_state
-            self._node_state = state
-            if old_state is None or not _gives_same_files(old_state, state):
-                self._has_new_state = True
-                self._condition.notify()
+        old_state = self._node_state
+        self._node_state = state
+        if old_state is None or not _gives_same_files(old_state, state):
+            self.wake()
 
     def use(self, compat_dir: Optional[Path]) -> None:
         if compat_dir == self._compat_dir:
             return
         has_write_lock = self._write_lock.acquire(timeout=WRITER_WAIT_S)
-        try:
-            with self._condition:
-                self._compat_dir = compat_dir
-                self._rewrite_all_at = 0.0
-                self.problem = ""
-                self._has_new_state = True
-                self._condition.notify()
-        finally:
-            if has_write_lock:
-                self._write_lock.release()
+        self._compat_dir = compat_dir
+        self._rewrite_all_at = 0.0
+        self.problem = ""
+        if has_write_lock:
+            self._write_lock.release()
+        self.wake()
 
-    def close(self) -> None:
-        """Write the last queued state and stop the thread; do not wait for a hung file system."""
-        with self._condition:
-            self._is_closing = True
-            self._condition.notify()
-        if self._thread.is_alive():
-            self._thread.join(WRITER_WAIT_S)
-
-    def _write_loop(self) -> None:
-        is_closing = False
-        try:
-            while not is_closing:
-                with self._condition:
-                    self._condition.wait_for(lambda: self._has_new_state or self._is_closing, self._sleep_s())
-                    self._has_new_state = False
-                    compat_dir = self._compat_dir
-                    state = self._node_state
-                    is_closing = self._is_closing
-                if compat_dir is not None and state is not None:
-                    self._write_states(compat_dir, states_to_write(state))
-        except Exception:  # log unexpected errors; the only harm is that scripts read old states
-            log.exception("the state files are no longer kept up to date")
-            self.problem = "the thread failed, see the daemon's log"
-
-    def _sleep_s(self) -> Optional[float]:
-        """Return the seconds until the files are rewritten even without a change; None for never."""
-        if self._compat_dir is None or self._node_state is None:
+    def work(self) -> Optional[float]:
+        compat_dir = self._compat_dir
+        state = self._node_state
+        if compat_dir is None or state is None:
             return None
-        return max(0.0, self._rewrite_all_at - self._clock())
+        self._write_states(compat_dir, states_to_write(state))
+        return self._rewrite_all_at - self._clock()
+
+    def finish(self) -> None:
+        self.work()  # the last state
 
     def _write_states(self, compat_dir: Path, states: Mapping[ServiceNode, State]) -> None:
         """Write the changed states; at regular intervals, rewrite all of them."""

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.events import Event, StatesStored
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.store.spare import SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.errors import plain_text
 
 log = logging.getLogger("store")
@@ -42,7 +43,7 @@ class _WriteNumbers(NamedTuple):
 
 
 @dataclass(eq=False)
-class StoreThread:
+class StoreThread(Worker):
     """Writes the records of a store."""
 
     store: SpareStore  # only this thread may use the store
@@ -50,6 +51,8 @@ class StoreThread:
     put_event: Callable[[Event], None]
     write_wait_s: float = STORE_WAIT_S  # how long `write` waits at most
     clock: Callable[[], float] = time.monotonic
+
+    close_wait_s = 2.0
 
     def __post_init__(self) -> None:
         # why the previous daemon's store was unreadable, as one line; "" if it was readable
@@ -61,11 +64,7 @@ class StoreThread:
         self._has_waiter = False
         self._write_numbers = _WriteNumbers(stored=0, failed=0)
         self._write_error = ""
-        self._is_closing = False
-        self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
-
-    def start(self) -> None:
-        self._thread.start()
+        super().__init__(THREAD_NAME)
 
     @property
     def problem(self) -> str:
@@ -91,7 +90,7 @@ class StoreThread:
         """Queue a record for writing, and wait briefly for the write."""
         with self._changed:
             self._to_write = _Write(write_number, stored_state)
-            self._changed.notify_all()
+            self.wake()
             if self._writing_since is not None:
                 return
             self._has_waiter = True
@@ -108,55 +107,54 @@ class StoreThread:
         with self._changed:
             if self._to_write is None and self._writing_since is None:
                 self._to_write = _Write(self._write_numbers.stored, stored_state)
-                self._changed.notify_all()
+                self.wake()
 
     def request_capacity(self, service_count: int) -> None:
         """Enlarge the store for this many services; a full disk is logged."""
         with self._changed:
             self._reserve_count = service_count
-            self._changed.notify_all()
+            self.wake()
 
-    def close(self, limit_s: float = 2.0) -> None:
-        """Write the queued record and close the file; do not wait for a hung disk."""
+    def work(self) -> None:
         with self._changed:
-            self._is_closing = True
-            self._changed.notify_all()
-        self._thread.join(limit_s)
-
-    def _run(self) -> None:
-        while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._to_write or self._reserve_count or self._is_closing)
-                queued_write = self._to_write
-                self._to_write = None
-                service_count = self._reserve_count
-                self._reserve_count = None
-                if queued_write is None and service_count is None:
-                    self.store.close()
-                    return
-                self._writing_since = write_began_at = self.clock()
+            queued_write = self._to_write
+            self._to_write = None
+            service_count = self._reserve_count
+            self._reserve_count = None
+            if queued_write is None and service_count is None:
+                return
+            self._writing_since = began_at = self.clock()
+        try:
             if service_count is not None:
                 self._reserve_space(service_count)
-            problem = self._write_record(queued_write.state) if queued_write else self._write_error
-            elapsed_s = self.clock() - write_began_at
-            if elapsed_s > SLOW_WRITE_S:
-                log_format = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
-                log.warning(log_format, self.store.path, elapsed_s)
-            with self._changed:
-                self._writing_since = None
-                if queued_write is None:
-                    continue
-                self._log_problem(problem)
-                if queued_write.number == self._write_numbers.stored:
-                    continue  # the same record was only rewritten, so there is nothing to report
-                if problem:
-                    self._write_numbers = self._write_numbers._replace(failed=queued_write.number)
-                else:
-                    self._write_numbers = _WriteNumbers(stored=queued_write.number, failed=0)
-                self._changed.notify_all()
-                should_post_event = not self._has_waiter and not problem  # a heartbeat retries a failed write
-            if should_post_event:
-                self.put_event(StatesStored())
+        finally:  # the event loop needs an answer to its write in any case
+            self._write_and_answer(queued_write, began_at)
+
+    def finish(self) -> None:
+        self.work()  # the last record
+        self.store.close()
+
+    def _write_and_answer(self, queued_write: Optional[_Write], began_at: float) -> None:
+        problem = self._write_record(queued_write.state) if queued_write else self._write_error
+        elapsed_s = self.clock() - began_at
+        if elapsed_s > SLOW_WRITE_S:
+            log_format = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
+            log.warning(log_format, self.store.path, elapsed_s)
+        with self._changed:
+            self._writing_since = None
+            if queued_write is None:
+                return
+            self._log_problem(problem)
+            if queued_write.number == self._write_numbers.stored:
+                return  # the same record was only rewritten, so there is nothing to report
+            if problem:
+                self._write_numbers = self._write_numbers._replace(failed=queued_write.number)
+            else:
+                self._write_numbers = _WriteNumbers(stored=queued_write.number, failed=0)
+            self._changed.notify_all()
+            should_post_event = not self._has_waiter and not problem  # a heartbeat retries a failed write
+        if should_post_event:
+            self.put_event(StatesStored())
 
     def _write_record(self, stored_state: Stored) -> str:
         """Write a record; return the error text, "" on success."""
@@ -164,7 +162,7 @@ class StoreThread:
             self.store.write(stored_state)
         except StoreError as error:
             return str(error)
-        except Exception as error:  # this thread must survive: without it no service could start here
+        except Exception as error:  # the event loop must learn that the write has failed
             log.exception("a record could not be written")
             return f"{self.store.path}: {plain_text(error)}"
         return ""

@@ -26,4 +26,6 @@ def drop_in_watch(
                 restore()
                 return
 
-    return DirectoryWatch((folder,), restore_if_missing, extra_directories=lambda: list(folder.glob("*.d")))
+    return DirectoryWatch(
+        (folder,), restore_if_missing, extra_directories=lambda: list(folder.glob("*.d")), name="drop-ins"
+    )

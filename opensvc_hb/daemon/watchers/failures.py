@@ -9,23 +9,19 @@ Runs in: a thread of its own, which runs the tasks that others queue.
 from __future__ import annotations
 
 import contextlib
-import logging
 import math
 import os
 import resource
-import select
-import threading
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.daemon.watchers.failure_schedule import FailureSchedule
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.error_events import open_error_events, watch_errors
 from opensvc_hb.linux.tracking.main_processes import MainProcess, MainProcesses
-from opensvc_hb.linux.wakeup import PollableWakeup, TimedQueue
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
-
-log = logging.getLogger("daemon")
 
 SEARCH_SHARE = 0.05  # the share of the time that searches may take while many services start
 SEARCH_PAUSE_MAX_S = 2.0
@@ -41,7 +37,7 @@ class _Watched(NamedTuple):
     main: MainProcess
 
 
-class FailureWatch:
+class FailureWatch(Worker):
     """The thread; it calls `check` with the svcname of a service that may have failed."""
 
     def __init__(
@@ -58,50 +54,25 @@ class FailureWatch:
         self._error_events: Optional[int] = None
         self._reads_errors_at = 0.0
         self._may_search_at = 0.0
-        self._tasks: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
-        self._wakeup = PollableWakeup()
-
-    def start(self) -> None:
-        threading.Thread(target=self._watch_loop, name="failures", daemon=True).start()
-
-    def close(self) -> None:
-        self._put(None)
+        self._signs = Readable(self._descriptors)
+        super().__init__("failures", self._signs, ASKING_AGE_MAX_S)
 
     def on_status(self, svcname: str, is_up: bool) -> None:
         """Take note of whether all monitored resources of a service are up. Runs in: any thread."""
-        self._put(lambda: self._schedules.setdefault(svcname, FailureSchedule()).on_status(is_up))
+        self.submit(lambda: self._schedules.setdefault(svcname, FailureSchedule()).on_status(is_up))
 
     def on_action(self, svcname: str) -> None:
         """Ignore a service until its next status, because an action changes it. Runs in: any thread."""
-        self._put(lambda: self._forget(svcname))
+        self.submit(lambda: self._forget(svcname))
 
-    def _put(self, task: Optional[Callable[[], None]]) -> None:
-        self._tasks.put(task)
-        self._wakeup.notify()
-
-    def _watch_loop(self) -> None:
-        is_open = True
-        while is_open:
-            try:
-                is_open = self._run_once()
-            except Exception:  # an unexpected error must not end this thread
-                log.exception("a sign of a failure was not handled; the periodic check still runs")
+    def finish(self) -> None:
         for pidfd in self._watched:
             os.close(pidfd)
         if self._error_events is not None:
             os.close(self._error_events)
-        self._wakeup.close()
 
-    def _run_once(self) -> bool:
-        """Wait for a sign, a task or a due time, and handle it; return False to end."""
-        readable = self._wait()
-        self._wakeup.clear()
-        while not self._tasks.empty():
-            task = self._tasks.get()
-            if task is None:
-                return False
-            task()
-        for descriptor in readable:
+    def work(self) -> Optional[float]:
+        for descriptor in self._signs.ready:
             if descriptor in self._watched:
                 self._on_exit(descriptor)
             elif descriptor == self._error_events:
@@ -114,20 +85,18 @@ class FailureWatch:
         if due_names and now >= self._may_search_at:
             self._search(due_names)
             self._may_search_at = now + min((boottime() - now) / SEARCH_SHARE, SEARCH_PAUSE_MAX_S)
-        return True
+        return self._due_in_s()
 
-    def _wait(self) -> list[int]:
-        now = boottime()
-        poller = select.poll()
-        for descriptor in (self._wakeup.fileno(), *self._watched):
-            poller.register(descriptor, select.POLLIN)
-        if self._error_events is not None and now >= self._reads_errors_at:
-            poller.register(self._error_events, select.POLLIN)
+    def _descriptors(self) -> list[int]:
+        if self._error_events is not None and boottime() >= self._reads_errors_at:
+            return [*self._watched, self._error_events]
+        return list(self._watched)
+
+    def _due_in_s(self) -> Optional[float]:
         due_at = math.inf
         for schedule in self._schedules.values():
             due_at = min(due_at, max(schedule.search_at, self._may_search_at), *schedule.checks_at)
-        wait_ms = None if due_at == math.inf else max(0.0, due_at - now) * 1000
-        return [descriptor for descriptor, _events in poller.poll(wait_ms)]
+        return None if due_at == math.inf else due_at - boottime()
 
     def _on_exit(self, pidfd: int) -> None:
         ended = self._watched.pop(pidfd)
@@ -151,26 +120,29 @@ class FailureWatch:
         holdings = {svcname: all_holdings.get(svcname, ()) for svcname in svcnames}
         mount_points = set()
         for svcname in svcnames:
-            self._schedules[svcname].needs_search = False
             mount_points.update(names_of(holdings[svcname], HoldingKind.MOUNT_POINT))
         known_pids = {watched.main.process.pid for watched in self._watched.values()}
+        ended_svcnames = set()
         for svcname, processes in self._processes.find(holdings).items():
             for main in processes:
-                if main.process.pid not in known_pids:
-                    self._watch(_Watched(svcname, main))
+                try:
+                    if main.process.pid not in known_pids:
+                        self._watch(_Watched(svcname, main))
+                except ProcessLookupError:
+                    ended_svcnames.add(svcname)
         if mount_points and self._error_events is None:
             self._error_events = open_error_events()
         if mount_points and self._error_events is not None:
             watch_errors(self._error_events, mount_points)
+        for svcname in svcnames:
+            self._schedules[svcname].needs_search = False
+        for svcname in ended_svcnames:
+            self._schedules[svcname].on_sign(boottime())
 
     def _watch(self, watched: _Watched) -> None:
         soft_limit, _hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if len(self._watched) >= soft_limit * DESCRIPTOR_SHARE:
-            return
-        try:
+        if len(self._watched) < soft_limit * DESCRIPTOR_SHARE:
             self._watched[os.pidfd_open(watched.main.process.pid)] = watched
-        except ProcessLookupError:
-            self._schedules[watched.svcname].on_sign(boottime())
 
     def _forget(self, svcname: str) -> None:
         self._schedules.pop(svcname, None)

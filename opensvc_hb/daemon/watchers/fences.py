@@ -8,15 +8,14 @@ that waits for its runner would be powered off.
 A device that reports a node as off while its beats arrive is not used again until it reports `on`
 (`fencing/tried.py`).
 
-Runs in: `request` and `follow` in the event loop, `use` in the configuration thread; a thread for each
-request.
+Runs in: `request` and `follow` in the event loop, `use` in the configuration thread; the checks in the
+worker `fences`; each request as an errand.
 """
 
 from __future__ import annotations
 
 import logging
 import sys
-import threading
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Callable, Iterable, Mapping, NamedTuple, Optional, Sequence, Union
@@ -26,6 +25,8 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import FenceLimitFound, FenceResult
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
+from opensvc_hb.daemon.workers.errands import Job, run_apart
+from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.errors import plain_text
 from opensvc_hb.fencing.device import Device, device_of_service, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState, with_limits
@@ -38,6 +39,7 @@ from opensvc_hb.linux.process.child import HOME
 log = logging.getLogger("fence")
 
 DEVICE_POLL_S = 600.0
+FAULTY_POLL_S = 30.0  # the interval while a device fails, so that its alarm ends soon after the repair
 LATE_BEAT_S = 1.0  # a beat written to disk just before the power-off may be read this much later
 STONITH_LEVEL = 1000  # the fencing level of the first device that a service's file declares
 # A worker process gets this much time beyond its devices' timeouts, for Python to start on a busy node.
@@ -94,7 +96,7 @@ class _PoweredOff(NamedTuple):
 
 
 @dataclass(eq=False)
-class FenceManager:
+class FenceManager(Worker):
     """All devices of a node's hb.conf."""
 
     devices: Sequence[Device]  # the devices of the other nodes
@@ -106,38 +108,20 @@ class FenceManager:
     heard_at: Callable[[str], Optional[float]] = lambda _node: None
     incarnation_of: Callable[[str], int] = lambda _node: 0  # returns a node's incarnation
     history: FenceLog = field(default_factory=FenceLog)  # the observed behaviour of each device
+    run_errand: Callable[[str, Job], None] = run_apart  # has a named job done in another thread
 
     def __post_init__(self) -> None:
+        super().__init__("fences")
         self._status_by_node: Mapping[str, FenceStatus] = {}
         self._fenced: dict[str, _PoweredOff] = {}
-        # For each node that still sends heartbeats although its devices reported it off: that false report.
-        self._false_off_reports: dict[str, PowerState] = {}
         self._off_time_s: Mapping[str, float] = {}
         self._agents_limit_s = 0.0  # the last limit that the core was told
-        self._condition = threading.Condition()
-        self._is_poll_due = True
-        self._is_closed = False
         self._cancel_tokens: dict[int, CancelToken] = {}  # one for each running fence request, by its ID
 
-    def start(self) -> None:
-        threading.Thread(target=self._poll_devices, name="fences", daemon=True).start()
-
     def use(self, devices: Sequence[Device]) -> None:
-        with self._condition:
-            if tuple(devices) != tuple(self.devices):
-                self.devices = tuple(devices)
-                self._is_poll_due = True
-                self._condition.notify()
-
-    def poll_now(self) -> None:
-        with self._condition:
-            self._is_poll_due = True
-            self._condition.notify()
-
-    def close(self) -> None:
-        with self._condition:
-            self._is_closed = True
-            self._condition.notify()
+        if tuple(devices) != tuple(self.devices):
+            self.devices = tuple(devices)
+            self.wake()
 
     @property
     def statuses(self) -> Mapping[str, FenceStatus]:
@@ -162,10 +146,7 @@ class FenceManager:
                 continue
             del self._fenced[node]
             if peer.incarnation == power_off.incarnation and not peer.is_openha:  # OpenHA has no incarnations
-                with self._condition:
-                    self._false_off_reports[node] = power_off.power
-                    self._is_poll_due = True
-                    self._condition.notify()
+                self.submit(partial(self.history.record_failure, self._devices_for(node), power_off.power))
 
     def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
         """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
@@ -175,11 +156,9 @@ class FenceManager:
                 cancel.cancel()
             return
         cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
-        name = f"fence-{effect.node}"
-        threading.Thread(target=self._run_request, args=(effect, cancel), name=name, daemon=True).start()
+        self.run_errand(f"fence-{effect.node}", partial(self._run_request, effect, cancel))
 
     def _run_request(self, effect: fx.FenceNode, cancel_token: CancelToken) -> None:
-        power = PowerState(False, "no thread ended well", is_known=False)
         try:
             power = self._run_operation("look" if effect.status_only else "off", effect.node, cancel_token)
             if power.is_off:
@@ -189,10 +168,9 @@ class FenceManager:
         except Exception as error:  # the event loop must get a result, even after an unexpected error
             log.exception("%s", effect.node)
             power = PowerState(False, plain_text(error), is_known=False)
-        finally:
-            self._cancel_tokens.pop(effect.token, None)
-            result_fields = (power.is_off, power.detail, power.is_on, power.taken_by, power.is_able)
-            self.put_event(FenceResult(effect.token, effect.node, *result_fields))
+        self._cancel_tokens.pop(effect.token, None)
+        result_fields = (power.is_off, power.detail, power.is_on, power.taken_by, power.is_able)
+        self.put_event(FenceResult(effect.token, effect.node, *result_fields))
 
     def _run_operation(self, verb: str, node: str, cancel_token: Optional[CancelToken] = None) -> PowerState:
         devices = self._devices_for(node)
@@ -204,28 +182,23 @@ class FenceManager:
         log.info("%s: %s: %s", node, verb, power_state.detail)
         return power_state
 
-    def _poll_devices(self) -> None:
-        while True:
-            with self._condition:
-                self._condition.wait_for(lambda: self._is_poll_due or self._is_closed, self.period_s)
-                if self._is_closed:
-                    return
-                self._is_poll_due = False
-                false_offs = self._false_off_reports
-                self._false_off_reports = {}
-                nodes: tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
-            for node, power in false_offs.items():
-                self.history.record_failure(self._devices_for(node), power)
-            statuses: dict[str, FenceStatus] = {}
-            for node in nodes:
-                try:
-                    power = self._run_operation("check", node)
-                    self.history.record(self._devices_for(node), power, partial(self._is_node_heard, node))
-                except Exception as error:  # an unexpected error must not skip the other nodes
-                    power = PowerState(False, plain_text(error), is_known=False)
-                statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
-            self._status_by_node = statuses
-            self._report_limit()
+    def work(self) -> float:
+        """Check all devices."""
+        devices = self.devices
+        self.age_max_s = AGE_MAX_S + sum(device.within_s + WORKER_EXTRA_TIME_S for device in devices)
+        statuses: dict[str, FenceStatus] = {}
+        for node in dict.fromkeys(device.node for device in devices):
+            try:
+                power = self._run_operation("check", node)
+                self.history.record(self._devices_for(node), power, partial(self._is_node_heard, node))
+            except Exception as error:  # an unexpected error must not skip the other nodes
+                power = PowerState(False, plain_text(error), is_known=False)
+            statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
+        self._status_by_node = statuses
+        self._report_limit()
+        if all(status.is_healthy for status in self.statuses.values()):
+            return self.period_s
+        return min(self.period_s, FAULTY_POLL_S)
 
     def _report_limit(self) -> None:
         """Tell the core if the agents' own timeouts allow a longer power-off than hb.conf does."""
@@ -240,8 +213,4 @@ class FenceManager:
         return [device for device in self.devices if device.node == node]
 
     def _is_node_heard(self, node: str) -> bool:
-        def sleep_for(seconds: float) -> None:
-            with self._condition:
-                self._condition.wait_for(lambda: self._is_closed, seconds)
-
-        return is_still_heard(partial(self.heard_at, node), sleep_for)
+        return is_still_heard(partial(self.heard_at, node), self.pause)

@@ -8,7 +8,6 @@ wants. Nothing is restarted here. Runs in: a thread of its own.
 from __future__ import annotations
 
 import logging
-import threading
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,6 +16,8 @@ from typing import Callable, Mapping, Optional, Sequence
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
+from opensvc_hb.daemon.workers.health import is_shortage
+from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
@@ -33,7 +34,7 @@ log = logging.getLogger("daemon")
 
 
 @dataclass(eq=False)
-class HangWatch:
+class HangWatch(Worker):
     """The thread that polls the queues of listening ports."""
 
     root: Root
@@ -48,20 +49,11 @@ class HangWatch:
         self._namespaces = OtherNamespaces()
         self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
         self._last_warning = ""
-        self._stop_event = threading.Event()
+        super().__init__("hangs", age_max_s=ASKING_AGE_MAX_S)
 
-    def start(self) -> None:
-        threading.Thread(target=self._poll_loop, name="hangs", daemon=True).start()
-
-    def close(self) -> None:
-        self._stop_event.set()
-
-    def _poll_loop(self) -> None:
-        while not self._stop_event.wait(POLL_INTERVAL_S):
-            try:
-                self._publish(self._find_stalls())
-            except Exception:  # an unexpected error must not end this thread
-                log.exception("it is unknown whether a server hangs")
+    def work(self) -> float:
+        self._publish(self._find_stalls())
+        return POLL_INTERVAL_S
 
     def _find_stalls(self) -> list[Stall]:
         if not self._services_here():
@@ -76,6 +68,8 @@ class HangWatch:
             except FileNotFoundError:
                 continue  # a container has just ended
             except OSError as error:
+                if is_shortage(error):
+                    raise
                 self._warn(f"the kernel does not list its sockets: {error}")
         return stalls
 

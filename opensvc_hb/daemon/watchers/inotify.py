@@ -8,18 +8,15 @@ Runs in: watch thread.
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
-import select
-import threading
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Sequence
+from typing import Callable, Optional, Sequence
 
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.libc import last_error, libc
 from opensvc_hb.node.paths import Root
-
-log = logging.getLogger("configuration")
 
 DEBOUNCE_S = 0.3
 _IN_CLOSE_WRITE = 0x8
@@ -27,7 +24,7 @@ _IN_MOVED = 0x40 | 0x80
 _IN_CREATE = 0x100
 _IN_DELETE = 0x200
 _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
-_NO_WATCH_WARNING = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
+_READ_BYTES = 1 << 16
 
 
 # Path, size and ctime of each of the services' files at one moment.
@@ -47,60 +44,66 @@ def directory_state(root: Root) -> DirectoryState:
 
 
 @dataclass(eq=False)
-class DirectoryWatch:
+class DirectoryWatch(Worker):
     """Watches directories (not below them) from `start` to `close`."""
 
     directories: Sequence[Path]
     on_change: Callable[[], None]  # called on the watch thread after a burst of changes; must not wait
-    on_ready: Callable[[], None] = lambda: None  # called on the watch thread once all watches are set
+    on_ready: Callable[[], None] = lambda: None  # called there if a change may have come before the watches
     extra_directories: Callable[[], Sequence[Path]] = tuple  # returns further directories, which may change
+    name: str = "service-files"
+
+    close_wait_s = 2.0
 
     def __post_init__(self) -> None:
-        self._wake_reader, self._wake_writer = os.pipe()
-        self._thread = threading.Thread(target=self._watch_loop, name="watch", daemon=True)
+        self._inotify_fd: Optional[int] = None
+        self._events = Readable(lambda: () if self._inotify_fd is None else (self._inotify_fd,))
+        self._is_ready = False
+        self._has_changes = False
+        super().__init__(self.name, self._events)
 
-    def start(self) -> None:
-        self._thread.start()
+    def refresh(self) -> None:
+        """Watch the present `extra_directories`, and then call `on_change`."""
+        self.submit(self._note_change)
 
-    def close(self) -> None:
-        os.close(self._wake_writer)
-        if self._thread.is_alive():
-            self._thread.join(2.0)
-
-    def _watch_loop(self) -> None:
+    def work(self) -> Optional[float]:
+        for descriptor in self._events.ready:
+            os.read(descriptor, _READ_BYTES)
+            self._note_change()
+        if self._events.ready:
+            return DEBOUNCE_S
         try:
-            self._report_changes()
-        except Exception:  # log unexpected errors; the daemon keeps working without this thread
-            log.exception("the watch thread ended; the configuration is read again by hbmgr reload only")
+            self._add_watches()
+        except OSError:
+            self._report()  # until the watches are set, each retry stands in for them
+            self._is_ready = False
+            raise
+        self._report()
+        return None
 
-    def _report_changes(self) -> None:
-        """Call `on_change` after each burst of changes, until closed."""
-        inotify_fd = int(libc().inotify_init1(os.O_CLOEXEC))
-        if inotify_fd < 0:
-            log.warning(_NO_WATCH_WARNING, last_error().strerror)
-            os.close(self._wake_reader)
-            return
-        self._add_watches(inotify_fd)
-        self.on_ready()
-        poller = select.poll()
-        poller.register(inotify_fd, select.POLLIN)
-        poller.register(self._wake_reader, select.POLLIN | select.POLLHUP)
-        has_changes = False
-        while True:
-            ready_fds = {fd for fd, _ in poller.poll(DEBOUNCE_S * 1000 if has_changes else None)}
-            if self._wake_reader in ready_fds:
-                break
-            if inotify_fd in ready_fds:
-                os.read(inotify_fd, 65536)
-                has_changes = True
-            elif has_changes:
-                has_changes = False
-                self._add_watches(inotify_fd)
-                self.on_change()
-        os.close(inotify_fd)
-        os.close(self._wake_reader)
+    def finish(self) -> None:
+        if self._inotify_fd is not None:
+            os.close(self._inotify_fd)
 
-    def _add_watches(self, inotify_fd: int) -> None:
+    def _note_change(self) -> None:
+        self._has_changes = True
+
+    def _report(self) -> None:
+        if not self._is_ready:
+            self.on_ready()
+            self._is_ready = True
+        if self._has_changes:
+            self.on_change()
+            self._has_changes = False
+
+    def _add_watches(self) -> None:
+        """Watch each directory that exists; raises OSError, for example at a limit of the kernel."""
+        if self._inotify_fd is None:
+            inotify_fd = int(libc().inotify_init1(os.O_CLOEXEC))
+            if inotify_fd < 0:
+                raise OSError(f"inotify: {last_error().strerror}")
+            self._inotify_fd = inotify_fd
         for directory in (*self.directories, *self.extra_directories()):  # watching twice is harmless
-            if libc().inotify_add_watch(inotify_fd, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
-                log.warning(_NO_WATCH_WARNING, f"{directory}: {last_error().strerror}")
+            result = libc().inotify_add_watch(self._inotify_fd, os.fsencode(directory), _MASK)
+            if result < 0 and directory.is_dir():
+                raise OSError(f"inotify: {directory}: {last_error().strerror}")

@@ -9,22 +9,17 @@ Runs in: a thread of its own.
 
 from __future__ import annotations
 
-import logging
-import select
+import contextlib
 import socket
-import threading
 from typing import AbstractSet, Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.linux.network.uplinks import with_upper_interfaces
-from opensvc_hb.linux.wakeup import PollableWakeup
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
-
-log = logging.getLogger("daemon")
-
-NOT_WATCHED = "a lost link is noticed only at the next status of a service: %s"
 
 HoldingsByService = Mapping[str, Sequence[Holding]]
 
@@ -59,7 +54,7 @@ def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[R
     return stopped_checks + running_checks
 
 
-class InterfaceWatch:
+class InterfaceWatch(Worker):
     """The thread; it calls `on_change` with the svcnames of the services whose interface has changed."""
 
     def __init__(
@@ -67,41 +62,32 @@ class InterfaceWatch:
     ) -> None:
         self._holdings = holdings
         self._on_change = on_change
-        self._closing = PollableWakeup()
+        self._events: Optional[socket.socket] = None
+        super().__init__("interfaces", Readable(lambda: (self._events.fileno(),) if self._events else ()))
 
     def start(self) -> None:
         """Listen from now on. Call this before the first status, so that no change falls between them."""
-        try:
-            events = netlink.open_link_events()
-        except OSError as error:
-            log.warning(NOT_WATCHED, error)
-            return
-        threading.Thread(target=self._watch_loop, args=(events,), name="interfaces", daemon=True).start()
+        with contextlib.suppress(OSError):  # the first round tries again
+            self._events = netlink.open_link_events()
+        super().start()
 
-    def close(self) -> None:
-        self._closing.notify()
+    def work(self) -> None:
+        svcnames = services_on(self._changed_interfaces(), self._holdings())
+        if svcnames:
+            self._on_change(svcnames)
 
-    def _watch_loop(self, events: socket.socket) -> None:
-        poller = select.poll()
-        poller.register(events, select.POLLIN)
-        poller.register(self._closing, select.POLLIN)
-        with events:
-            while self._closing.fileno() not in dict(poller.poll()):
-                try:
-                    changed = netlink.changed_links(events)
-                except OSError as error:
-                    # A broken socket stays readable, so this thread would take a processor for ever.
-                    log.warning(NOT_WATCHED, error)
-                    poller.unregister(events)
-                else:
-                    self._report(changed)
-        self._closing.close()
+    def discard(self) -> None:
+        self.finish()  # the retry then checks all services, with a new socket
 
-    def _report(self, changed: Optional[AbstractSet[str]]) -> None:
-        try:
-            interfaces = None if changed is None else with_upper_interfaces(changed)
-            svcnames = services_on(interfaces, self._holdings())
-            if svcnames:
-                self._on_change(svcnames)
-        except Exception:  # an unexpected error must not end this thread
-            log.exception("a change of an interface was not handled")
+    def finish(self) -> None:
+        if self._events is not None:
+            self._events.close()
+            self._events = None
+
+    def _changed_interfaces(self) -> Optional[AbstractSet[str]]:
+        """Return the interfaces that have changed; None if any may have."""
+        has_listened = self._events is not None
+        if self._events is None:
+            self._events = netlink.open_link_events()
+        changed = netlink.changed_links(self._events)
+        return None if changed is None or not has_listened else with_upper_interfaces(changed)

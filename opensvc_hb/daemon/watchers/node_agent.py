@@ -37,8 +37,9 @@ class NodeAgent:
         self._lock = threading.Lock()
         self._services: Mapping[str, Service] = {}
         self._reported_flags: Optional[AgentFlagsSeen] = None
-        self._watched_dirs: tuple[Path, ...] = ()
-        self._inotify: Optional[DirectoryWatch] = None
+        self.flag_watch = DirectoryWatch(
+            (), self._report_frozen, self._report_frozen, self._flag_directories, "frozen-flags"
+        )
         self._shown_statuses: dict[str, tuple[object, ...]] = {}
 
     @property
@@ -68,13 +69,7 @@ class NodeAgent:
     def watch_frozen_flags(self, services: Mapping[str, Service]) -> None:
         """Report which of these services are frozen, by hb name, now and after each change."""
         self._services = services
-        flag_files = (self._node_flag_path, *(self._flag(service.svcname) for service in services.values()))
-        flag_dirs = tuple(dict.fromkeys(flag.parent for flag in flag_files if flag.parent.is_dir()))
-        if flag_dirs != self._watched_dirs:
-            self.close()
-            self._inotify = DirectoryWatch(flag_dirs, self._report_frozen)
-            self._watched_dirs = flag_dirs
-            self._inotify.start()
+        self.flag_watch.refresh()
         self._report_frozen()
 
     def follow(self, state: NodeState, probe_next: Callable[[str], None]) -> None:
@@ -90,10 +85,9 @@ class NodeAgent:
                     self._shown_statuses[name] = shown_status
                     probe_next(state.config.services[name].svcname)
 
-    def close(self) -> None:
-        if self._inotify is not None:
-            self._inotify.close()
-            self._inotify = None
+    def _flag_directories(self) -> list[Path]:
+        flags = [self._flag(service.svcname) for service in self._services.values()]
+        return list({flag.parent for flag in (self._node_flag_path, *flags)})
 
     def _report_frozen(self) -> None:
         with self._lock:

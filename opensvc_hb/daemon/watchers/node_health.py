@@ -9,17 +9,15 @@ Runs in: a thread of its own, because a file system may hang.
 from __future__ import annotations
 
 import contextlib
-import logging
 import threading
 from dataclasses import dataclass
 from typing import Callable, Union
 
 from opensvc_hb.core.model.events import MacAddressesSeen, NodeHealthChanged
 from opensvc_hb.daemon.inbox import StoreDue
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.storage.writable import write_problem
 from opensvc_hb.node.paths import Root
-
-log = logging.getLogger("daemon")
 
 HEALTH_POLL_S = 5.0
 # The store is rewritten at every second poll, so a failing disk is noticed within ten seconds.
@@ -49,7 +47,7 @@ class _Condition:
 
 
 @dataclass(eq=False)
-class NodeHealth:
+class NodeHealth(Worker):
     """The thread that checks this node's health."""
 
     check_folders: Callable[[], str]  # returns why programs cannot write their files here, or ""
@@ -67,13 +65,8 @@ class NodeHealth:
         self._mac_addresses = b""
         self._reported = _Condition()
         self._last_seen = _Condition()
-        self._stop_event = threading.Event()
-
-    def start(self) -> None:
-        threading.Thread(target=self._check_loop, name="node-health", daemon=True).start()
-
-    def close(self) -> None:
-        self._stop_event.set()
+        self._poll_count = 0
+        super().__init__("node-health")
 
     def check(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
@@ -92,13 +85,9 @@ class NodeHealth:
                 self._mac_addresses = mac_addresses
                 self.put_event(MacAddressesSeen(mac_addresses))
 
-    def _check_loop(self) -> None:
-        poll_count = 0
-        while not self._stop_event.wait(HEALTH_POLL_S if poll_count else 0.0):  # the first check runs at once
-            poll_count += 1
-            if poll_count % POLLS_PER_STORE_WRITE == 0:
-                self.put_event(StoreDue())
-            try:
-                self.check()
-            except Exception:  # an unexpected error must not end this thread
-                log.exception("this node's health is not known")
+    def work(self) -> float:
+        self._poll_count += 1
+        if self._poll_count % POLLS_PER_STORE_WRITE == 0:
+            self.put_event(StoreDue())
+        self.check()
+        return HEALTH_POLL_S

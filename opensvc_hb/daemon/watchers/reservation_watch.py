@@ -4,7 +4,7 @@ A process (`agent/disk_watch`) checks that while services with such disks run he
 another node has their disks. The core stops a service whose disks were taken. An unknown result is only an
 alarm.
 
-Runs in: `follow` in the event loop; the thread that keeps the process (`linux/process/child.Child`).
+Runs in: `follow` in the event loop; the thread that keeps the process (`daemon/workers/child`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import HAS_DISKS, State
 from opensvc_hb.core.storage.reservations import lost_disks
-from opensvc_hb.linux.process.child import Child
+from opensvc_hb.daemon.workers.child import Child
 
 log = logging.getLogger("disks")
 
@@ -66,7 +66,7 @@ _REPLICA_MODES = ("copy", "old")
 _MODE_BY_STATE = {State.STARTING: "starting", State.FROZEN_STOP: "away"}
 
 
-class ReservationWatch:
+class ReservationWatch(Child):
     """The watch of all reserved disks of this node."""
 
     def __init__(
@@ -83,12 +83,9 @@ class ReservationWatch:
         self._disks = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last request sent to the watcher process
         self._errors: Mapping[str, str] = {}
-        self._watcher_process = Child(
+        super().__init__(
             "reservations", argv, environment, self._next_request, self._on_report, self._on_failure, retry_s
         )
-
-    def start(self) -> None:
-        self._watcher_process.start()
 
     def follow(self, state: NodeState) -> None:
         """Update the watched disks from the services that run here now. Never blocks."""
@@ -106,11 +103,7 @@ class ReservationWatch:
         wanted_disks = disks_to_watch(state, self._service_names) if self._service_names else WatchedDisks()
         if wanted_disks != self._disks:
             self._disks = wanted_disks
-            self._watcher_process.wake()
-
-    def close(self) -> None:
-        self._disks = WatchedDisks()
-        self._watcher_process.close()
+            self.wake()
 
     @property
     def problems(self) -> Mapping[str, str]:

@@ -4,13 +4,12 @@
 beyond the usual pause; restarts, lost nodes and sleeping machines do not count. For the disk it is the time
 from the beginning of a write until it was read back.
 
-Runs in: event loop (`SilenceTracker`); a thread of its own writes once an hour; `hbmgr check` reads.
+Runs in: event loop (`SilenceTracker`); an errand writes once an hour; `hbmgr check` reads.
 """
 
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -60,17 +59,13 @@ def read_silences(path: Path) -> list[Silence]:
     return silences[-HISTORY_HOURS:]
 
 
-def _add_in_thread(path: Path, worst_silence: Silence) -> None:
-    threading.Thread(target=add_silence, args=(path, worst_silence), name="silences", daemon=True).start()
-
-
 @dataclass(eq=False)
 class SilenceTracker:
     """Follows the beats of the other nodes."""
 
     path: Path  # the file with each hour's longest silence
     # saves the longest silence of a finished hour; must not block
-    write: Callable[[Path, Silence], None] = _add_in_thread
+    write: Callable[[Path, Silence], None]
     wall_clock: Callable[[], float] = time.time  # seconds since the epoch
 
     def __post_init__(self) -> None:

@@ -8,11 +8,8 @@ Runs in: statuses thread, which runs the tasks that others queue, and replaces t
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import math
-import queue
-import threading
 import time
 from dataclasses import dataclass, replace
 from types import MappingProxyType
@@ -24,8 +21,8 @@ from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import UnreadableStatusError, read_status
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.watchers.status_schedule import BATCH_MAX, MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.runner.client.api import STATUS_LIMIT_S, QueryFailed, StatusAnswer
 from opensvc_hb.runner.protocol.status_codec import decode_status, service_report
@@ -64,7 +61,7 @@ class _CachedStatus:
 
 
 @dataclass(eq=False)
-class StatusCache:
+class StatusCache(Worker):
     """The status documents of this node's services."""
 
     # Several groups of services may be evaluated in parallel; `limit_s` is the time limit of each evaluation.
@@ -80,6 +77,8 @@ class StatusCache:
     on_holdings: Callable[[str, list[str]], None] = lambda _svcname, _held_rids: None
     on_action: Callable[[str], None] = lambda _svcname: None  # gets each service that an action changes
 
+    close_wait_s = 2.0
+
     def __post_init__(self) -> None:
         self.common_error = ""  # the first service's error if no service can be evaluated, else ""
         self._schedule = StatusSchedule(self.interval_s, self.parallel, BATCH_MAX, self.watch_interval_s)
@@ -93,28 +92,24 @@ class StatusCache:
         self._snapshot: Mapping[str, _CachedStatus] = MappingProxyType({})
         self._is_snapshot_stale = False
         self._pending_reports: list[ResourcesReported] = []
-        self._tasks: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
-        self._thread = threading.Thread(target=self._status_loop, name="statuses", daemon=True)
-
-    def start(self) -> None:
-        self._thread.start()
+        super().__init__("statuses")
 
     def set_services(self, services: Iterable[Service]) -> None:
         name_by_svcname = {service.svcname: service.name for service in services}
-        self._tasks.put(lambda: self._set_service_names(name_by_svcname))
+        self.submit(lambda: self._set_service_names(name_by_svcname))
 
     def action_began(self, svcname: str) -> None:
         """Record that an action was requested for the service."""
-        self._tasks.put(lambda: self._schedule.action_began(svcname))
+        self.submit(lambda: self._schedule.action_began(svcname))
         self.on_action(svcname)
 
     def watch(self, svcnames: Iterable[str]) -> None:
         """Check exactly these services at the resource monitoring interval from now on."""
         watched_names = tuple(svcnames)
-        self._tasks.put(lambda: self._schedule.set_watched(watched_names, self.clock()))
+        self.submit(lambda: self._schedule.set_watched(watched_names, self.clock()))
 
     def probe_next(self, svcname: str, invalidate: bool = True) -> None:
-        self._tasks.put(lambda: self._probe_next(svcname, invalidate))
+        self.submit(lambda: self._probe_next(svcname, invalidate))
 
     def _probe_next(self, svcname: str, invalidate: bool) -> None:
         self._requested.add(svcname)
@@ -134,7 +129,7 @@ class StatusCache:
 
     def action_ended(self, svcname: str) -> None:
         """Record that an action has ended, and check its service next."""
-        self._tasks.put(lambda: self._schedule.action_ended(svcname, self.clock()))
+        self.submit(lambda: self._schedule.action_ended(svcname, self.clock()))
 
     def fresh(self) -> Mapping[str, FreshStatus]:
         """Return the latest status documents by svcname; services without a document are omitted."""
@@ -149,38 +144,19 @@ class StatusCache:
             alarms += cached.alarms
         return alarms
 
-    def close(self) -> None:
-        """Stop the thread; running checks continue until their timeout, and their results are ignored."""
-        self._tasks.put(None)
-        if self._thread.is_alive():
-            self._thread.join()
-
-    def _status_loop(self) -> None:
-        while True:
-            try:
-                if not self._run_once():
-                    return
-            except Exception:  # an unexpected error must not end this thread
-                self.log.exception("the statuses thread failed on one event; it goes on with the next")
-
-    def _run_once(self) -> bool:
-        """Start the due checks, then wait for results and process them; return False to stop."""
+    def work(self) -> Optional[float]:
+        """Publish the results that have arrived, and start the due checks."""
+        self._publish_snapshot()
         while True:
             due_at = self._schedule.next_at()
-            if due_at is None or due_at > self.clock():
-                break
+            if due_at is None:
+                return None
+            if due_at > self.clock():
+                return due_at - self.clock()
             svcnames = self._schedule.take_due(self.clock())
             is_urgent = not self._requested.isdisjoint(svcnames)
             self._requested.difference_update(svcnames)
             self.request_status(svcnames, self._on_answer, self.limit_s, is_urgent)
-        with contextlib.suppress(queue.Empty):
-            task = self._tasks.get(timeout=None if due_at is None else max(0.0, due_at - self.clock()))
-            while task is not None:
-                task()
-                task = self._tasks.get_nowait()
-            return False
-        self._publish_snapshot()
-        return True
 
     def _set_service_names(self, names: Mapping[str, str]) -> None:
         self._name_by_svcname = names
@@ -191,7 +167,7 @@ class StatusCache:
         self._is_snapshot_stale = True
 
     def _on_answer(self, answer: StatusAnswer) -> None:
-        self._tasks.put(lambda: self._handle_answer(answer))
+        self.submit(lambda: self._handle_answer(answer))
 
     def _handle_answer(self, answer: StatusAnswer) -> None:
         retry_alone = isinstance(answer, QueryFailed) and answer.was_in_batch
@@ -245,7 +221,5 @@ class StatusCache:
         if self._is_snapshot_stale:
             self._is_snapshot_stale = False
             self._snapshot = MappingProxyType(dict(self._statuses))
-        reports = self._pending_reports
-        self._pending_reports = []
-        for report in reports:
-            self.on_report(report)
+        while self._pending_reports:
+            self.on_report(self._pending_reports.pop(0))

@@ -13,13 +13,13 @@ import json
 import logging
 import subprocess
 import sys
-import threading
 from dataclasses import dataclass
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import PERMISSIVE
 from opensvc_hb.daemon.alarms.alarm_input import StrayHoldings
+from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network.addresses import read_network
@@ -56,7 +56,7 @@ class _DeviceAnswer:
 
 
 @dataclass(eq=False)
-class StrayWatch:
+class StrayWatch(Worker):
     """The thread that looks for the holdings of stopped services."""
 
     state: Callable[[], Optional[NodeState]]
@@ -69,25 +69,18 @@ class StrayWatch:
     def __post_init__(self) -> None:
         self.found: Mapping[str, StrayHoldings] = {}  # by the service's name; any thread may read it
         self._answers: dict[_Watched, _DeviceAnswer] = {}
-        self._stop_event = threading.Event()
+        super().__init__("stray-holdings", age_max_s=AGE_MAX_S + PROBE_LIMIT_S)
 
-    def start(self) -> None:
-        threading.Thread(target=self._poll_loop, name="stray-holdings", daemon=True).start()
-
-    def close(self) -> None:
-        self._stop_event.set()
-
-    def _poll_loop(self) -> None:
-        while not self._stop_event.wait(POLL_S):
-            try:
-                self._poll()
-            except Exception:  # an unexpected error must not end this thread
-                log.exception("it is unknown whether stopped services have holdings here")
-
-    def _poll(self) -> None:
+    def work(self) -> float:
         watched = self._watched()
         listed = self._listed([item.holding for item in watched])
-        self._probe([item for item in watched if item.holding.kind is HoldingKind.DEVICE])
+        try:
+            self._probe([item for item in watched if item.holding.kind is HoldingKind.DEVICE])
+        finally:  # mounts and addresses are known even without a process for the probe
+            self._publish(watched, listed)
+        return POLL_S
+
+    def _publish(self, watched: Sequence[_Watched], listed: frozenset[Holding]) -> None:
         found: dict[str, StrayHoldings] = {}
         for item in watched:
             texts = self._answers[item].uses if item in self._answers else ()
@@ -156,7 +149,7 @@ class StrayWatch:
         try:
             result = program.run(PROBE_LIMIT_S)
             return list(json.loads(result.stdout))
-        except (OSError, ValueError, subprocess.TimeoutExpired):
+        except (ValueError, subprocess.TimeoutExpired):
             return [None] * len(devices)
 
 

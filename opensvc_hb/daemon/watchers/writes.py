@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import select
-import threading
 import time
-from typing import Callable, Iterable, Mapping, Sequence
+from typing import Callable, Iterable, Mapping, Optional, Sequence
 
+from opensvc_hb.daemon.workers.health import is_shortage
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.managers.unit_groups import owner_of, units_of
@@ -23,7 +24,6 @@ from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, may_be_data
 from opensvc_hb.linux.tracking.process_tags import TagReader
 from opensvc_hb.linux.tracking.recent_writes import Write
-from opensvc_hb.linux.wakeup import poll_one
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 from opensvc_hb.node.paths import Root
@@ -36,7 +36,7 @@ MOUNTS_INTERVAL_S = 60.0  # a new file system of the node is watched after this 
 SAVE_INTERVAL_S = 5.0  # the records are written through to the disk at most this often
 
 
-class WriteWatch:
+class WriteWatch(Worker):
     """The thread; `holdings` returns those of each service."""
 
     def __init__(self, root: Root, holdings: Callable[[], Mapping[str, Sequence[Holding]]]) -> None:
@@ -48,36 +48,39 @@ class WriteWatch:
         self._tags = TagReader(str(root.run))
         self._unsaved: set[str] = set()  # the services whose records a power cut would set back
         self._next_save_at = 0.0
+        self._events: Optional[WriteEvents] = None
+        self._news = Readable(lambda: (self._events.descriptor,) if self._events else ())
+        self._used_cpu_s = 0.0
+        self._paid_at = 0.0  # the time at which the used processor time is within the share again
+        super().__init__("writes", self._news)
 
-    def start(self) -> None:
-        threading.Thread(target=self._watch_loop, name="writes", daemon=True).start()
-
-    def _watch_loop(self) -> None:
+    def work(self) -> Optional[float]:
         try:
-            with contextlib.closing(WriteEvents()) as events:
-                self._note_for_ever(events)
+            self._events = self._events or WriteEvents()
         except OSError as error:
+            if is_shortage(error):
+                raise
             log.info("short writes outside the services' disks are not noticed: fanotify: %s", error.strerror)
-        except Exception:  # the daemon keeps working without this thread
-            log.exception("short writes outside the services' disks are not noticed any more")
+            return None
+        self._follow_services(self._events)
+        if self._news.ready:
+            self._note_writes(self._events)
+        self._save_records()
+        self._keep_to_share()
+        return SAVE_INTERVAL_S if self._unsaved else MOUNTS_INTERVAL_S
 
-    def _note_for_ever(self, events: WriteEvents) -> None:
-        paid_at = boottime()  # when the processor time that was used is within the share again
-        used_s = time.thread_time()
-        while True:
-            self.note_writes(events, SAVE_INTERVAL_S if self._unsaved else MOUNTS_INTERVAL_S)
-            self._save_records()
-            cost_s = time.thread_time() - used_s
-            used_s += cost_s
-            paid_at = max(paid_at, boottime()) + cost_s / CPU_SHARE
-            time.sleep(max(0.0, paid_at - boottime() - CPU_BURST_S / CPU_SHARE))
+    def finish(self) -> None:
+        if self._events is not None:
+            self._events.close()
 
-    def note_writes(self, events: WriteEvents, wait_s: float) -> None:
-        """Wait for one batch of events, and note the services' writes among them."""
-        self._follow_services(events)
-        if not poll_one(events.descriptor, select.POLLIN, wait_s):
-            return
-        self._follow_services(events)
+    def _keep_to_share(self) -> None:
+        cost_s = time.thread_time() - self._used_cpu_s
+        self._used_cpu_s += cost_s
+        self._paid_at = max(self._paid_at, boottime()) + cost_s / CPU_SHARE
+        self.pause(self._paid_at - boottime() - CPU_BURST_S / CPU_SHARE)
+
+    def _note_writes(self, events: WriteEvents) -> None:
+        """Read one batch of events, and note the services' writes among them."""
         self._tags.reload()
         by_pid: dict[int, list[WriteEvent]] = {}
         for event in events.read():
@@ -101,8 +104,6 @@ class WriteWatch:
         holdings = self._holdings()
         if holdings is self._watched_holdings and boottime() < self._watched_until:
             return
-        self._watched_holdings = holdings
-        self._watched_until = boottime() + MOUNTS_INTERVAL_S
         self._owner_by_unit = {}
         skipped = ["/run"]
         for svcname, service_holdings in holdings.items():
@@ -112,6 +113,8 @@ class WriteWatch:
             mount for mount in read_mounts() if is_disk_type(mount.fs_type) and mount.fs_type != "overlay"
         ]
         events.watch(mount.mount_point for mount in disks if not is_below(mount.mount_point, skipped))
+        self._watched_holdings = holdings
+        self._watched_until = boottime() + MOUNTS_INTERVAL_S
 
     def _service_of(self, pid: int) -> str:
         for cgroup in text_of(f"/proc/{pid}/cgroup").splitlines():

@@ -15,7 +15,7 @@ from opensvc_hb.daemon.workers.worker import Worker
 
 log = logging.getLogger("daemon")
 
-Job = Callable[[], None]
+Job = Callable[[], object]
 
 
 class Errands(Worker):

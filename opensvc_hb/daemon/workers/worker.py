@@ -5,7 +5,7 @@ hang: the error is logged and the round is repeated, and `health` lets the verdi
 worker. To add one, write a subclass, list it in `daemon/components`, and say in `node/finding/source_texts`
 what users lose without it.
 
-Runs in: `work`, `finish`, `pause` and the tasks in the worker's thread; the rest in any thread.
+Runs in: `work`, `discard`, `finish`, `pause` and the tasks in the worker's thread; the rest in any thread.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ log = logging.getLogger("daemon")
 # Most rounds take milliseconds, so no load makes them this late. A worker that waits for programs adds their
 # time limits.
 AGE_MAX_S = 60.0
+ASKING_AGE_MAX_S = 300.0  # for a round that asks the agent, systemd or an engine about many services
 RETRY_FIRST_S = 0.05  # the pause after an error; it doubles with each further one
 
 
@@ -33,13 +34,13 @@ class Worker:
 
     first_wait_s = 0.0  # the delay of the first round
     retry_max_s = 5.0  # the longest pause after an error
-    close_wait_s = 0.0  # the time for which `close` waits for the thread, which may hang
+    close_wait_s = 0.0  # the default time for which `close` waits for the thread, which may hang
 
     def __init__(self, name: str, trigger: Optional[Trigger] = None, age_max_s: float = AGE_MAX_S) -> None:
         self.name = name
         self.age_max_s = age_max_s  # the time after which the result of a round or a task is late
         self._trigger = trigger or Wakeup()
-        self._tasks: deque[Callable[[], None]] = deque()
+        self._submitted: deque[Callable[[], None]] = deque()
         self._busy_since: Optional[float] = None
         self._failure = Failure()
         self._closing = threading.Event()
@@ -51,6 +52,9 @@ class Worker:
         A round that raises is repeated, so it must forget what is due only when that is done.
         """
         return None
+
+    def discard(self) -> None:
+        """Drop what a failed round has made doubtful."""
 
     def finish(self) -> None:
         """Do what must follow the last round."""
@@ -64,14 +68,14 @@ class Worker:
 
     def submit(self, task: Callable[[], None]) -> None:
         """Request a round like `wake`, and have a task run once before that round."""
-        self._tasks.append(task)
+        self._submitted.append(task)
         self._trigger.notify()
 
-    def close(self) -> None:
+    def close(self, limit_s: Optional[float] = None) -> None:
         self._closing.set()
         self._trigger.notify()
         if self._thread.is_alive():
-            self._thread.join(self.close_wait_s)
+            self._thread.join(self.close_wait_s if limit_s is None else limit_s)
 
     def pause(self, seconds: float) -> None:
         """Rest inside a round, unless the worker is closed. A worker that rests is not late."""
@@ -86,7 +90,7 @@ class Worker:
 
     @property
     def has_tasks(self) -> bool:
-        return bool(self._tasks)
+        return bool(self._submitted)
 
     @property
     def health(self) -> WorkerHealth:
@@ -100,14 +104,15 @@ class Worker:
                 wait_s = self._wait_and_work(wait_s)
             except Exception as error:  # no error may end a worker
                 self._note_failure(error)
+                self._run_task(self.discard)
                 self.pause(retry_s)  # not by the trigger: a broken descriptor stays readable
                 retry_s = min(2 * retry_s, self.retry_max_s)
                 wait_s = 0.0
             else:
                 self._note_success()
                 retry_s = RETRY_FIRST_S
-        self._tasks.append(self.finish)
         self._run_tasks()
+        self._run_task(self.finish)
         if isinstance(self._trigger, Readable):
             self._trigger.close()
 
@@ -119,12 +124,15 @@ class Worker:
         return None if self.is_closing else self.work()
 
     def _run_tasks(self) -> None:
-        while self._tasks:
-            self._busy_since = boottime()
-            try:
-                self._tasks.popleft()()
-            except Exception as error:  # one task must not delay the others
-                self._note_failure(error)
+        while self._submitted:
+            self._run_task(self._submitted.popleft())
+
+    def _run_task(self, task: Callable[[], None]) -> None:
+        self._busy_since = boottime()
+        try:
+            task()
+        except Exception as error:  # one task must not delay the others
+            self._note_failure(error)
 
     def _note_failure(self, error: Exception) -> None:
         former = self._failure

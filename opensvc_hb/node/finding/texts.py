@@ -230,6 +230,12 @@ _NODE = {
     "openha-state-outdated": "OpenHA's state files are out of date: {reason}",
     "openha-unknown": "whether OpenHA runs here is unknown: {reason}",
     "peer-degraded": "services may fail to start on {subject}, so it says; there:",
+    "source-fails": "the daemon's thread {subject} fails ({reason})<, so {effect}>; look:",
+    "source-fails/shortage": (
+        "the daemon lacks descriptors, memory or processes ({reason}), so these threads fail: {threads}; "
+        "look:"
+    ),
+    "source-late": "the daemon's thread {subject} has hung for over {limit_s} s<, so {effect}>; look:",
     "store-damaged": (
         "the states stored here could not be read when the daemon started ({reason}): check which services "
         "are frozen here:"

@@ -115,6 +115,32 @@ def test_interval_between_node_setup_comparisons_grows_with_duration_of_last_one
         assert n1.rounds == rounds + more
 
 
+@pytest.mark.parametrize("repaired", [0, 1])
+@pytest.mark.parametrize(("age_s", "within_s"), [(0, 10), (86400, 55)])
+def test_difference_ends_soon_after_a_repair_on_either_node(pair, monkeypatch, repaired, age_s, within_s):
+    """Then the rounds are as rare as before."""
+    n1, n2 = pair
+
+    def wait(seconds):
+        now = comparison.boottime() + seconds
+        monkeypatch.setattr(comparison, "boottime", lambda: now)
+        exchange(n1, n2)
+
+    n1.cpu_s = n2.cpu_s = 0.3
+    n2.kind = "warnings"
+    pair[repaired].uid = "802"
+    wait(300)
+    wait(age_s)
+    assert list(n1.findings) == ["warnings"]
+    pair[repaired].uid = "801"
+    wait(within_s)
+    assert n1.findings == n2.findings == {}
+    wait(within_s)
+    rounds = (n1.rounds, n2.rounds)
+    wait(200)
+    assert (n1.rounds, n2.rounds) == rounds
+
+
 def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
     """After a downgrade, the document of the former daemon does not count. Nobody waits for that peer."""
     n1, n2 = pair

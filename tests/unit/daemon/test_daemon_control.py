@@ -73,7 +73,7 @@ def serving(path, **options):
     try:
         yield server
     finally:
-        server.server.stop()
+        server.server.close()
 
 
 @contextlib.contextmanager
@@ -355,7 +355,7 @@ def test_a_socket_left_by_a_dead_daemon_is_replaced(path):
 def test_server_that_never_started_leaves_no_socket_file(path):
     """A server that was made and stopped without a start leaves no file and no descriptor."""
     with nothing_left_open():
-        ControlServer(path, lambda *_: None).stop()
+        ControlServer(path, lambda *_: None).close()
     assert os.listdir(path.parent) == []
 
 
@@ -370,10 +370,10 @@ def test_client_waits_until_server_starts_accepting_requests(path):
         assert asked == []
         server.open()
         assert json.loads(answers.readline())["ok"]
-    server.stop()
+    server.close()
     server = ControlServer(path, lambda *_: None)
     server.start(accept_now=False)
-    server.stop()
+    server.close()
     assert not server._thread.is_alive()
     assert os.listdir(path.parent) == []
 
@@ -385,7 +385,7 @@ def test_reply_queued_before_server_stop_is_delivered(path):
         connection.sendall(line_of("later"))
         reply = server.later.get(timeout=LIMIT_S)
         reply({"ok": True, "text": "z" * 5_000_000})
-        stopping = threading.Thread(target=server.server.stop, args=(LIMIT_S,))
+        stopping = threading.Thread(target=server.server.close, args=(LIMIT_S,))
         stopping.start()
         assert len(json.loads(answers.readline())["text"]) == 5_000_000
         stopping.join()
@@ -400,7 +400,7 @@ def test_server_stop_is_not_delayed_by_client_that_never_reads(path):
         connection.sendall(line_of("later"))
         server.later.get(timeout=LIMIT_S)({"ok": True, "text": "z" * 5_000_000})
         begin = time.monotonic()
-        server.server.stop(limit_s=0.2)
+        server.server.close(limit_s=0.2)
         assert time.monotonic() - begin < LIMIT_S / 2
     assert not server.server._thread.is_alive()
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import queue
 import socket
 import struct
-import threading
 
 from core_builders import make_config, make_instance, make_node, make_peer
 
@@ -84,27 +84,22 @@ def test_stopped_services_are_checked_first_and_running_ones_keep_their_check():
     ]
 
 
-def test_broken_socket_is_reported_once_and_not_read_again(monkeypatch, caplog):
-    """The socket stays readable, so a thread that tried again would never rest."""
-    events, kernel = socket.socketpair()
-    was_read = threading.Event()
+def test_broken_socket_is_replaced_and_all_services_are_checked(monkeypatch):
+    """Events may have been lost."""
+    broken, broken_kernel = socket.socketpair()
+    good, good_kernel = socket.socketpair()
+    checked = queue.Queue()
 
-    def fail(_events):
-        was_read.set()
-        raise OSError(errno.EIO, "Input/output error")
+    def changed_links(events):
+        if events is broken:
+            raise OSError(errno.EIO, "Input/output error")
+        return set()
 
-    monkeypatch.setattr(netlink, "open_link_events", lambda: events)
-    monkeypatch.setattr(netlink, "changed_links", fail)
-    watch = InterfaceWatch(lambda: HOLDINGS, lambda _svcnames: None)
-    threads_before = set(threading.enumerate())
-    watch.start()
-    (thread,) = set(threading.enumerate()) - threads_before
-    with kernel:
-        kernel.send(b"event")
-        assert was_read.wait(30)
-        watch.close()
-        thread.join(30)
-    assert not thread.is_alive()
-    assert caplog.messages == [
-        "a lost link is noticed only at the next status of a service: [Errno 5] Input/output error"
-    ]
+    monkeypatch.setattr(netlink, "open_link_events", [good, broken].pop)
+    monkeypatch.setattr(netlink, "changed_links", changed_links)
+    watch = InterfaceWatch(lambda: HOLDINGS, checked.put)
+    with broken_kernel, good_kernel:
+        watch.start()
+        assert checked.get(timeout=30) == services_on(None, HOLDINGS)
+        watch.close(30)
+    assert broken.fileno() == good.fileno() == -1

@@ -263,7 +263,7 @@ def test_journal_thread_writes_entries_in_order(path):
     thread.start()
     for number in range(1, 500):
         thread.put(thread.stamp(entry(number)))
-    thread.stop()
+    thread.close()
     assert numbers(read_entries(path)) == list(range(500))
     assert thread.statistics() == JournalStatistics(0, 0)
 
@@ -278,7 +278,7 @@ def test_flush_callback_runs_when_all_entries_are_written(path):
             thread.put(thread.stamp(entry(number)))
         thread.when_written(lambda: found.put(numbers(read_entries(path))))
         assert found.get(timeout=LIMIT_S) == list(range(count))
-    thread.stop()
+    thread.close()
 
 
 def test_slow_disk_never_blocks_queueing_of_entries(path):
@@ -300,7 +300,7 @@ def test_slow_disk_never_blocks_queueing_of_entries(path):
     assert thread.statistics() == JournalStatistics(unwritten=10, lost=20)
     assert thread.statistics().is_backlogged
     release.set()
-    thread.stop()
+    thread.close()
     assert numbers(read_entries(path)) == [0, *range(21, 31)]
 
 
@@ -311,7 +311,7 @@ def test_entry_is_timestamped_when_queued(path):
     thread.put(thread.stamp(entry(0)))
     now[0] = 99.0
     thread.start()
-    thread.stop()
+    thread.close()
     assert [record.at_s for record in read_entries(path)] == [10.0]
 
 
@@ -327,7 +327,7 @@ def test_stopping_journal_thread_does_not_wait_for_hung_disk(path):
     thread.start()
     thread.put(thread.stamp(entry(0)))
     begin = time.monotonic()
-    thread.stop(limit_s=0.1)
+    thread.close(limit_s=0.1)
     assert time.monotonic() - begin < LIMIT_S / 2
     release.set()
 
@@ -360,7 +360,7 @@ def test_journal_statistics_count_entries_waiting_for_disk_space(path):
         "the trouble to be counted",
     )
     path.parent.unlink()
-    thread.stop()
+    thread.close()
     assert numbers(read_entries(path)) == [0]
 
 

@@ -101,7 +101,7 @@ def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder
             check=False,
         )
     finally:
-        server.stop()
+        server.close()
     assert finished.stdout.splitlines() == met, finished.stderr
 
 

@@ -30,24 +30,18 @@ def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
     watch.close()
 
 
-def test_failed_config_watch_logs_how_to_reload_manually(tmp_path, caplog):
-    """The daemon goes on, and the operator need not wonder why a change does nothing."""
+def test_change_whose_handling_fails_is_reported_again(tmp_path):
+    calls = []
 
-    def fail():
-        raise RuntimeError("unforeseen")
+    def fail_once():
+        calls.append("change")
+        if len(calls) == 1:
+            raise RuntimeError("unforeseen")
 
-    watch = DirectoryWatch((tmp_path,), fail)
+    watch = DirectoryWatch((tmp_path,), fail_once, (tmp_path / "svc1").mkdir)
     watch.start()
-
-    def has_failed():
-        (tmp_path / "svc1.env").write_text("[DEFAULT]")
-        watch._thread.join(1.0)
-        return not watch._thread.is_alive()
-
-    wait_for(has_failed, "the end of the thread")
+    wait_for(lambda: len(calls) == 2, "the second call")
     watch.close()
-    assert "the configuration is read again by hbmgr reload only" in caplog.text
-    assert "RuntimeError: unforeseen" in caplog.text
 
 
 def test_config_change_made_before_watch_started_is_detected(tmp_path):
@@ -83,16 +77,19 @@ def test_namespace_directory_created_later_is_watched(tmp_path):
     watch.close()
 
 
-def test_a_directory_that_cannot_be_watched_is_logged(tmp_path, monkeypatch, caplog):
+def test_a_directory_that_cannot_be_watched_is_a_failure_until_it_can(tmp_path, monkeypatch):
     """The kernel limits the number of watches. A directory that is gone needs none."""
     monkeypatch.setattr(watch_module, "_MASK", 0)  # the kernel refuses that, too
     begun = threading.Event()
-    watch = DirectoryWatch((), lambda: None, begun.set, lambda: (tmp_path, tmp_path / "gone"))
+    watch = DirectoryWatch((), lambda: None, begun.set, lambda: (tmp_path / "gone", tmp_path))
     watch.start()
     assert begun.wait(LIMIT_S)
+    assert (
+        wait_for(lambda: watch.health.failure.reason, "it fails") == f"inotify: {tmp_path}: Invalid argument"
+    )
+    monkeypatch.undo()
+    wait_for(lambda: watch.health.failure.since is None, "it recovers")
     watch.close()
-    (line,) = caplog.messages
-    assert line.endswith(f"type hbmgr reload after each: {tmp_path}: Invalid argument")
 
 
 @pytest.mark.parametrize("removed", ["the file", "its folder"])

@@ -42,7 +42,7 @@ def daemon(root):
     server = ControlServer(root.socket, handle)
     server.start()
     yield states
-    server.stop()
+    server.close()
 
 
 def marks(root):

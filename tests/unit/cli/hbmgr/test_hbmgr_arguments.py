@@ -61,7 +61,7 @@ def daemon(root, handle):
     try:
         yield
     finally:
-        server.stop()
+        server.close()
 
 
 @pytest.mark.parametrize(

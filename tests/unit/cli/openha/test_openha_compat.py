@@ -85,7 +85,7 @@ def daemon(place, fake):
     try:
         yield fake
     finally:
-        server.stop()
+        server.close()
 
 
 def test_compatibility_directory_has_openha_layout_and_links_to_our_config_files(place, prefix):

@@ -18,18 +18,21 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.daemon_itself import delivery_alarms
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.notifications.changes import FindingChanges
 from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.notifications.events import (
     ALARM,
     ALARM_OVER_EVENT,
     STATE_EVENT,
     TAKEOVER_EVENT,
-    AlarmChanges,
     EventFilter,
+    finding_event,
     summary_of,
 )
+from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.node.finding.encoding import encode_alarm, encode_status
+from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.node.finding.encoding import encode_alarm
 from opensvc_hb.node.finding.record import ERROR, Finding
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
@@ -110,29 +113,17 @@ def alarm(text, service="", kind="peer-silent", subject="n1"):
     return encode_alarm(Finding(kind, ERROR, service, subject, quoted=text))
 
 
-def test_persisting_alarm_is_notified_only_once():
-    """Seconds that pass within its text make no new one of it; its end is told as well."""
-    changes = AlarmChanges("n2")
-
-    def look(*alarms):
-        return [(e["event"], e["text"]) for e in changes.update(alarms, 1.0, "now")]
-
-    assert look(alarm("n1 was never heard; waiting for another 9 s")) == []
-    assert changes.has_unconfirmed
-    begun = look(alarm("n1 was never heard; waiting for another 7 s"), alarm("failed", "web"))
-    assert begun == [(ALARM, "n1 was never heard; waiting for another 7 s")]
-    assert look(alarm("failed", "web")) == [
-        (ALARM, "web: failed"),
-        (ALARM_OVER_EVENT, "over: n1 was never heard; waiting for another 7 s"),
-    ]
-    assert not changes.has_unconfirmed
-    assert look() == [(ALARM_OVER_EVENT, "over: web: failed")]
-
-
 def announced(*rounds):
     """Return the events of several checks; each check is made twice, so that its alarms count."""
-    changes = AlarmChanges("n2")
-    return [event for alarms in rounds for _ in range(2) for event in changes.update(alarms, 1.0, "")]
+    tracker = FindingChanges("n2")
+    events = []
+    for alarms in rounds:
+        document = status(*alarms)
+        assert tracker.update(Sight(document), 1.0) == ([], [])
+        changes = tracker.update(Sight(document), 3.0)
+        events += [finding_event(ALARM, finding, document, 3.0, "") for finding in changes.begun]
+        events += [finding_event(ALARM_OVER_EVENT, finding, document, 3.0, "") for finding in changes.ended]
+    return events
 
 
 def test_alarm_whose_text_changes_is_notified_only_once():
@@ -156,22 +147,13 @@ def test_two_alarms_on_same_subject_begin_and_end_separately():
 
 
 def test_metrics_alarm_ends_when_metrics_file_is_no_longer_configured(tmp_path):
-    """Without a directory and a command the observer checks nothing, so it cannot clear the problem later."""
-    ear = Ear()
-    ear.command = None
-    observer = Observer("n2", status, ear, tmp_path / "missing", settle_s=0.01)
-    observer.start()
-    observer.wake()
-    wait_for(lambda: observer.problem, "the write fails")
-    observer.use(None)
-    assert observer.problem == ""
-    observer.close()
-
-
-def test_transient_alarm_is_not_notified():
-    """A start or a takeover brings some along."""
-    changes = AlarmChanges("n2")
-    assert [*changes.update([alarm("busy")], 1.0, ""), *changes.update([], 2.0, "")] == []
+    metrics = MetricsFile(tmp_path / "missing")
+    metrics.start()
+    metrics.offer("opensvc_hb_up 1")
+    wait_for(lambda: metrics.problem, "the write fails")
+    metrics.use(None)
+    wait_for(lambda: not metrics.problem, "the alarm ends")
+    metrics.close()
 
 
 class Ear:
@@ -204,21 +186,23 @@ def test_observer_thread_sends_alarm_notifications_and_writes_metrics(tmp_path):
     """A directory that is not there is a problem until it is; that the command fails is not told to it."""
     document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
     ear, folder = Ear(), tmp_path / "textfile"
-    observer = Observer("n2", lambda: document, ear, folder, settle_s=0.01)
+    metrics = MetricsFile(folder)
+    metrics.start()
+    observer = Observer("n2", lambda: Sight(document), ear, metrics, settle_s=0.01)
     observer.start()
-    observer.wake()
-    wait_for(lambda: ear.heard and observer.problem, "it looks")
+    wait_for(lambda: ear.heard and metrics.problem, "it looks")
     assert ear.heard == ["n1 is silent"]
-    assert "No such file or directory" in observer.problem
+    assert "No such file or directory" in metrics.problem
     folder.mkdir()
-    observer.use(folder)
-    wait_for(lambda: not observer.problem, "it writes")
+    observer.check_soon()
+    wait_for(lambda: not metrics.problem, "it writes")
     path = folder / "opensvc_hb.prom"
     assert "\nopensvc_hb_alarms 2\n" in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o644, "node_exporter is not root"
     wait_for(lambda: list(folder.iterdir()) == [path], "no temporary file stays")
-    observer.use(None)
+    metrics.use(None)
     wait_for(lambda: not path.exists(), "what nobody writes any more is gone, and raises no alert")
+    metrics.close()
     observer.close()
 
 
@@ -333,12 +317,13 @@ def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(
     ear = Ear()
     ear.put = sent.append
     document = status(alarm("n1 is silent"))
-    observer = Observer("n2", lambda: checks.append(1) or document, ear, None, settle_s=0.01, quiet_s=0.0)
+    observer = Observer(
+        "n2", lambda: checks.append(1) or Sight(document), ear, MetricsFile(None), settle_s=0.01, quiet_s=0.0
+    )
     *events, last = takeover_events(state)
     for event in events:
         observer.gather(event)
     observer.start()
-    observer.wake()
     wait_for(lambda: len(checks) > 3, "the alarm is confirmed")
     assert [event["event"] for event in sent] == [ALARM]
     observer.gather(last)
@@ -352,7 +337,7 @@ def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(
 def test_stopping_daemon_sends_its_pending_summary_notification():
     """The events would otherwise reach no mail."""
     ear = Ear()
-    observer = Observer("n2", status, ear, None)
+    observer = Observer("n2", status, ear, MetricsFile(None))
     observer.gather(next(takeover_events()))
     observer.close()
     assert ear.heard == ["takeover from n1: web DOWN"]
@@ -360,14 +345,13 @@ def test_stopping_daemon_sends_its_pending_summary_notification():
 
 def test_summary_notification_has_id_of_most_severe_alarm_in_its_subject():
     """The subject has the alarm's ID instead of its text."""
-    changes = AlarmChanges("n2")
     alarms = [
         {**alarm("long " * 99), "id": "link-down", "severity": "warning"},
         {**alarm("silent"), "id": "peer-silent", "severity": "error", "subject": "n1"},
     ]
-    changes.update(alarms, 1.0, "")
-    assert summary_of(changes.update(alarms, 2.0, ""))["text"] == "error: peer-silent n1 (+1)"
-    assert summary_of(changes.update(alarms[:1], 3.0, ""))["text"] == "over: peer-silent n1"
+    events = announced(alarms, alarms[:1])
+    assert summary_of(events[:2])["text"] == "error: peer-silent n1 (+1)"
+    assert summary_of(events[2:])["text"] == "over: peer-silent n1"
 
 
 def test_notification_of_an_alarm_has_the_agents_name_of_the_service():
@@ -376,25 +360,8 @@ def test_notification_of_an_alarm_has_the_agents_name_of_the_service():
     events = []
     ear = Ear()
     ear.put = events.append
-    observer = Observer("n2", lambda: document, ear, None, settle_s=0.01)
+    observer = Observer("n2", lambda: Sight(document), ear, MetricsFile(None), settle_s=0.01)
     observer.start()
-    observer.wake()
     wait_for(lambda: events, "the alarm is sent")
     observer.close()
     assert (events[0]["service"], events[0]["svcname"]) == ("www", "web")
-
-
-@pytest.mark.parametrize("later_id", ["not-protected", "protection-unknown", "service-down"])
-def test_lost_protection_is_over_only_when_the_service_is_out_of_danger(later_id):
-    """Another alarm must not end it."""
-    changes = AlarmChanges("n1")
-
-    def notified(*findings):
-        alarms = changes.unprotected_services([encode_status(finding) for finding in findings])
-        return [event["event"] for event in changes.update(alarms, 0.0, "")]
-
-    lost = Finding("not-protected", ERROR, "web", quoted="no node could take it over")
-    other = Finding("link-down", ERROR, node="n1", quoted="a link is down")
-    assert notified(lost) + notified(lost) == ["alarm"]
-    assert notified(lost._replace(id=later_id), other) == []
-    assert notified(other) == ["alarm-over"]

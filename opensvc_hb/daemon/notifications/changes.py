@@ -1,0 +1,128 @@
+"""Which findings have begun, and which have ended? Each counts once, after two checks in a row.
+
+Pure. Called by the observer.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Iterable, NamedTuple, Sequence
+
+from opensvc_hb.daemon.notifications.selection import (
+    DIFFERENCE_IDS,
+    Sight,
+    is_sent_by,
+    may_still_hold,
+    must_last_s,
+    notable_findings,
+)
+from opensvc_hb.node.finding.record import Finding
+
+INHERITED_S = 60.0  # a new daemon has found a lasting problem again within this time
+
+
+class Changes(NamedTuple):
+    """The findings to notify after one check."""
+
+    begun: list[Finding]
+    ended: list[Finding]
+
+
+@dataclass(eq=False)
+class _Case:
+    """One finding, from its first sight to its end."""
+
+    first: Finding  # the finding as it was when it began to count
+    latest: Finding
+    seen_at: float  # the time of the first sight
+    counts: bool = False
+    is_missing: bool = False  # whether the last check has found it over
+    kept_until: float = 0.0  # the earliest time of its end
+
+
+class FindingChanges:
+    """Follows the findings of all nodes, and returns the changes that this node notifies."""
+
+    def __init__(self, node: str, inherited: Iterable[Finding] = (), now: float = 0.0) -> None:
+        self._node = node
+        self._cases = [
+            _Case(finding, finding, now, counts=True, kept_until=now + INHERITED_S) for finding in inherited
+        ]
+
+    @property
+    def counted(self) -> list[Finding]:
+        """The findings that have begun and not ended, for the next daemon."""
+        return [case.first for case in self._cases if case.counts]
+
+    def due_in_s(self, now: float) -> float:
+        """Return the time until a further check could confirm a change."""
+        waits_s = [float("inf")]
+        for case in self._cases:
+            if case.is_missing:
+                waits_s.append(0.0)
+            elif not case.counts:
+                waits_s.append(case.seen_at + must_last_s(case.latest) - now)
+        return min(waits_s)
+
+    def update(self, sight: Sight, now: float) -> Changes:
+        present, new_findings = self._match(notable_findings(sight.status))
+        absent = [case for case in self._cases if case.counts and case not in present]
+        # This comes first, so that an error here changes no case.
+        held = {case for case in absent if now < case.kept_until or may_still_hold(case.latest, sight)}
+        begun = []
+        ended = []
+        self._cases = list(present)
+        for case, finding in present.items():
+            case.latest = finding
+            case.is_missing = False
+            case.kept_until = 0.0
+            if not case.counts and now >= case.seen_at + must_last_s(finding):
+                case.counts = True
+                case.first = finding
+                begun.append(finding)
+        for case in absent:
+            if case.is_missing and case not in held:
+                ended.append(case.first)
+            else:
+                case.is_missing = case not in held
+                self._cases.append(case)
+        self._cases += [_Case(finding, finding, now) for finding in new_findings]
+        return Changes(self._sent_here(begun), self._sent_here(ended))
+
+    def _sent_here(self, findings: Sequence[Finding]) -> list[Finding]:
+        return [finding for finding in findings if is_sent_by(self._node, finding)]
+
+    def _match(self, findings: Sequence[Finding]) -> tuple[dict[_Case, Finding], list[Finding]]:
+        """Return the present finding of each known case, and the new findings.
+
+        Several findings may have one identity. So unchanged findings get their cases first.
+        """
+        candidates: dict[object, list[_Case]] = {}
+        for case in self._cases:
+            candidates.setdefault(_identity(case.latest), []).append(case)
+        present = {}
+        changed = []
+        for finding in findings:
+            cases = candidates.setdefault(_identity(finding), [])
+            equal = next((case for case in cases if case.latest == finding), None)
+            if equal is None:
+                changed.append(finding)
+            else:
+                cases.remove(equal)
+                present[equal] = finding
+        new_findings = []
+        for finding in changed:
+            cases = candidates[_identity(finding)]
+            if cases:
+                present[cases.pop(0)] = finding
+            else:
+                new_findings.append(finding)
+        return present, new_findings
+
+
+def _identity(finding: Finding) -> object:
+    if finding.id in DIFFERENCE_IDS:  # after a move, the other node finds the same difference
+        return finding.id, finding.service
+    if finding.id in ("cannot-start", "resource-danger"):  # a status finds it, then a check names its line
+        return finding.node, finding.id, finding.service
+    return finding.key

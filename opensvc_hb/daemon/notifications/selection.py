@@ -1,0 +1,111 @@
+"""Which findings does this node notify, after how long, and when is a missing finding really over?
+
+This only filters the verdict's list. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from opensvc_hb.daemon.verdict.records import Evidence
+from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.findings import findings_of
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on
+
+OBSERVER_NAME = "observer"
+DOUBT_LASTS_S = 15.0  # a node checks again within this time
+# Each takeover, slow start or restart of a daemon brings these findings for a while.
+_LASTS_S = {"service-down": 30.0, "protection-unknown": 120.0, "node-not-reporting": 120.0}
+
+DIFFERENCE_IDS = ("nodes-differ", "node-unlike")
+_CHECK_IDS = ("cannot-start", "needs-repair", "not-checked", "resource-danger", "undeclared-use")
+_PROTECTION_IDS = ("not-protected", "protection-unknown")
+# A node can have these findings only while it hears the peer.
+_HEARD_IDS = (
+    "configuration-differs",
+    "etcd-differs",
+    "link-down",
+    "node-not-listed",
+    "node-not-reporting",
+    "peer-action-failed",
+    "peer-cannot-start",
+    "peer-check-failed",
+    "peer-degraded",
+    "peer-lacks-service",
+    "peer-one-way",
+    "peer-replica-outdated",
+    "peer-start-failed-earlier",
+    "peer-status-unknown",
+    "service-file-differs",
+)
+
+
+class Sight(NamedTuple):
+    """The status document, and which checks and comparisons are behind it."""
+
+    status: NodeStatus
+    evidence: Evidence = Evidence()
+
+
+def notable_findings(status: NodeStatus) -> list[Finding]:
+    """Return the findings of all nodes, except a person's choices, and doubts whose cause is listed."""
+    findings = [decode_status(fields) for fields in findings_of(status)]
+    # The list omits this node's alarm if a peer says the same. But that peer may have no notify command.
+    listed = {finding.key for finding in findings}
+    for fields in status["alarms"]:
+        alarm = decode_status(fields, status["node"])
+        if alarm.key not in listed and alarm.id not in DIFFERENCE_IDS:
+            findings.append(alarm)
+    doubts = [finding for finding in findings if finding.severity is Severity.UNKNOWN]
+    explained = {doubt.service for doubt in doubts if doubt.id != "protection-unknown"}
+    notable = []
+    for finding in findings:
+        is_explained = finding.id == "protection-unknown" and not explained.isdisjoint(("", finding.service))
+        if finding.severity not in (Severity.CHOSEN, Severity.ADVICE) and not is_explained:
+            notable.append(finding)
+    return notable
+
+
+def is_sent_by(node: str, finding: Finding) -> bool:
+    """Tell whether a node notifies a finding. If a node cannot notify, its peers report that."""
+    is_of_observer = finding.id in ("source-fails", "source-late") and finding.subject == OBSERVER_NAME
+    if is_of_observer or finding.id == "notify-fails":
+        return finding.node != node
+    return finding.node in ("", node) or finding.id == "nodes-differ"
+
+
+def must_last_s(finding: Finding) -> float:
+    """Return how long a finding must last before it is notified, beyond two checks in a row."""
+    return _LASTS_S.get(finding.id, DOUBT_LASTS_S if finding.severity is Severity.UNKNOWN else 0.0)
+
+
+def may_still_hold(finding: Finding, sight: Sight) -> bool:
+    """Tell whether a finding may have left the list only because nobody can look, or a worse one hides it."""
+    status = sight.status
+    service = status["services"].get(finding.service)
+    if finding.service and service is None:
+        return False
+    source = finding.facts.get("peer", finding.subject) if finding.id in _HEARD_IDS else finding.node
+    if source in status["peers"] and status["peers"][source]["liveness"] != "alive":
+        return True
+    if finding.id in _CHECK_IDS and status["services"]:
+        return (finding.node, service["service"] if service else "") not in sight.evidence.checked
+    if service is None or service["protection"] == "off":
+        return False
+    if finding.id in DIFFERENCE_IDS:
+        return not _is_compared(finding.node, service, sight.evidence)
+    if finding.id in _PROTECTION_IDS:
+        return service["protection"] not in ("protected", "accepted")
+    return finding.id == "service-down" and not runs_on(service)
+
+
+def _is_compared(node: str, service: ServiceStatus, evidence: Evidence) -> bool:
+    """Tell whether a node was compared with the running node; if it runs the service, the others with it."""
+    active_nodes = runs_on(service)
+    for other in service["nodes"]:
+        if other == node or node in active_nodes:
+            found = evidence.compared.get((other, service["service"]))
+            if found is None or any(finding.id == "not-checked" for finding in found):
+                return False
+    return bool(active_nodes)
