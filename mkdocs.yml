@@ -57,6 +57,7 @@ nav:
       - stop.md
       - move.md
       - patch-day.md
+      - sync.md
       - change-service.md
       - change-cluster.md
       - more-nodes.md

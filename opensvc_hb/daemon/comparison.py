@@ -40,7 +40,7 @@ from opensvc_hb.node.comparison_records import (
     is_local_data,
     not_compared,
 )
-from opensvc_hb.node.finding.checks import short_line, without_fix
+from opensvc_hb.node.finding.checks import short_line, with_sync_fix, without_fix
 from opensvc_hb.node.finding.record import Finding
 
 # The interval begins at `status_interval`. It grows until the rounds take this share of a processor,
@@ -149,7 +149,8 @@ class NodeComparer(Worker):
         compared: dict[tuple[str, str], list[Finding]] = {}
         documents = self._live_node_documents(state)
         for node, document in documents.items():
-            for svcname, findings in document.checked.items():
+            for svcname in document.checked:
+                findings = _checked_with_sync(svcname, document, documents)
                 checked[node, svcname] = [finding._replace(node=node) for finding in findings]
             for finding in document.observed:
                 checked.setdefault((node, finding.service), []).append(finding._replace(node=node))
@@ -439,6 +440,17 @@ def _is_ruled_out(state: NodeState, name: str, node: str) -> bool:
     if node == state.config.node:
         return bool(state.instances[name].health.missing_prerequisite)
     return bool(state.peers[node].table[name].problem)
+
+
+def _checked_with_sync(
+    svcname: str, document: NodeDocument, documents: Mapping[str, NodeDocument]
+) -> Sequence[Finding]:
+    """Return what a node's check has found; if the running node has a missing thing, a sync is the fix."""
+    findings = document.checked[svcname]
+    for running in documents.values():
+        if svcname in running.descriptions and svcname in running.checked:
+            return [with_sync_fix(finding, svcname, running.checked[svcname]) for finding in findings]
+    return findings
 
 
 def _warnings_in(result: Sequence[Finding]) -> list[Finding]:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
-from opensvc_hb.node.finding.checks import check_finding, without_fix
+from opensvc_hb.node.finding.checks import check_finding, sync_fix, without_fix
 from opensvc_hb.node.finding.edge import facts_of_old_check, is_old_data_warning
-from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.finding.record import Finding, Fix, Severity
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
@@ -128,7 +128,10 @@ def is_local_data(finding: Finding) -> bool:
 
 
 def encode_differences(findings: Sequence[Finding]) -> dict[str, str]:
-    return {_KEY_BY_ID[finding.id]: printable(finding.cause, TEXT_CHARS_MAX) for finding in findings}
+    texts = {}
+    for finding in findings:
+        texts[_KEY_BY_ID[finding.id]] = finding._replace(quoted=printable(finding.cause, TEXT_CHARS_MAX)).line
+    return texts
 
 
 def encode_tasks(tasks: RoundTasks) -> list[object]:
@@ -164,7 +167,7 @@ def decode_tasks(encoded: Any) -> RoundTasks:
 def encode_results(results: RoundResults) -> dict[str, object]:
     return {
         "running": _map_values(_encode_description, results.descriptions),
-        "described": _map_values(encode_differences, results.differences),
+        **_encode_compared(results.differences, "described"),
         "checked": _map_values(_encode_findings, results.checked),
         **_encode_observations(results.observed, "local"),
         "cpu_s": results.cpu_s,
@@ -174,7 +177,7 @@ def encode_results(results: RoundResults) -> dict[str, object]:
 def decode_results(encoded: Any) -> RoundResults:
     return RoundResults(
         descriptions=_map_values(_decode_description, encoded.get("running", {})),
-        differences=_map_values(_decode_differences, encoded.get("described", {})),
+        differences=_decode_compared(encoded, "described"),
         checked=_map_values(_decode_findings, encoded.get("checked", {})),
         observed=_decode_observations(encoded, "local"),
         cpu_s=encoded.get("cpu_s", 0.0),
@@ -191,8 +194,8 @@ def encode_document(document: NodeDocument) -> dict[str, object]:
         "descriptions": _map_values(_encode_description, document.descriptions),
         **_encode_observations(document.observed, "observed"),
         "checked": _map_values(_encode_findings, document.checked),
-        "results": _map_values(encode_differences, document.results),
-        "kept": _map_values(encode_differences, document.kept),
+        **_encode_compared(document.results, "results"),
+        **_encode_compared(document.kept, "kept"),
     }
 
 
@@ -206,8 +209,8 @@ def decode_document(encoded: Any) -> Optional[NodeDocument]:
             descriptions=_map_values(_decode_description, encoded.get("descriptions", {})),
             observed=_decode_observations(encoded, "observed"),
             checked=_map_values(_decode_findings, encoded.get("checked", {})),
-            results=_map_values(_decode_differences, encoded.get("results", {})),
-            kept=_map_values(_decode_differences, encoded.get("kept", {})),
+            results=_decode_compared(encoded, "results"),
+            kept=_decode_compared(encoded, "kept"),
         )
     except (LookupError, TypeError, ValueError, AttributeError):
         return None
@@ -239,12 +242,34 @@ def _decode_description(encoded: Any) -> Description:
     return Description(facts, endpoints)
 
 
-def _decode_differences(encoded: Any) -> Sequence[Finding]:
+def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> dict[str, object]:
+    """0.4.0 takes only whole lines. So another key lists the findings whose lines end in `hbmgr sync`."""
+    encoded: dict[str, object] = {key: _map_values(encode_differences, by_svcname)}
+    synced = {}
+    for svcname, findings in by_svcname.items():
+        if any(finding.fix for finding in findings):
+            synced[svcname] = [finding.id for finding in findings if finding.fix]
+    if synced:
+        encoded[f"{key}_synced"] = synced
+    return encoded
+
+
+def _decode_compared(encoded: Any, key: str) -> dict[str, Sequence[Finding]]:
+    by_svcname = {}
+    for svcname, texts in encoded.get(key, {}).items():
+        synced_ids = encoded.get(f"{key}_synced", {}).get(svcname, ())
+        by_svcname[svcname] = _decode_differences(texts, dict.fromkeys(synced_ids, sync_fix(svcname)))
+    return by_svcname
+
+
+def _decode_differences(encoded: Any, fix_by_id: Mapping[str, Fix]) -> Sequence[Finding]:
     findings = []
     for kind in (START_FAILS, UNLIKE):
         text = encoded.get(_KEY_BY_ID[kind.id])
         if text:
-            findings.append(kind._replace(quoted=text))
+            fix = fix_by_id.get(kind.id)
+            cause = text if fix is None else text.removesuffix(f" {fix.line}")
+            findings.append(kind._replace(quoted=cause, fix=fix))
     reason = _unknown_reason(encoded)
     if reason:
         findings.append(not_compared(reason))

@@ -89,17 +89,19 @@ class SshNodes:
             self._write(f"sshd_config-{node.name}", text)
         self._write("known_hosts", "".join(known))
 
-    def start(self, node: Node) -> Process:
+    def start(self, node: Node, has_own_etc: bool = False) -> Process:
         """Start the sshd of a node that has just booted; returns when it takes connections.
 
-        The other nodes' names are known to the node from here on, and its own to itself.
+        The other nodes' names are known to the node from here on, and its own to itself. A node that has its
+        own /etc gets copies of the files, so that a test can edit them.
         """
         for name, place in (
             ("hosts", "/etc/hosts"),
             ("ssh_config", "/etc/ssh/ssh_config"),
             ("shadow", "/etc/shadow"),
         ):
-            node.run(["mount", "--bind", str(self.folder / name), place]).check()
+            put = ["cp"] if has_own_etc else ["mount", "--bind"]
+            node.run([*put, str(self.folder / name), place]).check()
         node.run(["mkdir", "-p", "-m", "755", "/run/sshd"]).check()
         log = self.folder / f"{node.name}.log"
         daemon = node.spawn(["/usr/sbin/sshd", "-D", "-e", "-f", str(self._server_file(node))], log)

@@ -134,7 +134,10 @@ class OcfApp(SimpleApp):
         yield from super().findings(occasion)
         if not self.script_path.exists():
             yield Finding(
-                f"{self.label} is not on this node", install_command("resource-agents"), keyword="ocf"
+                f"{self.label} is not on this node",
+                install_command("resource-agents"),
+                keyword="ocf",
+                is_sendable=True,
             )
         elif occasion is Occasion.CHECK and os.access(self.script_path, os.X_OK):
             yield from findings_of(Severity.ADVICE, self._parameter_errors(), "ocf")

@@ -69,7 +69,14 @@ def container_findings(
             cause = f"image {spec.image} is not on this node"
             severity = Severity.ERROR if container is None else Severity.WARNING
             fix = f"{client} pull {spec.image}"
-            yield Finding(cause, fix, severity, "run_image", is_advisory=container is not None)
+            yield Finding(
+                cause,
+                fix,
+                severity,
+                "run_image",
+                is_advisory=container is not None,
+                is_sendable=daemon is None,
+            )
         if container is not None and container.is_alive:
             return  # skip the port check: the running container itself holds the ports
         if container is not None and spec.is_unlike(container):

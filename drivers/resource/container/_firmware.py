@@ -20,7 +20,7 @@ from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.storage.mounts import read_mounts
 
 from .._path_mounts import locate
-from ..sync._rsync import BACKUP_FOLDER, FLAGS
+from ..sync._rsync import FLAGS
 
 _RSYNC_CMD = ("rsync", *FLAGS, "--relative", "--no-implied-dirs", "--checksum", "--delay-updates", "--backup")
 _SHARED_FS_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "gfs2", "ocfs2")
@@ -82,7 +82,10 @@ class FirmwareCopies:
         pid_file = shlex.quote(f"/run/libvirt/qemu/{self._vm_name}.pid")
         argv = [
             *_RSYNC_CMD,
-            *(f"--backup-dir=/{BACKUP_FOLDER}", f"--suffix=.{'first' if is_first_send else 'previous'}"),
+            *(
+                f"--backup-dir=/{remote.BACKUP_FOLDER}",
+                f"--suffix=.{'first' if is_first_send else 'previous'}",
+            ),
             f"--rsync-path=if test -e {pid_file}; then echo the machine runs there >&2; exit 1; fi; rsync",
             *("-e", shlex.join(remote.SSH), "--", *map(str, paths), f"{node}:/"),
         ]

@@ -7,7 +7,6 @@ clock times, since two nodes compare them.
 from __future__ import annotations
 
 import re
-import shlex
 import time
 from typing import Optional, Sequence
 
@@ -15,7 +14,6 @@ from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncRe
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
 TARGET_KINDS = ("nodes", "drpnodes")
-BACKUP_FOLDER = "var/lib/opensvc/replaced"  # where a peer keeps the files that a sync replaces
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
@@ -108,8 +106,7 @@ class RsyncCopy(SyncResource):
 
     def rsync(self, options: Sequence[str], sources: Sequence[str], destination: str) -> CommandResult:
         """Run rsync with these additional options; raises ActionError."""
-        ssh_command = shlex.join(remote.SSH)
-        argv = ["rsync", *FLAGS, *options, "-e", ssh_command, "--", *sources, destination]
+        argv = remote.rsync_argv((*FLAGS, *options), sources, destination)
         result = self.context.run(argv, self.transfer_limit_s)
         if result.status not in (0, EXIT_VANISHED):
             raise ActionError(f"rsync: {remote.reason_of(result.stderr, result.stdout, result.status)}")

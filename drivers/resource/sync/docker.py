@@ -11,10 +11,7 @@ import subprocess
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
-from opensvc_hb.linux.process.programs import (
-    DEVNULL,
-    Program,
-)
+from opensvc_hb.linux.containers.image_transfer import pipe_image
 
 from .rsync import Rsync
 
@@ -85,21 +82,16 @@ class DockerImages(Rsync):
         return output_words[-1] if result.status == 0 and output_words else ""
 
     def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
-        """Pipe `save_argv` into `load_argv`; return the error output of `load_argv`."""
+        """Pipe `save_argv` into `load_argv`; return their error output."""
         self.context.info(f"{' '.join(save_argv)} | {' '.join(load_argv)}")
         timeout_s = self.transfer_limit_s
         try:
-            with Program(save_argv, stderr=DEVNULL).start() as saver:
-                assert saver.stdout is not None, "a program's output is a pipe by default"
-                try:
-                    result = Program(load_argv, stdin=saver.stdout.fileno()).run(timeout_s)
-                finally:
-                    saver.kill()
+            errors = pipe_image(save_argv, load_argv, timeout_s)
         except subprocess.TimeoutExpired:
             raise ActionError(f"not sent within {timeout_s:g} s") from None
         except OSError as error:
             raise ActionError(f"{error.filename}: {error.strerror}") from None
-        return remote.reason_of(result.stderr) if result.stderr.strip() else ""
+        return remote.reason_of(errors) if errors.strip() else ""
 
 
 def _inspect_args(image: str) -> tuple[str, ...]:

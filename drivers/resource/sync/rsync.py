@@ -31,7 +31,7 @@ from opensvc_hb.agent.resource import (
 
 from .._keywords import argument_list, word_list
 from ._peer_backup import FIRST_COPY_SUFFIX, back_up
-from ._rsync import BACKUP_FOLDER, EXIT_VANISHED, TARGET_KINDS, RsyncCopy, transfer_summary
+from ._rsync import EXIT_VANISHED, TARGET_KINDS, RsyncCopy, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
 
@@ -209,7 +209,9 @@ class Rsync(RsyncCopy):
         with contextlib.suppress(OSError):
             started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime
             backup_name += FIRST_COPY_SUFFIX if (self._last_sync_s(peer.node) or 0.0) < started_s else ""
-        backup_root = f"{peer.top.rstrip('/')}/{BACKUP_FOLDER}/{context.svcname}.{self.rid.replace('#', '.')}"
+        backup_root = (
+            f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{context.svcname}.{self.rid.replace('#', '.')}"
+        )
         script_args = (dst, backup_root, backup_name, str(1024 * self.options["keep_replaced"]))
         return back_up(context, peer.node, dry_run.stdout, script_args, self.transfer_limit_s)
 

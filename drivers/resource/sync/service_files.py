@@ -25,7 +25,7 @@ from opensvc_hb.agent.resource import (
 )
 
 from .._keywords import argument_list
-from ._rsync import BACKUP_FOLDER, RsyncCopy
+from ._rsync import RsyncCopy
 
 DIR_EXTS = (".dir", ".d")
 # The suffixes of a service's files in `etc/opensvc`; those that exist are sent.
@@ -118,7 +118,7 @@ class InternalSync(RsyncCopy):
             self.rsync(options, system_files, f"{peer.node}:{destination}/")
             return ""
         peer_root = peer.top.rstrip("/")
-        backup = f"{peer_root}/{BACKUP_FOLDER}"
+        backup = f"{peer_root}/{remote.BACKUP_FOLDER}"
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
         options += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
         options += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported

@@ -16,15 +16,16 @@ import pwd
 import re
 import shutil
 import sys
-from fnmatch import fnmatch
 from functools import cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.adapters.installed_names import Unchecked
+from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.exclusions import is_accepted
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
 from opensvc_hb.linux.containers.declared import Containers
@@ -44,6 +45,7 @@ from opensvc_hb.node.comparison_records import (
     Endpoint,
     not_compared,
 )
+from opensvc_hb.node.finding.checks import sync_fix
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 
@@ -53,7 +55,7 @@ _ENTRIES_MAX = 30  # the most entries of one directory whose owners are read
 _DYNAMIC_UIDS = range(61184, 65536)  # systemd's DynamicUser=, and nobody
 FIRST_RANDOM_PORT = 32768  # the lowest ephemeral port of the kernel
 _SHELL = re.compile("(bash|dash|coreutils)[ -]")  # the versions of these packages are not compared
-_IGNORED_FILE = re.compile(
+IGNORED_FILE = re.compile(
     r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
 )
 
@@ -89,7 +91,11 @@ def _package(path: str) -> _Package:
     return _Package(package_text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", package_text))
 
 
-def _image_id(engine: str, name: str) -> str:
+def package_version(path: str) -> str:
+    return _package(path).version
+
+
+def image_id(engine: str, name: str) -> str:
     result = run((engine, "images", "--quiet", "--", name))
     if result.status != 0:
         raise ActionError(f"{engine} does not answer: start it")
@@ -127,47 +133,28 @@ def _port_state(port: str) -> str:
     return "in use" if port in map(_port_of, wildcard_addrs) else "free"
 
 
-class FactKind(NamedTuple):
-    """How the facts of one kind are probed and repaired."""
-
-    probe: Callable[[str], object]  # for a missing object it returns a false value, or raises KeyError
-    fix: str
-
-
-KINDS = {
-    "file": FactKind(_file_head, "copy it from {owner}"),
-    "directory": FactKind(os.path.isdir, "copy it from {owner}"),
-    "unit": FactKind(
-        lambda it: _file_head(*paths_of_unit(it, with_ours=False)), "unmask it, or see `systemctl cat`"
-    ),
-    "program": FactKind(
-        lambda name: Path(name).is_file() and os.access(name, os.X_OK), "install it, or chmod +x"
-    ),
-    "permissions of": FactKind(_permissions_text, "chown and chmod it"),
-    "groups of": FactKind(_groups_of, "usermod -aG GROUP {name}"),
-    "port": FactKind(_port_state, "stop the program that `ss -ltnp sport = {name}` shows"),
-    "user": FactKind(lambda name: bool(pwd.getpwnam(name)), "useradd --system {name}"),
-    "group": FactKind(lambda name: bool(grp.getgrnam(name)), "groupadd --system {name}"),
-    "uid of": FactKind(
-        lambda name: str(pwd.getpwnam(name).pw_uid),
-        "usermod (or useradd) -u {value} {name}; chown its files",
-    ),
-    "gid of": FactKind(
-        lambda name: str(grp.getgrnam(name).gr_gid), "groupmod (or groupadd) -g {value} {name}"
-    ),
-    "package of": FactKind(lambda name: _package(name).version, "install the same version"),
-    "docker image": FactKind(
-        partial(_image_id, "docker"), "docker pull {name}, or docker save and docker load"
-    ),
-    "podman image": FactKind(
-        partial(_image_id, "podman"), "podman pull {name}, or podman save and podman load"
-    ),
+# How each kind of fact is probed. For a missing object a probe returns a false value, or raises KeyError.
+KINDS: Mapping[str, Callable[[str], object]] = {
+    "file": _file_head,
+    "directory": os.path.isdir,
+    "unit": lambda name: _file_head(*paths_of_unit(name, with_ours=False)),
+    "program": lambda name: Path(name).is_file() and os.access(name, os.X_OK),
+    "permissions of": _permissions_text,
+    "groups of": _groups_of,
+    "port": _port_state,
+    "user": lambda name: bool(pwd.getpwnam(name)),
+    "group": lambda name: bool(grp.getgrnam(name)),
+    "uid of": lambda name: str(pwd.getpwnam(name).pw_uid),
+    "gid of": lambda name: str(grp.getgrnam(name).gr_gid),
+    "package of": package_version,
+    "docker image": partial(image_id, "docker"),
+    "podman image": partial(image_id, "podman"),
 }
 
 
 def probe(fact: Fact) -> object:
     with contextlib.suppress(KeyError):
-        return KINDS[fact.kind].probe(fact.name) if fact.value is None else fact.value
+        return KINDS[fact.kind](fact.name) if fact.value is None else fact.value
     return ""
 
 
@@ -253,7 +240,7 @@ def _files_in(path: str) -> list[str]:
     files = []
     for folder, _, names in os.walk(path):
         for name in names:
-            if not _IGNORED_FILE.search(os.path.realpath(f"{folder}/{name}")):
+            if not IGNORED_FILE.search(os.path.realpath(f"{folder}/{name}")):
                 files.append(f"{folder}/{name}")
             if len(files) == FILES_MAX:
                 return files
@@ -290,17 +277,12 @@ def _fact_finding(theirs: DescribedFact, variant: str, prevents: bool, **facts: 
 
 
 def _other_value(theirs: DescribedFact, own_value: str, owner: str) -> Finding:
-    fix = "make it equal"
-    if theirs.kind in KINDS:
-        fix = KINDS[theirs.kind].fix.format(name=theirs.name, value=theirs.value, owner=owner)
     here = _shown(own_value)
     there = _shown(theirs.value)
-    if theirs.kind == "file" and own_value and theirs.value:  # the running node's copy may be the wrong one
-        fix = "compare both copies, and put the right one on both nodes"
     variant = "content" if here == there else "value"
     prevents = _prevents_start(theirs, own_value)
     return _fact_finding(
-        theirs, variant, prevents, here=here, there=there, peer=owner, advice=theirs.fix or fix
+        theirs, variant, prevents, here=here, there=there, peer=owner, advice=advice_for(theirs, own_value)
     )
 
 
@@ -345,7 +327,7 @@ class NodeComparison:
         return not name.startswith("/") or not is_below(os.path.realpath(name), self._skipped_paths)
 
     def _is_accepted(self, name: str) -> bool:
-        return is_below(name, self._accepted) or any(fnmatch(name, pattern) for pattern in self._accepted)
+        return is_accepted(name, self._accepted)
 
     def _fact_value(self, fact: Fact) -> str:
         fact_value = probe(fact)
@@ -445,7 +427,7 @@ class NodeComparison:
                 own_files.update(_files_in(fact.name))
         for path in sorted(own_files - {fact.name for fact in described}):
             if self._is_compared(path):
-                facts.append(DescribedFact("", "file", path, fix="remove it"))
+                facts.append(DescribedFact("", "file", path))
         return facts
 
     def _difference(self, owner: str, theirs: DescribedFact) -> Optional[Finding]:
@@ -463,7 +445,8 @@ class NodeComparison:
             return None
         if kind in ("permissions of", "address of") and not (own_value and theirs.value):
             return None  # a missing file or name is reported elsewhere
-        return _other_value(theirs, own_value, owner)
+        finding = _other_value(theirs, own_value, owner)
+        return finding._replace(fix=sync_fix(self.config.svcname)) if is_synced(theirs) else finding
 
     def differences(self, owner: str, description: Description) -> Iterator[Finding]:
         """Yield a finding for each fact that differs here. Only a harmless one can be accepted."""
@@ -479,20 +462,24 @@ class NodeComparison:
         warnings = [difference for difference in differences if not difference.prevents]
         findings = []
         if errors:
-            causes = "; ".join(error.line for error in errors)
-            findings.append(START_FAILS._replace(subject=self._loader.node).with_facts(causes=causes))
+            causes = "; ".join(error.cause for error in errors)
+            findings.append(self._joined(START_FAILS, errors).with_facts(peer=owner, causes=causes))
         if warnings:
             findings.append(self._joined_warnings(owner, warnings))
         if description.failure:
             findings.append(not_compared(description.failure))
         return findings
 
+    def _joined(self, kind: Finding, differences: Sequence[Finding]) -> Finding:
+        fix = next((difference.fix for difference in differences if difference.fix), None)
+        return kind._replace(subject=self._loader.node, fix=fix, variant="sync" if fix else "")
+
     def _joined_warnings(self, owner: str, warnings: Sequence[Finding]) -> Finding:
         shown = warnings[:DIFFS_MAX]
-        causes = "; ".join(warning.line for warning in shown)
+        causes = "; ".join(warning.cause for warning in shown)
         if len(warnings) > DIFFS_MAX:
             causes += "; and more"
         patterns = [warning.subject.replace(" ", "?") for warning in shown]
         accepted = " ".join(dict.fromkeys((*self._accepted, *patterns)))
-        finding = UNLIKE._replace(subject=self._loader.node)
+        finding = self._joined(UNLIKE, warnings)
         return finding.with_facts(peer=owner, causes=causes, accepted=accepted, section=self.section)

@@ -11,12 +11,13 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Iterable, Iterator, Optional
 
-from opensvc_hb.agent.adapters.comparison import KINDS, probe, unit_prerequisites
+from opensvc_hb.agent.adapters.comparison import probe, unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.installed_services import installed_svcnames
+from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
 from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.names import list_services
@@ -42,7 +43,8 @@ from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node.finding.checks import HINT, as_advice, check_finding
+from opensvc_hb.node.comparison_records import DescribedFact
+from opensvc_hb.node.finding.checks import HINT, as_advice, as_sendable, check_finding
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
@@ -321,11 +323,13 @@ class _ServiceChecker:
             if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
                 continue
             cause = f"{fact.kind} {fact.name} is missing, and its unit needs it"
-            remedy = KINDS[fact.kind].fix.format(name=fact.name, owner="a node that has it")
+            finding = DriverFinding(cause, keyword="unit", kind=FindingKind.UNIT_NEED)
             if fact.kind in ("user", "group"):
-                finding = DriverFinding(cause, remedy, keyword="unit", kind=FindingKind.UNIT_NEED)
+                finding = finding._replace(
+                    fix=requirement_command(DescribedFact("", fact.kind, fact.name), "")
+                )
             else:
-                finding = DriverFinding(f"{cause}: {remedy}", keyword="unit", kind=FindingKind.UNIT_NEED)
+                finding = finding._replace(cause=f"{cause}: install it, or copy it here", is_sendable=True)
             yield self._prerequisites.qualify(member, finding, fact.name)
 
     def _of_fence_commands(self) -> Iterator[Finding]:
@@ -385,6 +389,16 @@ def _place(config: ResolvedConfig, rid: str, keyword: str) -> str:
     return f"{config.file.path}:{line}" if line else config.file.path
 
 
+def _is_scoped(config: ResolvedConfig, rid: str, keyword: str) -> bool:
+    """Tell whether the other nodes may lack a resource, or have another value of its keyword."""
+    for entry in config.file.entries(_section_of(config, rid)):
+        if entry.keyword in ("disable_on", "enable_on") or (
+            entry.scope and entry.keyword in (keyword, "disable")
+        ):
+            return True
+    return False
+
+
 def _located(config: ResolvedConfig, rid: str, finding: DriverFinding) -> Finding:
     subject = f"{_section_of(config, rid)}.{finding.keyword}" if finding.keyword else rid
     is_general = finding.severity is Severity.ADVICE and not finding.keyword
@@ -394,4 +408,6 @@ def _located(config: ResolvedConfig, rid: str, finding: DriverFinding) -> Findin
     )
     if finding.kind is not None:
         located = located.with_facts(kind=finding.kind.value)
+    if finding.is_sendable and not _is_scoped(config, rid, finding.keyword):
+        located = as_sendable(located)
     return located._replace(is_advisory=finding.is_advisory)

@@ -23,6 +23,14 @@ class Named(NamedTuple):
     is_needed: bool = True  # True if a start fails without the object
     engine: str = "docker"  # the program that stores an image
     is_run_by_shell: bool = False  # True if a shell calls the program, which then needs no #! line
+    is_data: bool = False  # True for a file that is a disk
+
+    @property
+    def is_sendable(self) -> bool:
+        """Whether `hbmgr sync` gives the object to a node that lacks it."""
+        if self.kind in (Names.PROGRAM, Names.FILE):
+            return self.name.startswith("/") and not self.is_data
+        return self.kind is Names.IMAGE or (self.kind is Names.UNIT and self.keyword != "node_units")
 
 
 def named_in(keyword: Keyword, value: Any) -> Iterator[Named]:

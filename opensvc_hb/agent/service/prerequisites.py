@@ -11,10 +11,10 @@ import functools
 import traceback
 from typing import Iterator, Sequence
 
-from opensvc_hb.agent.config.named import named_in
+from opensvc_hb.agent.config.named import Named, named_in
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault, is_builtin
-from opensvc_hb.agent.resource import Finding, HoldingKind, Occasion, Resource, Severity
+from opensvc_hb.agent.resource import Finding, HoldingKind, Names, Occasion, Resource, Severity
 from opensvc_hb.agent.service.earlier_steps import qualified
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
@@ -46,11 +46,17 @@ def provided_by(resources: Sequence[Resource]) -> Provided:
     )
 
 
+def named_by_resource(resource: Resource) -> Iterator[Named]:
+    has_data = resource.group not in ("app", "container") or resource.type_name == "container.kvm"
+    for keyword in resource.keywords:
+        for named in resource.named_by(keyword):
+            yield named._replace(is_data=True) if has_data and named.kind is Names.FILE else named
+
+
 def resource_findings(
     resource: Resource, presence: Presence, occasion: Occasion, qualify: Qualify = as_found
 ) -> Iterator[Finding]:
-    for keyword in resource.keywords:
-        yield from presence.findings(resource.named_by(keyword), occasion, qualify)
+    yield from presence.findings(named_by_resource(resource), occasion, qualify)
     # A site's driver knows the site's triggers, and no trigger plugs in the cable of an address.
     is_certain = resource.group == "ip" or not is_builtin(resource)
     for finding in resource.findings(occasion):

@@ -72,13 +72,13 @@ def program_finding(program: str) -> Optional[Finding]:
     if path is None:
         return Finding(f"{program} is not installed here, or not in PATH")
     if not Path(path).exists():
-        return Finding(f"{program} does not exist on this node")
+        return Finding(f"{program} does not exist on this node", is_sendable=True)
     if Path(path).is_dir():
         return Finding(f"{program} is a directory")
     if os.statvfs(path).f_flag & os.ST_NOEXEC:
         return Finding(f"{program} is on a file system that is mounted with noexec")
     if not os.access(path, os.X_OK):
-        return Finding(f"{program} is not executable", shlex.join(["chmod", "+x", path]))
+        return Finding(f"{program} is not executable", shlex.join(["chmod", "+x", path]), is_sendable=True)
     return None
 
 
@@ -116,7 +116,8 @@ class Presence:
             if not named.is_needed:
                 is_advisory = named.keyword not in NEEDED_AFTER_START
                 finding = finding._replace(severity=Severity.WARNING, is_advisory=is_advisory)
-            yield qualify(finding._replace(keyword=named.keyword), named.name)
+            is_sendable = finding.is_sendable and named.is_sendable
+            yield qualify(finding._replace(keyword=named.keyword, is_sendable=is_sendable), named.name)
 
     def _check(self, named: Named) -> Optional[Finding]:
         try:
@@ -145,16 +146,22 @@ class Presence:
         if not line.startswith(b"#!") or not words:
             if named.is_run_by_shell:
                 return None
-            return Finding(f"{path} lacks a #! line: write #!/bin/sh, or its like, at its top")
+            return Finding(
+                f"{path} lacks a #! line: write #!/bin/sh, or its like, at its top", is_sendable=True
+            )
         if line.endswith(b"\r"):
             return Finding(
-                f"{path} has the line ends of Windows", shlex.join(["sed", "-i", r"s/\r$//", path])
+                f"{path} has the line ends of Windows",
+                shlex.join(["sed", "-i", r"s/\r$//", path]),
+                is_sendable=True,
             )
         uses_env = words[0].endswith("/env") and len(words) == 2 and not words[1].startswith("-")
         interpreter = words[1] if uses_env else words[0]
         if program_finding(interpreter) is None or self._provided().covers(Names.PROGRAM, interpreter):
             return None
-        return Finding(f"{path} needs {interpreter}, which does not exist on this node: install it")
+        return Finding(
+            f"{path} needs {interpreter}, which does not exist on this node: install it", is_sendable=True
+        )
 
     def _device(self, named: Named) -> Optional[Finding]:
         tag = disk_name(named.name)
@@ -175,14 +182,14 @@ class Presence:
         if not re.search("no such|not known", result.stderr, re.IGNORECASE):
             raise ActionError(result.error_text)
         fix = shlex.join([named.engine, "pull", named.name])
-        return Finding(f"image {named.name} is not on this node", fix, Severity.UNKNOWN)
+        return Finding(f"image {named.name} is not on this node", fix, Severity.UNKNOWN, is_sendable=True)
 
 
 def _path(named: Named) -> Optional[Finding]:
     if Path(named.name).exists():
         return None
     advice = f"create it, or correct '{named.keyword}'"
-    return Finding(f"{named.kind.value} {named.name} does not exist on this node: {advice}")
+    return Finding(f"{named.kind.value} {named.name} does not exist on this node: {advice}", is_sendable=True)
 
 
 def _account(named: Named) -> Optional[Finding]:
@@ -220,4 +227,4 @@ def _unit(named: Named) -> Optional[Finding]:
     if not named.name.endswith((".service", ".socket", ".timer", ".path", ".target")):
         return None  # a mount or a device needs no file
     problem = systemd_unit.file_error(named.name)
-    return Finding.from_message(problem) if problem else None
+    return Finding.from_message(problem)._replace(is_sendable=True) if problem else None

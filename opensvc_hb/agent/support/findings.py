@@ -44,6 +44,7 @@ class Finding(NamedTuple):
     keyword: str = ""  # the keyword whose line is cited; "" for the whole section
     is_advisory: bool = False  # True for a warning that foresees no outage and no loss; it fails no command
     kind: Optional[FindingKind] = None  # set if a command treats this finding specially
+    is_sendable: bool = False  # True if `hbmgr sync` ends it, provided that the running node has the object
 
     @property
     def text(self) -> str:

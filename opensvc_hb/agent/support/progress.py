@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 from typing import Callable, ContextManager, Iterator, Mapping, TextIO
 
 from opensvc_hb.linux.clock import boottime
@@ -68,6 +69,10 @@ class TerminalProgress(Progress):
             self._step_label, self._step_started_at = previous_step
             self._clear_line()
 
+    def relabel(self, label: str) -> None:
+        """Rename the current step, whose time goes on. Runs in: any thread."""
+        self._step_label = label
+
     def _clear_line(self) -> None:
         self._write(ERASE)
 
@@ -117,6 +122,12 @@ def _redraw_timer(first_delay_s: float, interval_s: float, redraw: Callable[[], 
 
 def is_terminal(stream: TextIO, environment: Mapping[str, str]) -> bool:
     return stream.isatty() and environment.get("TERM", "dumb") not in ("", "dumb")
+
+
+def on_stderr() -> TerminalProgress:
+    if is_terminal(sys.stderr, os.environ):
+        return TerminalProgress(raw_writer(2), width_getter(2))
+    return LinesProgress(raw_writer(2))
 
 
 def raw_writer(output_fd: int) -> Callable[[str], None]:

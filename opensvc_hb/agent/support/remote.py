@@ -26,6 +26,8 @@ SSH: tuple[str, ...] = (
 
 SSH_FAILED = 255  # ssh's own exit status if it could not run the command
 
+BACKUP_FOLDER = "var/lib/opensvc/replaced"  # where a node keeps the files that a sync replaces
+
 REASON_CHARS_MAX = 1000
 
 ANSWER_LIMIT_S = 60.0  # how long a short command on another node may take
@@ -45,6 +47,10 @@ class NodeFacts(NamedTuple):
 def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
     """Return the command line of ssh, quoted for the shell of the other node."""
     return (*SSH, "--", node, shlex.join(words))
+
+
+def rsync_argv(options: Sequence[str], sources: Sequence[str], destination: str) -> list[str]:
+    return ["rsync", *options, "-e", shlex.join(SSH), "--", *sources, destination]
 
 
 def read_facts(answer: str) -> Union[NodeFacts, str]:

@@ -36,6 +36,18 @@ def _active_members(service: Service) -> Mapping[str, ServiceResource]:
     return {resource.rid: resource for resource in service.enabled if resource.group not in _PASSIVE_GROUPS}
 
 
+def has_unapplied_changes(loader: Loader, svcname: str) -> bool:
+    """Tell whether `apply_changes` would start or stop a resource."""
+    started_service = loader.started_version(svcname)
+    return started_service is not None and _identities(started_service) != _identities(
+        loader.service(svcname)
+    )
+
+
+def _identities(service: Service) -> Mapping[str, object]:
+    return {rid: _identity(member) for rid, member in _active_members(service).items()}
+
+
 def apply_changes(
     loader: Loader,
     service: Service,

@@ -15,9 +15,11 @@ from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, NO_FILE_PR
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.owners import unlisted_owners
+from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.queries.takeover_candidates import may_report, why_unable
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.node.finding.checks import sync_fix
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import ERROR, Finding, Fix, command
 
@@ -103,7 +105,7 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
     node = peer.node
     peer_entry = peer.table.get(instance.service)
     if instance.service in missing_services(state, peer):
-        return _missing_service_alarm(instance, service, node, file)
+        return _missing_service_alarm(state, service, file)
     if peer_entry is None or peer.liveness not in _HEARD_STATES:
         return None
     if peer_entry.state in _FAILED_STATES and instance.state in _UP_STATES:
@@ -119,14 +121,16 @@ def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> 
         fix = command("svcmgr", "-s", service.svcname, "print", "status", node=node)
         return Finding.of("peer-status-unknown", ERROR, fix)
     if is_same_file(state, instance, peer) is False:
-        return _different_file_alarm(instance, service, peer, file)
+        return _different_file_alarm(state, instance, peer, file)
     return None
 
 
-def _missing_service_alarm(instance: Instance, service: Service, node: str, file: str) -> Finding:
+def _missing_service_alarm(state: NodeState, service: Service, file: str) -> Finding:
     if not service.file or service.file.startswith(NO_FILE_PREFIX):
         return Finding.of("peer-lacks-service/line", ERROR)
-    return Finding.of("peer-lacks-service", ERROR, _copy_command(instance, service, node, file), file=file)
+    return Finding.of(
+        "peer-lacks-service", ERROR, _copy_command(state, service, state.config.node), file=file
+    )
 
 
 def _failed_action_alarm(instance: Instance, peer: Peer, peer_state: State) -> Finding:
@@ -138,8 +142,9 @@ def _failed_action_alarm(instance: Instance, peer: Peer, peer_state: State) -> F
     return Finding.of("peer-action-failed/stop", ERROR, fix)
 
 
-def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file: str) -> Finding:
+def _different_file_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Finding:
     """Return the alarm with the command that spreads the newer file, or else that of the running node."""
+    service = state.config.services[instance.service]
     node = peer.node
     if service.file.startswith(NO_FILE_PREFIX):
         return Finding.of("service-file-differs/line", ERROR)
@@ -160,19 +165,25 @@ def _different_file_alarm(instance: Instance, service: Service, peer: Peer, file
         facts.update(age="an older" if prefers_ours else "a newer")
 
     alarm = Finding("service-file-differs", ERROR, facts=facts)
+    if not (runs_here or runs_on_peer):
+        source = state.config.node if prefers_ours else node
+        return alarm._replace(
+            variant="send" if prefers_ours else "fetch", fix=_copy_command(state, service, source)
+        )
+    alarm = alarm.with_facts(sync=sync_fix(service.svcname).line)
     sync = _sync_command(service)
-    send = _copy_command(instance, service, node, file)
     if prefers_ours and runs_on_peer:
+        send = command("scp", "-p", f"/etc/opensvc/{file}", f"{node}:/etc/opensvc/")
         # With a terminal, the sync can ask before it restarts a changed resource; without one, it refuses.
         return alarm._replace(
             variant="send-and-apply", fix=send.then(command("ssh", "-t", node, *sync.words))
         )
     if prefers_ours:
-        return alarm._replace(variant="send", fix=send)
+        return alarm._replace(variant="send", fix=sync)
     if runs_on_peer:
         return alarm._replace(variant="sync-there", fix=sync._replace(node=node))
     fetch = command("scp", "-p", f"{node}:/etc/opensvc/{file}", "/etc/opensvc/")
-    return alarm._replace(variant="fetch", fix=fetch.then(sync) if runs_here else fetch)
+    return alarm._replace(variant="fetch", fix=fetch.then(sync))
 
 
 def _sync_command(service: Service) -> Fix:
@@ -183,8 +194,7 @@ def _format_time(mtime: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(mtime)) if mtime else "over a month ago"
 
 
-def _copy_command(instance: Instance, service: Service, node: str, file_name: str) -> Fix:
-    """Return the command that copies a service's file: the agent's if the service runs here, else scp."""
-    if instance.state in _UP_STATES:
-        return _sync_command(service)
-    return command("scp", "-p", f"/etc/opensvc/{file_name}", f"{node}:/etc/opensvc/")
+def _copy_command(state: NodeState, service: Service, source: str) -> Fix:
+    """Return the command that spreads the running node's file, or else that of `source`."""
+    sync = sync_fix(service.svcname)
+    return sync if nodes_in(state, service.name, _UP_STATES) else command(*sync.words, "--from", source)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Sequence
+
 from opensvc_hb.node.finding.edge import fix_of_line
-from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, Severity, command
 
 HINT = "hint"  # the ID of advice that `hbmgr check` shows even without --all
-CHECK_VARIANTS = ("check", "check-with-fix")
+CHECK_VARIANTS = ("check", "check-with-fix", "check-with-sync")
 
 _BY_SEVERITY = {
     Severity.DANGER: Finding("resource-danger", Severity.DANGER),
@@ -32,6 +34,22 @@ def check_finding(
 
 def as_advice(finding: Finding, is_hint: bool = False) -> Finding:
     return finding._replace(id=HINT if is_hint else "advice", severity=Severity.ADVICE)
+
+
+def as_sendable(finding: Finding) -> Finding:
+    """Mark a finding that `hbmgr sync` ends, if the running node does not have it."""
+    return finding.with_facts(sendable="yes")
+
+
+def sync_fix(svcname: str) -> Fix:
+    return command("hbmgr", "sync", svcname)
+
+
+def with_sync_fix(finding: Finding, svcname: str, of_running_node: Sequence[Finding]) -> Finding:
+    """Give a spare node's finding `hbmgr sync` as its fix, if that would end it."""
+    if "sendable" not in finding.facts or any(other.subject == finding.subject for other in of_running_node):
+        return finding
+    return finding.with_facts(acceptance="")._replace(fix=sync_fix(svcname), variant="check-with-sync")
 
 
 def without_fix(finding: Finding) -> Finding:

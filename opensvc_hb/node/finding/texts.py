@@ -310,6 +310,9 @@ _SERVICES = {
     ),
 }
 
+_FILE_VERSION = "{age} version of {file}< (there {time_there}, here {time_here})>"
+_SYNC_DISCARDS = "< ({sync} would discard the newer one)>"
+_SYNC_COPIES = "< ({sync} only copies the file, and does not apply it)>"
 _SERVICE_FILES = {
     "node-not-listed": (
         "{subject} also has this service, but the file here does not name that node. Only one of the two "
@@ -333,21 +336,14 @@ _SERVICE_FILES = {
     "peer-status-unknown": (
         "{subject} does not know whether it runs there, so it does not take it over; there:"
     ),
-    "service-file-differs/fetch": (
-        "{subject} has {age} version of {file}< (there {time_there}, here {time_here})>; if that is right:"
-    ),
+    "service-file-differs/fetch": f"{{subject}} has {_FILE_VERSION}{_SYNC_DISCARDS}; if that is right:",
     "service-file-differs/line": "{subject} has another line for it: compare /etc/opensvc/hb/services",
-    "service-file-differs/send": (
-        "{subject} has {age} version of {file}< (there {time_there}, here {time_here})>; if the one here is "
-        "right:"
-    ),
+    "service-file-differs/send": f"{{subject}} has {_FILE_VERSION}{_SYNC_COPIES}; if the one here is right:",
     "service-file-differs/send-and-apply": (
-        "{subject}, where it runs, has {age} version of {file}< (there {time_there}, here {time_here})>; if "
-        "the one here is right:"
+        f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_DISCARDS}; if the one here is right:"
     ),
     "service-file-differs/sync-there": (
-        "{subject}, where it runs, has {age} version of {file}< (there {time_there}, here {time_here})>; if "
-        "that is right, there:"
+        f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_COPIES}; if that is right, there:"
     ),
 }
 
@@ -356,21 +352,29 @@ _CHECK_IDS = ("resource-danger", "cannot-start", "needs-repair", "not-checked", 
 _CHECKS = {
     **{f"{finding_id}/check": _CHECK for finding_id in _CHECK_IDS},
     **{f"{finding_id}/check-with-fix": _CHECK + ":" for finding_id in _CHECK_IDS},
+    **{
+        f"{finding_id}/check-with-sync": _CHECK + "; to take the running node's:" for finding_id in _CHECK_IDS
+    },
 }
 
 _FACT_CASES = {
-    "value": "{kind} {subject} is {here} ({peer}: {there}): {advice}",
-    "content": "{kind} {subject} differs: {advice}",
+    "value": "{kind} {subject} is {here} ({peer}: {there})<: {advice}>",
+    "content": "{kind} {subject} differs<: {advice}>",
     "unread": "{kind} {subject}: {reason}",
 }
+_START_FAILS = "a start on {subject} would fail: {causes}"
+_UNLIKE = (
+    "{subject} differs from {peer}: {causes}. To accept that, write  accept_differences = {accepted}  "
+    "into [{section}]"
+)
+_BY_SYNC = ". To give {subject} the files and images of {peer}:"
 _COMPARISON = {
     **{f"nodes-differ/{case}": text for case, text in _FACT_CASES.items()},
     **{f"node-unlike/{case}": text for case, text in _FACT_CASES.items()},
-    "nodes-differ": "a start on {subject} would fail: {causes}",
-    "node-unlike": (
-        "{subject} differs from {peer}: {causes}. To accept that, write  accept_differences = {accepted}  "
-        "into [{section}]"
-    ),
+    "nodes-differ": _START_FAILS,
+    "nodes-differ/sync": _START_FAILS + _BY_SYNC,
+    "node-unlike": _UNLIKE,
+    "node-unlike/sync": _UNLIKE + _BY_SYNC,
     "not-checked/comparison": "{reason}",
     "undeclared-use/data": "{reason}",
     "undeclared-use/work": "{reason}",

@@ -12,15 +12,17 @@ import time
 from dataclasses import dataclass
 
 from lab import LATE_S, POLL_S, TREE, Lab
+from ssh_node import SshNodes
 from switch import run_ip
 
 TIMEOUT_S = 4.0
 INTERVAL_S = 1
 DOCUMENTED_S = 5 + TIMEOUT_S + 5 * INTERVAL_S  # "How soon a change shows" in docs/findings.md
 ADDRESS = "10.103.0.100"
+SYNC = "hbmgr sync web"
 CRASH = re.compile(r"\w(Error|Exception)\b|Traceback")
 CURL = "curl --noproxy '*' --silent --max-time 20"
-# These fixes need a registry, a package mirror, systemd or ssh, which the lab's nodes do not have.
+# These fixes need a registry, a package mirror, systemd or /etc/opensvc, which the lab's nodes do not have.
 NOT_TYPED = re.compile(r" pull | install |^systemctl |^scp | syncnodes")
 
 OWN_FOLDERS = f"""
@@ -97,6 +99,7 @@ class Way:
     cuts: str = ""  # a link of n2 that is cut meanwhile
     ends_daemon: bool = False  # whether the daemon of n2 is stopped meanwhile
     covers: str = ""  # the keyword whose object it spoils, as FAMILY.KEYWORD:KIND
+    is_synced: bool = False  # whether a finding must name `hbmgr sync`, which then takes the place of `undo`
 
 
 @dataclass(frozen=True)
@@ -136,8 +139,10 @@ class Bed:
         intervals = f"status_interval = {self.interval_s}\nmonitor_interval = {5 * INTERVAL_S}\n"
         lab.configure(self.timeout_s, more=intervals + settings)
         run_ip(lab.switch.machine, "addr add 10.103.0.200/24 dev br-eth3")
+        ssh = SshNodes(lab, f"{ADDRESS} www\n")
         for node in lab.nodes:
             self.prepare(node)
+            ssh.start(node, has_own_etc=True)
             if scene.has_db:
                 self.write_service(node, "db", DB)
         self._write_file()
@@ -182,6 +187,10 @@ class Bed:
 
     def repair(self, way, findings):
         """Do what only a person can do, and type the fix of the first finding that has one."""
+        if way.is_synced:
+            assert any(SYNC in finding["text"] for finding in findings), findings
+            self._type_on_terminal(SYNC)
+            return
         if way.defaults or way.sections:
             self._write_file()
         if way.cuts:
@@ -197,6 +206,10 @@ class Bed:
                 result = shell(self.lab.node(place), command)
                 assert result.status == 0 or command == "hbmgr check", result
                 return
+
+    def _type_on_terminal(self, command):
+        """The spoilt file is the newer one, so the command may ask."""
+        shell(self.lab.node("n2"), f"echo yes | script -qec '{command}' /dev/null").check()
 
     def findings(self, node, pattern=""):
         return [it for it in node.status()["findings"] if re.search(pattern, it["text"])]

@@ -22,6 +22,10 @@ def edited(name, says, path, expression, nodes=("n2",), covers=""):
     return Way(name, says, spoil, f"cp /run/saved {path}.new; mv {path}.new {path}", nodes, covers=covers)
 
 
+def synced(way):
+    return replace(way, is_synced=True)
+
+
 def on_spare(section, lines, says, covers):
     """The file gets a resource for n2 alone, whose object is not there. So n1 needs no tool to run it."""
     text = "\n".join([f"[{section}]", "disable_on = n1", *lines.split("; ")])
@@ -65,20 +69,23 @@ ocf = lab:flag
 check = /srv/bin/fit
 """,
     ways=(
-        gone(SCRIPT, "app#1.script"),
-        Way("the script has Windows line ends", "script: .*Windows", rf"sed -i 's/$/\r/' {SCRIPT}"),
-        edited("the script has no #! line", "lacks a #!", SCRIPT, "1d"),
-        edited("the interpreter is missing", "needs /bin/nosh", SCRIPT, "1s/sh/nosh/"),
-        edited("env finds no interpreter", "needs nosh", SCRIPT, "1c#!/usr/bin/env nosh"),
-        edited("the script is another one", "web differs", SCRIPT, "1aexit 1"),
+        synced(gone(SCRIPT, "app#1.script")),
+        synced(Way("the script has Windows line ends", "script: .*Windows", rf"sed -i 's/$/\r/' {SCRIPT}")),
+        synced(edited("the script has no #! line", "lacks a #!", SCRIPT, "1d")),
+        synced(edited("the interpreter is missing", "needs /bin/nosh", SCRIPT, "1s/sh/nosh/")),
+        synced(edited("env finds no interpreter", "needs nosh", SCRIPT, "1c#!/usr/bin/env nosh")),
+        synced(edited("the script is another one", "web differs", SCRIPT, "1aexit 1")),
         Way("programs are forbidden", "noexec", "mount -o remount,noexec /srv", "mount -o remount,exec /srv"),
-        gone("/srv/bin/up", "app#2.start", "app.start:program"),
-        not_executable("/srv/bin/down", "app#2.stop", "app.stop:program"),
-        gone("/srv/bin/is-up", "app#2.check", "app.check:program"),
-        gone(AGENT, "app#3.ocf", "app.ocf:program"),
-        gone("/srv/bin/fit", "check#1", "check.check:program"),
+        synced(gone("/srv/bin/up", "app#2.start", "app.start:program")),
+        synced(not_executable("/srv/bin/down", "app#2.stop", "app.stop:program")),
+        synced(gone("/srv/bin/is-up", "app#2.check", "app.check:program")),
+        synced(gone(AGENT, "app#3.ocf", "app.ocf:program")),
+        synced(gone("/srv/bin/fit", "check#1", "check.check:program")),
         Way("the check fails", "check#1", "touch /run/unfit", "rm /run/unfit"),
-        gone("/srv/conf/web.conf", "web.conf is missing"),
+        synced(edited("a setting is another one", "web.conf differs", "/srv/conf/web.conf", "s/a/b/")),
+        synced(Way("a setting has another owner", "permissions of", "chown opensvc-web /srv/conf/web.conf")),
+        synced(Way("a setting is only on the spare node", "more.conf", "touch /srv/conf/more.conf")),
+        synced(gone("/srv/conf/web.conf", "web.conf is missing")),
         Way(
             "the port is taken", "port 80", "busybox httpd -f & echo $! >/run/other", "kill $(cat /run/other)"
         ),
@@ -102,9 +109,9 @@ blocking_post_start = /srv/bin/piped >/dev/null
 """,
     ways=(
         *(not_executable(f"/srv/bin/{name}", name, f"resource.{name}:program") for name in TRIGGER_NAMES),
-        gone("/srv/bin/tell", "pre_monitor_action", "DEFAULT.pre_monitor_action:program"),
-        gone("/srv/bin/read", "fs#1.blocking_pre_start"),
-        gone("/srv/bin/piped", "fs#1.blocking_post_start"),
+        synced(gone("/srv/bin/tell", "pre_monitor_action", "DEFAULT.pre_monitor_action:program")),
+        synced(gone("/srv/bin/read", "fs#1.blocking_pre_start")),
+        synced(gone("/srv/bin/piped", "fs#1.blocking_post_start")),
     ),
     harmless=(Way("a missing trigger is accepted", sections="post_stop = /srv/bin/nothing"),),
 )
@@ -189,8 +196,8 @@ ORDERS = Scene(
 
 FILES = Scene(
     ways=(
-        edited("the file has an error", "netmask", "$ETC/web.env", "s/= 24/= wide/"),
-        edited("the file is another one", "web.env", "$ETC/web.env", "/^start/d"),
+        synced(edited("the file has an error", "netmask", "$ETC/web.env", "s/= 24/= wide/")),
+        synced(edited("the file is another one", "web.env", "$ETC/web.env", "/^start/d")),
         Way(
             "the application is disabled",
             "app#1.disable",
@@ -362,11 +369,11 @@ run_args = --env-file /srv/variables --cgroup-parent=/$GROUP/{nodename}
 check = /srv/bin/answers
 """,
     ways=(
-        untagged("podman", "docker.io/library/work:1", "#1.image", "container.image:image"),
+        synced(untagged("podman", "docker.io/library/work:1", "#1.image", "container.image:image")),
         gone("/srv/volume", "#1.volume_mounts", "container.volume_mounts:directory"),
         gone("/srv/device", "#1.devices", "container.devices:device"),
-        gone("/srv/variables", "#1.run_args", "container.run_args:other"),
-        not_executable("/srv/bin/answers", "#1.check", "container.check:program"),
+        synced(gone("/srv/variables", "#1.run_args", "container.run_args:other")),
+        synced(not_executable("/srv/bin/answers", "#1.check", "container.check:program")),
     ),
 )
 
@@ -400,11 +407,12 @@ check = 2
 containers = docker:side
 """,
     ways=(
-        untagged("docker", "work:1", "#1.run_image", "container.run_image:image"),
-        untagged("docker", "side:1", "side:1 is missing"),
-        gone("/srv/variables", "#1.run_args", "container.run_args:other"),
-        gone("/srv/bin/docker", "DEFAULT.docker_exe", "DEFAULT.docker_exe:program"),
-        gone("/srv/bin/dockerd", "DEFAULT.dockerd_exe", "DEFAULT.dockerd_exe:program"),
+        synced(untagged("docker", "work:1", "#1.run_image", "container.run_image:image")),
+        synced(Way("docker has another side:1", "image .*side:1", "docker import $SHARED/image.tar side:1")),
+        synced(untagged("docker", "side:1", "side:1 is missing")),
+        synced(gone("/srv/variables", "#1.run_args", "container.run_args:other")),
+        synced(gone("/srv/bin/docker", "DEFAULT.docker_exe", "DEFAULT.docker_exe:program")),
+        synced(gone("/srv/bin/dockerd", "DEFAULT.dockerd_exe", "DEFAULT.dockerd_exe:program")),
         gone("/run/docker.sock", "docker daemon .* not running"),
     ),
 )

@@ -101,11 +101,13 @@ def test_config_files_differing_between_nodes_give_warning_with_config_hint(node
     further = nodes.write("conf/c.conf")
     ((kind, text),) = nodes.compare().items()
     assert kind == "warnings"
-    assert f"file {changed} differs: compare both copies" in text
-    assert f"file {gone} is missing (n1: present): copy it from n1" in text
-    assert f"file {further} is present (n1: missing): remove it" in text
+    assert f"file {changed} differs;" in text
+    assert f"file {gone} is missing (n1: present);" in text
+    assert f"file {further} is present (n1: missing)." in text
     line = f"accept_differences = {changed} {gone} {further}"
-    assert text.endswith(f"write  {line}  into [DEFAULT]")
+    assert text.endswith(
+        f"write  {line}  into [DEFAULT]. To give n2 the files and images of n1: hbmgr sync db"
+    )
     for accepted in (line, f"accept_differences = {nodes.top}/conf", "accept_differences = *.conf"):
         nodes.configure(accepted)
         assert nodes.compare() == {}
@@ -138,7 +140,7 @@ def test_data_owner_with_different_uid_on_peer_is_reported(nodes, monkeypatch, m
     nodes.held = [("mount point", str(data.parent))]
     nodes.describe()
     before, numbers["shop"] = numbers["shop"], 7
-    assert f"uid of shop is 7 (n1: {before}): usermod (or useradd) -u {before} shop" in nodes.compare()[kind]
+    assert f"uid of shop is 7 (n1: {before}): usermod -u {before} shop" in nodes.compare()[kind]
     nodes.configure("accept_differences = shop")
     numbers.clear()
     assert ("uid of shop is missing" in nodes.compare().get("errors", "")) is (kind == "errors")
@@ -156,10 +158,7 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
     program.unlink(), nodes.write("units/shop.service.d/limits.conf", "[Service]\nNice=1\n")
     monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)
     found = nodes.compare()
-    assert (
-        f"program {program} is missing (n1: present): install it, or chmod +x; user root is missing"
-        in found["errors"]
-    )
+    assert f"program {program} is missing (n1: present); user root is missing" in found["errors"]
     assert "unit shop.service differs" in found["warnings"]
     nodes.held = [("unit", "other.service")]
     assert nodes.compare() == {}, "n2 has its own unit, by unit@n2"
@@ -202,7 +201,7 @@ def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, mo
 @pytest.mark.parametrize(
     ("status", "image", "kind", "text"),
     [
-        (0, "", "errors", "docker image shop:3 is missing (n1: abc): docker pull shop:3"),
+        (0, "", "errors", "docker image shop:3 is missing (n1: abc). To give n2"),
         (0, "def", "warnings", "docker image shop:3 is def (n1: abc)"),
         (1, "", "errors", "docker image shop:3: docker does not answer: start it"),
     ],
@@ -300,7 +299,7 @@ def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
     nodes.held = [("unit", "shop.service")]
     nodes.describe()
     unit.unlink(), unit.symlink_to("/dev/null")
-    assert "unit shop.service is missing (n1: present): unmask it" in nodes.compare()["errors"]
+    assert "unit shop.service is missing (n1: present)" in nodes.compare()["errors"]
 
 
 def test_ports_and_log_directories_used_by_service_must_be_available_on_standby_node(monkeypatch):

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Callable, TypeVar
+from typing import Callable, TypeVar, Union
 
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Request, encoded
+from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import SyncRequest
 from opensvc_hb.linux.json_records import read_record
 
 Reply = TypeVar("Reply")
 
 
-def query_node(client: Client, step: str, request: Request, reply_type: Callable[..., Reply]) -> Reply:
+def query_node(
+    client: Client, step: str, request: Union[Request, SyncRequest], reply_type: Callable[..., Reply]
+) -> Reply:
     """Have a node do a step; raises SetupRefused."""
     reply = client({"do": f"service {step}", **encoded(request)})
     try:

@@ -67,6 +67,10 @@ Client = Callable[[Mapping[str, Any]], dict[str, Any]]
 def run_step(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Carry out one step on this node; a failure is returned in the answer's `error`."""
     try:
+        if str(request["do"]).startswith("service sync "):
+            from opensvc_hb.cli.hbmgr.provisioning.syncing.steps import run_sync_step
+
+            return run_sync_step(root, node, request)
         if str(request["do"]).startswith("service "):
             from opensvc_hb.cli.hbmgr.provisioning.service_steps import run_service_step
 

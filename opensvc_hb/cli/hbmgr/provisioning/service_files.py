@@ -57,7 +57,6 @@ def pack(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
 def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Add the parts of a service that this node lacks; all else in the archive is dropped."""
     name = request["service"]
-    agent = choose_agent(root).active
     root.etc.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as temp_dir:
         Path(temp_dir, ".tar").write_bytes(base64.b64decode(request["archive"]))
@@ -65,13 +64,18 @@ def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
         for entry_name in _service_entries(name):
             if os.path.lexists(Path(temp_dir, entry_name)) and not os.path.lexists(root.etc / entry_name):
                 Path(temp_dir, entry_name).rename(root.etc / entry_name)
+    make_command_links(root, node, name)
+    return {}
+
+
+def make_command_links(root: Root, node: str, name: str) -> None:
+    agent = choose_agent(root).active
     if agent is None:
         link_svcmgr_command(root, name)
     else:
         with contextlib.suppress(HbError):  # if the file is invalid, create no links
             make_links(agent, ResolvedConfig(read(service_file(root, name), known=KEYS), name, node))
     service_names.make_heartbeat_command(root, name)
-    return {}
 
 
 def discard(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:

@@ -71,12 +71,12 @@ def advice(state, name, rule, detail=""):
 @pytest.mark.parametrize(
     ("own", "send"),
     [
-        (State.FROZEN_STOP, f"scp -p /etc/opensvc/svc1.env {THERE}:/etc/opensvc/"),
-        (State.STARTED, "svcmgr -s svc1 syncnodes --force"),
+        (State.FROZEN_STOP, f"hbmgr sync svc1 --from {HERE}"),
+        (State.STARTED, "hbmgr sync svc1"),
     ],
 )
 def test_alarm_about_missing_service_file_on_peer_suggests_command_to_send_it(own, send):
-    """The agent sends what is up, and nothing else."""
+    """A service that is off needs a source."""
     (text,) = told(pair(own, digest=OTHER))
     what = f"{THERE} does not have svc1.env, or has it disabled, and cannot take it over"
     assert text == f"{what}: send it with: {send}"
@@ -87,7 +87,6 @@ def test_alarm_uses_actual_file_name_of_service():
     state = pair(State.FROZEN_STOP, digest=OTHER)
     [text] = told(state, DaemonProblems(conf_services=frozenset({"node", "svc1"})))
     assert "does not have svc1.conf" in text
-    assert text.endswith(f"scp -p /etc/opensvc/svc1.conf {THERE}:/etc/opensvc/")
 
 
 @pytest.mark.parametrize("state", [State.STOPPED, State.FROZEN_STOP])
@@ -125,7 +124,8 @@ def test_identical_or_unreported_service_file_on_peer_raises_no_alarm(theirs):
 def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_node():
     """Where it runs is the better guess."""
     (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest="xyz")))
-    begin = f"{THERE} has another version of svc1.env; if the one here is right"
+    hint = "(hbmgr sync svc1 only copies the file, and does not apply it)"
+    begin = f"{THERE} has another version of svc1.env {hint}; if the one here is right"
     assert text == f"{begin}: svcmgr -s svc1 syncnodes --force"
     (text,) = told(pair(State.STOPPED, make_entry(State.STARTED, file_digest="xyz")))
     assert text.endswith("if that is right, there: svcmgr -s svc1 syncnodes --force")
@@ -147,7 +147,7 @@ def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_n
             *(State.STOPPED, State.STARTED, True, "where it runs, has an older"),
             "right: scp -p FILE THERE:/etc/opensvc/ && ssh -t THERE SYNC",
         ),
-        (State.STOPPED, State.STOPPED, False, "has a newer", "right: scp -p THERE:FILE /etc/opensvc/"),
+        (State.STOPPED, State.STOPPED, False, "has a newer", "right: hbmgr sync svc1 --from THERE"),
     ],
 )
 def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(

@@ -1,0 +1,66 @@
+"""What ends a difference between two nodes: `hbmgr sync`, or a command that only a person may type? Pure."""
+
+from __future__ import annotations
+
+import shlex
+
+from opensvc_hb.agent.service.exclusions import is_node_identity
+from opensvc_hb.node.comparison_records import DescribedFact
+
+ENGINE_BY_KIND = {"docker image": "docker", "podman image": "podman"}
+# In the order of their repair: a package may bring its accounts, and a user needs its groups.
+REQUIREMENT_KINDS = ("package of", "gid of", "group", "uid of", "user", "groups of")
+# Where an account has files on a spare node. In /var/lib its number may stand for a container's user.
+_OWNED_FOLDERS = "/etc /var/log /var/cache"
+_SYNCED_KINDS = ("file", "directory", "program", "unit", "permissions of", *ENGINE_BY_KIND)
+_ADVICE = {"port": "stop the program that `ss -ltnp sport = {name}` shows"}
+
+
+def is_synced(fact: DescribedFact) -> bool:
+    """Tell whether `hbmgr sync` sends the object, or else names the package that has it."""
+    return fact.kind in _SYNCED_KINDS and not is_node_identity(fact.name)
+
+
+def advice_for(theirs: DescribedFact, own_value: str) -> str:
+    """Return what a person does about a difference; "" if `hbmgr sync` is all."""
+    if is_synced(theirs) or theirs.fix:
+        return theirs.fix
+    if theirs.kind in REQUIREMENT_KINDS and theirs.value:
+        return requirement_command(theirs, own_value)
+    return _ADVICE.get(theirs.kind, "make it equal").format(name=theirs.name)
+
+
+def package_command(version: str, again: bool = False) -> str:
+    """Return what installs a package, given as dpkg's "NAME VERSION" or as rpm's one word."""
+    name, _, number = version.partition(" ")
+    if not number:
+        return shlex.join(["dnf", "reinstall" if again else "install", name])
+    options = ["--reinstall"] if again else []
+    return shlex.join(["apt", "install", *options, f"{name}={number}"])
+
+
+def requirement_command(theirs: DescribedFact, own_value: str) -> str:
+    """Return the command that gives this node another one's package or account."""
+    name = shlex.quote(theirs.name)
+    value = theirs.value
+    if theirs.kind == "package of":
+        return package_command(value)
+    if theirs.kind == "groups of":
+        return _membership_command(theirs.name, value, own_value)
+    if theirs.kind == "uid of" and own_value:
+        return f"usermod -u {value} {name} && chown -Rh --from={own_value} {name} {_OWNED_FOLDERS}"
+    if theirs.kind == "gid of" and own_value:
+        return f"groupmod -g {value} {name} && chown -Rh --from=:{own_value} :{name} {_OWNED_FOLDERS}"
+    if theirs.kind in ("gid of", "group"):
+        return f"groupadd -g {value} {name}" if value.isdigit() else f"groupadd --system {name}"
+    if value.isdigit():
+        return f"groupadd -f {name} && useradd -g {name} -u {value} {name}"
+    return f"useradd --system {name}"
+
+
+def _membership_command(user: str, their_groups: str, own_groups: str) -> str:
+    wanted = set(their_groups.split()) - {"none"}
+    present = set(own_groups.split()) - {"none"}
+    commands = [("usermod", "-aG", group, user) for group in sorted(wanted - present)]
+    commands += [("gpasswd", "-d", user, group) for group in sorted(present - wanted)]
+    return " && ".join(map(shlex.join, commands))

@@ -1,0 +1,206 @@
+"""`hbmgr sync SVC`: the other nodes get the files and images that the running node has."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Mapping, Optional
+
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.cli.hbmgr.add import dialogue
+from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation
+from opensvc_hb.cli.hbmgr.procedure import Procedure
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
+from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
+    Change,
+    Outcome,
+    Placement,
+    Placements,
+    SyncRequest,
+)
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.paths import Root
+
+EARLIER_SYNC_S = 600.0  # how long a sync waits for another one; two renewals may end at the same time
+
+
+class UnknownService(HbError):
+    """No node has a file for a service."""
+
+    exit_code = ExitCode.NOT_RUNNING
+
+
+def sync(options: argparse.Namespace, root: Root) -> ExitCode:
+    procedure = Procedure(options)
+
+    def sync_services() -> ExitCode:
+        if bool(options.services) == options.all:
+            raise WrongInvocation("sync: name the services, or write --all")
+        command = SyncCommand(options, procedure, node_clients(root))
+        with service_lock(root, "hb.sync", EARLIER_SYNC_S, "hbmgr sync"):
+            return command.execute()
+
+    return procedure.run(sync_services)
+
+
+class SyncCommand:
+    """One run of `hbmgr sync`; `clients` has this node first."""
+
+    def __init__(
+        self, options: argparse.Namespace, procedure: Procedure, clients: Mapping[str, Client]
+    ) -> None:
+        self._options = options
+        self._procedure = procedure
+        self._nodes = list(clients)
+        self._run = SyncRun(procedure, clients)
+        self._views: dict[str, dict[str, Placement]] = {}  # by svcname, and by the node that has answered
+        self._unreachable: dict[str, str] = {}  # the reason, by node
+        self._declined: list[str] = []
+
+    def execute(self) -> ExitCode:
+        if self._options.source not in (None, *self._nodes):
+            raise WrongInvocation(f"sync --from: write {' or '.join(sorted(self._nodes))}")
+        self._ask_for_services()
+        self._plan()
+        self._run.settle_shared_files()
+        self._run.show_plan()
+        self._record_plan()
+        if not self._options.dry_run:
+            self._run.drop(self._is_declined)
+            self._procedure.run_steps(self._run.steps())
+        return self._report_result()
+
+    def _ask_for_services(self) -> None:
+        for node in self._nodes:
+            try:
+                reply = self._run.ask(node, "services", SyncRequest(limit_s=REPLY_TIMEOUT_S), Placements)
+            except HbError as error:
+                self._unreachable[node] = str(error)
+                continue
+            for svcname, placement in reply.by_svcname.items():
+                self._views.setdefault(svcname, {})[node] = placement
+
+    def _plan(self) -> None:
+        if not self._options.all:
+            for svcname in dict.fromkeys(map(self._svcname_of, self._options.services)):
+                self._plan_service(svcname)
+            return
+        self._run.left += self._unreachable.values()
+        for svcname in sorted(self._views):
+            with self._run.noting_failure():
+                self._plan_service(svcname)
+
+    def _svcname_of(self, name: str) -> str:
+        if name in self._views:
+            return name
+        for svcname, views in self._views.items():
+            if any(view.hb_name == name for view in views.values()):
+                return svcname
+        problem = f"sync: no service {name} has a file (have: {', '.join(sorted(self._views)) or 'none'})"
+        raise UnknownService("\n".join([problem, *self._unreachable.values()]))
+
+    def _plan_service(self, svcname: str) -> None:
+        source = self._source_of(svcname)
+        if source is None:
+            remedy = f"name the node that has the right files: hbmgr sync {svcname} --from NODE"
+            if not self._options.all:
+                raise SetupRefused(f"{svcname} runs on no node; {remedy}")
+            self._run.notes.append(f"{svcname} runs on no node, and is left out; {remedy}")
+            return
+        if source not in self._views[svcname]:
+            raise SetupRefused(self._unreachable.get(source) or f"{source} has no file of {svcname}")
+        view = self._views[svcname][source]
+        if view.file_error:
+            raise SetupRefused(f"{svcname} is not sent, because of its file on {source}: {view.file_error}")
+        nodes = [node for node in self._nodes if node in view.nodes and node != source]
+        self._run.left += [self._unreachable[node] for node in nodes if node in self._unreachable]
+        self._run.plan(svcname, source, [node for node in nodes if node not in self._unreachable])
+
+    def _source_of(self, svcname: str) -> Optional[str]:
+        running: set[str] = set()
+        for view in self._views[svcname].values():
+            if view.moving:
+                raise SetupRefused(
+                    f"{svcname} starts or stops on {view.moving[0]}: wait, and repeat the command"
+                )
+            running.update(view.running)
+        chosen: Optional[str] = self._options.source
+        if not running:
+            return chosen
+        where = f"{svcname} runs on {' and '.join(sorted(running))}"
+        if len(running) > 1:
+            raise SetupRefused(f"{where}, so no node is the source: see hbmgr status")
+        if chosen not in (None, *running) and not self._options.all:
+            raise SetupRefused(
+                f"{where}, and a sync never writes there: leave out --from, or first: hbmgr off {svcname}"
+            )
+        return running.pop()
+
+    def _record_plan(self) -> None:
+        rows = []
+        for delivery in self._run.deliveries:
+            route = {"service": delivery.service, "from": delivery.source, "to": delivery.node}
+            for change in delivery.changes:
+                question = doubts(change, delivery.node)
+                rows.append(
+                    {**route, "action": change.action.name.lower(), "name": change.name, "asks": question}
+                )
+        self._procedure.result["changes"] = rows
+
+    def _is_declined(self, delivery: Delivery, change: Change) -> bool:
+        reasons = doubts(change, delivery.node)
+        if not reasons or self._options.yes:
+            return False
+        question = f"On {delivery.node}, {change_text(change)}, although {reasons}?"
+        if self._procedure.is_interactive and dialogue.confirm(question, default=False):
+            return False
+        source = f" --from {delivery.source}" if self._options.source else ""
+        remedy = f"if {delivery.source} is right: hbmgr sync {delivery.service}{source} --yes"
+        self._declined.append(f"{change.name} stays, because {reasons}; {remedy}")
+        return True
+
+    def _remaining_findings(self) -> list[str]:
+        """Each source asks for the comparison, so that its new description travels with the request."""
+        lines: list[str] = []
+        deliveries = self._run.deliveries
+        for source in dict.fromkeys(delivery.source for delivery in deliveries):
+            names = tuple(delivery.service for delivery in deliveries if delivery.source == source)
+            with self._run.noting_failure():
+                lines += self._run.ask(source, "recheck", SyncRequest(services=names), Outcome).lines
+        return lines
+
+    def _report_result(self) -> ExitCode:
+        report = self._procedure.report
+        findings = [] if self._options.dry_run else self._remaining_findings()
+        left = list(dict.fromkeys((*self._run.left, *self._declined)))
+        self._procedure.result["left"] = left
+        for note in dict.fromkeys(self._run.notes):
+            report(note)
+        if self._options.dry_run and self._run.changes:
+            report("nothing was written")
+        elif not left:
+            for delivery in self._run.deliveries:
+                verb = "now has" if delivery.changes else "already has"
+                report(
+                    f"{delivery.service}: {delivery.node} {verb} the files and images of {delivery.source}"
+                )
+            if not self._run.deliveries:
+                report("there is nothing to send")
+        if left:
+            error = HbError if self._run.left else SetupRefused
+            raise error("\n  ".join(["this is left to do:", *left]))
+        for line in findings:
+            report(f"warning: {line}")
+        return ExitCode.DONE
+
+
+def _add_options(parser: argparse.ArgumentParser) -> None:
+    add_value(parser, "services", "SVC", nargs="*")
+    add_flag(parser, "--all", "all services")
+    add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
+    add_flag(parser, "--yes", "also replace what is newer there, or used by others")
+    add_flag(parser, "--dry-run", "show the plan; write nothing")
+
+
+COMMANDS = {"sync": Command(sync, _add_options, needs_cluster=True, has_json_errors=True)}

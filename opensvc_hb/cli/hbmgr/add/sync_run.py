@@ -1,0 +1,213 @@
+"""How are the other nodes made equal to a source? `sync` and `add` both plan, ask and deliver here.
+
+A node or a file that fails holds no other one back. Nothing is undone: each file is whole, old or new, and
+the next run finds what is left.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
+
+from opensvc_hb.agent.support import progress, remote
+from opensvc_hb.cli.command_end import os_error_text
+from opensvc_hb.cli.hbmgr.add.node_calls import Reply, query_node
+from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client
+from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
+    Action,
+    Change,
+    Comparison,
+    Image,
+    Offer,
+    Outcome,
+    SyncRequest,
+)
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.image_transfer import pipe_image
+from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
+
+
+@dataclass
+class Delivery:
+    """What one node gets of one service."""
+
+    service: str
+    source: str
+    node: str
+    changes: list[Change]
+    is_unfinished: bool = False
+
+
+def doubts(change: Change, node: str) -> str:
+    """Return why a change needs a person's consent; "" if it needs none."""
+    reasons = []
+    if change.is_newer:
+        reasons.append(f"only {node} has it" if change.action is Action.REMOVE else f"it is newer on {node}")
+    users = [*(f"the service {name}" for name in change.services), *change.programs]
+    if users:
+        reasons.append(f"on {node} it is used by {', '.join(users)}")
+    return "; ".join(reasons)
+
+
+def change_text(change: Change) -> str:
+    text = f"{change.action.value} {change.name}"
+    if change.image is not None:
+        text = f"{change.action.value} {change.image.engine} image {change.name}"
+    elif change.action is Action.PERMIT and change.entry is not None:
+        text += f" to {change.entry.permissions}"
+    elif change.action is Action.CREATE and change.entry is not None and change.entry.is_partial:
+        text += " (only with the files that follow; config_paths would send all)"
+    return f"{text} (was {change.former})" if change.former else text
+
+
+def _changed_at(change: Change) -> int:
+    return 0 if change.entry is None else change.entry.mtime_ns
+
+
+class SyncRun:
+    """The deliveries of one command; `clients` has this node first."""
+
+    def __init__(self, procedure: Procedure, clients: Mapping[str, Client]) -> None:
+        self._procedure = procedure
+        self._clients = clients
+        self._node = next(iter(clients))
+        self.deliveries: list[Delivery] = []
+        self.left: list[str] = []  # what stays different, each with its remedy
+        self.notes: list[str] = []
+
+    def ask(self, node: str, step: str, request: SyncRequest, reply_type: Callable[..., Reply]) -> Reply:
+        return query_node(self._clients[node], f"sync {step}", replace(request, asked=node), reply_type)
+
+    @contextlib.contextmanager
+    def noting_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except HbError as error:
+            self.left.append(str(error))
+        except OSError as error:
+            self.left.append(os_error_text(error))
+
+    # -- the plan -----------------------------------------------------------------------------
+
+    def plan(self, service: str, source: str, nodes: Iterable[str], draft: str = "") -> None:
+        for node in nodes:
+            with self.noting_failure():
+                offer = self.ask(source, "offer", SyncRequest(service, text=draft, node=node), Offer)
+                found = self.ask(node, "compare", SyncRequest(service, offer=offer), Comparison)
+                self.deliveries.append(
+                    Delivery(service, source, node, list(found.changes), found.is_unfinished)
+                )
+                self.left += [f"on {node}: {line}" for line in found.manual]
+                self.notes += offer.notes
+
+    def settle_shared_files(self) -> None:
+        """Send a file of several services once. If their sources disagree, only the newest version counts."""
+        versions: dict[str, list[tuple[Delivery, Change]]] = {}
+        for delivery in self.deliveries:
+            for change in delivery.changes:
+                versions.setdefault(change.name, []).append((delivery, change))
+        planned = set()
+        for delivery in self.deliveries:
+            alike = {other.service for other in self.deliveries if other.source == delivery.source}
+            kept = []
+            for change in delivery.changes:
+                if (delivery.node, change.name) not in planned and self._wins(
+                    delivery, change, versions[change.name]
+                ):
+                    planned.add((delivery.node, change.name))
+                    kept.append(replace(change, services=tuple(sorted(set(change.services) - alike))))
+            delivery.changes = kept
+
+    def _wins(self, delivery: Delivery, change: Change, versions: Sequence[tuple[Delivery, Change]]) -> bool:
+        for other, rival in versions:
+            if other.node != delivery.source or _changed_at(rival) < _changed_at(change):
+                continue
+            if _changed_at(rival) == _changed_at(change):
+                names = " and ".join(sorted((delivery.service, other.service)))
+                self.left.append(
+                    f"{names} run with different versions of {change.name}: sync only one of them"
+                )
+            return False
+        return True
+
+    @property
+    def changes(self) -> list[Change]:
+        changes = []
+        for delivery in self.deliveries:
+            changes += delivery.changes
+        return changes
+
+    def show_plan(self) -> None:
+        for delivery in self.deliveries:
+            if delivery.changes:
+                self._procedure.report(f"{delivery.service}, from {delivery.source} to {delivery.node}:")
+            for change in delivery.changes:
+                reasons = doubts(change, delivery.node)
+                self._procedure.report(f"  {change_text(change)}{': ' if reasons else ''}{reasons}")
+
+    def drop(self, is_dropped: Callable[[Delivery, Change], bool]) -> None:
+        for delivery in self.deliveries:
+            delivery.changes = [change for change in delivery.changes if not is_dropped(delivery, change)]
+
+    # -- the steps ----------------------------------------------------------------------------
+
+    def steps(self) -> list[Step]:
+        """Images come first: a node that takes over with the new files needs the new images."""
+        steps = []
+        for delivery in self.deliveries:
+            for change in delivery.changes:
+                if change.image is not None:
+                    send = partial(self._send_image, delivery, change.image)
+                    steps.append(self._step(f"send the image {change.name} to {delivery.node}", send))
+            files = tuple(change for change in delivery.changes if change.image is None)
+            if files or delivery.is_unfinished:
+                text = f"update the files of {delivery.service} on {delivery.node}"
+                steps.append(self._step(text, partial(self._send_files, delivery, files)))
+        return steps
+
+    def _step(self, text: str, work: Callable[[], None]) -> Step:
+        def attempt() -> None:
+            with self.noting_failure():
+                work()
+
+        return Step(text, attempt, is_final=True)
+
+    def _send_files(self, delivery: Delivery, changes: tuple[Change, ...]) -> None:
+        request = SyncRequest(delivery.service, node=delivery.node)
+        contents = tuple(change for change in changes if change.needs_content)
+        if contents:
+            folder = self.ask(delivery.node, "prepare", request, Outcome).text
+            self.ask(delivery.source, "send", replace(request, folder=folder, changes=contents), Outcome)
+        backup = self.ask(delivery.node, "install", replace(request, changes=changes), Outcome).text
+        if backup:
+            self._procedure.report(f"  {delivery.node} keeps its old files in {backup}")
+
+    def _send_image(self, delivery: Delivery, image: Image) -> None:
+        request = SyncRequest(delivery.service, image=image)
+        if self.ask(delivery.node, "image", request, Outcome).text == image.id:
+            return
+        save = self._argv(delivery.source, (image.engine, "save", "--", image.name))
+        load = self._argv(delivery.node, (image.engine, "load"))
+        display = progress.on_stderr()
+        sent_bytes = 0
+
+        def show(total_bytes: int) -> None:
+            nonlocal sent_bytes
+            sent_bytes = total_bytes
+            display.relabel(f"{image.name}: {size_text(total_bytes)} sent in")
+
+        with display.display(), display.step(f"{image.name}: being saved for"):
+            errors = pipe_image(save, load, NO_TIME_LIMIT, show)
+        if self.ask(delivery.node, "image", request, Outcome).text != image.id:
+            pull = shlex.join((image.engine, "pull", image.name))
+            problem = f"image {image.name} has not arrived with its name and ID ({remote.reason_of(errors)})"
+            raise HbError(f"on {delivery.node}: {problem}; if a registry has it: {pull}")
+        self._procedure.report(f"  {size_text(sent_bytes)} sent")
+
+    def _argv(self, node: str, words: Sequence[str]) -> Sequence[str]:
+        return words if node == self._node else remote.ssh_argv(node, words)

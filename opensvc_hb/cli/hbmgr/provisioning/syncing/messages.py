@@ -1,0 +1,144 @@
+"""The requests and replies of `hbmgr sync`.
+
+A relative path lies in `etc/opensvc` of whichever node reads it. A new field needs a default.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import Mapping, NamedTuple, Optional
+
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
+from opensvc_hb.node.comparison_records import DescribedFact
+
+
+class FileType(enum.Enum):
+    """What a path is, without following a link."""
+
+    FILE = "file"
+    DIRECTORY = "directory"
+    LINK = "link"
+    OTHER = "special file"
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A path on one node."""
+
+    path: str
+    type: FileType
+    content: str  # a file's digest, or a link's target
+    user: str  # a name, or a number that has none
+    group: str
+    mode: int
+    mtime_ns: int
+    remedy: str = ""  # what a person does if the other node lacks it; if set, only its permissions are sent
+    is_partial: bool = False  # True for a directory with further files, which are not offered
+
+    @property
+    def permissions(self) -> str:
+        return f"{self.user}:{self.group} {self.mode:o}"
+
+
+class Image(NamedTuple):
+    """An image in a node's own engine."""
+
+    engine: str
+    name: str
+    id: str
+
+
+@dataclass(frozen=True)
+class Offer:
+    """What the source has of a service, for one other node."""
+
+    source: str = ""
+    entries: tuple[Entry, ...] = ()  # each directory stands before its entries
+    trees: tuple[str, ...] = ()  # the directories in which the other node is to have nothing else
+    units: tuple[str, ...] = ()  # the units for which the other node is to have no further files
+    absent: tuple[str, ...] = ()  # the compared files that the source lacks
+    images: tuple[Image, ...] = ()
+    requirements: tuple[DescribedFact, ...] = ()  # the packages and accounts
+    skipped: tuple[str, ...] = ()  # mount points, `node_paths` and their like
+    accepted: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+class Action(enum.Enum):
+    """What happens to a path or an image; the value is the word in the plan."""
+
+    CREATE = "create"
+    REPLACE = "replace"
+    REMOVE = "remove"
+    PERMIT = "set permissions of"
+
+
+@dataclass(frozen=True)
+class Change:
+    """One thing that a sync would do on the receiving node."""
+
+    action: Action
+    name: str  # the path on that node, or the image's name
+    entry: Optional[Entry] = None  # None for a removal and for an image
+    image: Optional[Image] = None
+    former: str = ""  # the permissions or the image's ID that it replaces
+    is_newer: bool = False  # True if the receiving node's version may be the later one
+    services: tuple[str, ...] = ()  # the other services that use it there
+    programs: tuple[str, ...] = ()  # the programs that use it there now
+
+    @property
+    def needs_content(self) -> bool:
+        return (
+            self.entry is not None and self.entry.type is FileType.FILE and self.action is not Action.PERMIT
+        )
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The reply to `compare`."""
+
+    changes: tuple[Change, ...] = ()
+    manual: tuple[str, ...] = ()  # the differences that a person must end, each with its remedy
+    is_unfinished: bool = False  # True if an earlier sync was interrupted on this node
+
+
+class Placement(NamedTuple):
+    """A service, as one node sees it."""
+
+    hb_name: str
+    nodes: tuple[str, ...]
+    running: tuple[str, ...]
+    moving: tuple[str, ...]  # the nodes on which it starts or stops
+    file_error: str = ""
+
+
+@dataclass(frozen=True)
+class Placements:
+    """The reply to `services`."""
+
+    by_svcname: Mapping[str, Placement]
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The reply to each other step."""
+
+    text: str = ""  # a directory, or an image's ID
+    lines: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class SyncRequest:
+    """The arguments of a step; each step reads only some."""
+
+    service: str = ""
+    services: tuple[str, ...] = ()
+    asked: str = ""  # the node that is meant; a wrong address could lead to another one
+    text: str = ""  # the file of a service that `add` has not written yet
+    node: str = ""  # the receiving node
+    folder: str = ""  # its directory for files that have arrived
+    offer: Offer = field(default_factory=Offer)
+    changes: tuple[Change, ...] = ()
+    image: Optional[Image] = None
+    limit_s: float = COMMAND_LIMIT_S

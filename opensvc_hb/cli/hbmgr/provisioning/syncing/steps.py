@@ -1,0 +1,168 @@
+"""Which requests does one node answer for `hbmgr sync`? Called by `node_steps`. Each can be repeated."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Callable, Mapping
+
+from opensvc_hb.agent.adapters.comparison import image_id
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.cli.hbmgr import drop_in
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
+from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed, run_ok
+from opensvc_hb.cli.hbmgr.provisioning.service_files import make_command_links
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import encoded
+from opensvc_hb.cli.hbmgr.provisioning.syncing.changes import compare_offer
+from opensvc_hb.cli.hbmgr.provisioning.syncing.install import incoming_folder, install
+from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Outcome, Placement, Placements, SyncRequest
+from opensvc_hb.cli.hbmgr.provisioning.syncing.needs import Services
+from opensvc_hb.cli.hbmgr.provisioning.syncing.offer import make_offer
+from opensvc_hb.client import DaemonDown
+from opensvc_hb.core.model.states import TRANSITIONAL
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.json_records import read_record
+from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import runs_on, states_of
+
+_MOVING = {state.name for state in TRANSITIONAL}
+_RELOAD_MARK = "reload"  # in the incoming directory; it outlasts a sync that is killed before its reloads
+
+
+def _placements(root: Root, node: str, _request: SyncRequest) -> Placements:
+    """Return where each service runs. Without the daemon, this node knows only what it has started."""
+    services = Services(root, node)
+    placements = {}
+    for svcname in services.names:
+        running = (node,) if is_started(root, svcname) else ()
+        try:
+            placements[svcname] = Placement(
+                svcname, tuple(services.loader.read_config(svcname).nodes), running, ()
+            )
+        except HbError as error:  # a sync may be the repair of this file
+            placements[svcname] = Placement(svcname, (), running, (), str(error))
+    with contextlib.suppress(DaemonDown):
+        for hb_name, service in query(root, {"request": "status"})["status"]["services"].items():
+            svcname = service["service"]
+            if svcname in placements and states_of(service).get(node, "UNKNOWN") != "UNKNOWN":
+                moving = tuple(name for name, state in states_of(service).items() if state in _MOVING)
+                placements[svcname] = placements[svcname]._replace(
+                    hb_name=hb_name, running=tuple(runs_on(service)), moving=moving
+                )
+    return Placements(placements)
+
+
+def _require_spare(root: Root, node: str, request: SyncRequest) -> None:
+    placement = _placements(root, node, request).by_svcname.get(request.service)
+    is_active = is_started(root, request.service)
+    if placement is not None:
+        is_active = node in (*placement.running, *placement.moving)
+    if is_active:
+        raise StepFailed(f"{request.service} has come to this node, so nothing is written here")
+
+
+def _require_rsync() -> None:
+    if shutil.which("rsync") is None:
+        raise StepFailed(f"rsync is not installed: {install_command('rsync')}")
+
+
+def _prepare(root: Root, _node: str, request: SyncRequest) -> Outcome:
+    _require_rsync()
+    return Outcome(str(_made_incoming_folder(root, request.service)))
+
+
+def _made_incoming_folder(root: Root, svcname: str) -> Path:
+    folder = incoming_folder(root, svcname)
+    folder.mkdir(0o700, parents=True, exist_ok=True)
+    return folder
+
+
+def _send(root: Root, _node: str, request: SyncRequest) -> Outcome:
+    """Copy the files into the other node's incoming directory, where each is named by its digest."""
+    _require_rsync()
+    paths = {change.entry.content: root.etc / change.entry.path for change in request.changes if change.entry}
+    with tempfile.TemporaryDirectory(prefix="hbmgr-sync-") as links:
+        for digest, path in paths.items():
+            Path(links, digest).symlink_to(path)
+        options = ("--recursive", "--copy-links", "--checksum", "--chmod=F600", "--protect-args")
+        result = run(
+            remote.rsync_argv(options, [f"{links}/"], f"{request.node}:{request.folder}/"), request.limit_s
+        )
+    if result.status != 0:
+        raise StepFailed(f"rsync to {request.node}: {remote.reason_of(result.stderr, '', result.status)}")
+    return Outcome()
+
+
+def _install(root: Root, node: str, request: SyncRequest) -> Outcome:
+    svcname = request.service
+    # Two services may share a directory. Under the name `syncnodes`, a start takes the service's lock away.
+    with service_lock(root, "hb.install"):
+        folder = _made_incoming_folder(root, svcname)
+        etc = root.etc.resolve()
+        paths = [Path(change.name) for change in request.changes]
+        if any(etc in path.parents or "systemd" in path.parts for path in paths):
+            (folder / _RELOAD_MARK).touch()
+        _require_spare(root, node, request)
+        with service_lock(root, svcname, action="syncnodes"):
+            _require_spare(root, node, request)  # a start may have held the lock
+            backup = install(root, svcname, request.changes)
+        if (folder / _RELOAD_MARK).exists():
+            _reload(root, node, svcname)
+        shutil.rmtree(folder)
+    return Outcome(str(backup or ""))
+
+
+def _reload(root: Root, node: str, svcname: str) -> None:
+    if drop_in.has_systemd(root):
+        run_ok("systemctl", "daemon-reload")
+    if is_service_name(svcname) and svcname in Services(root, node).names:
+        make_command_links(root, node, svcname)
+    with contextlib.suppress(DaemonDown):  # the daemon raises an alarm for a file that it refuses
+        query_daemon(root, {"request": "reload"}, COMMAND_LIMIT_S)
+
+
+def _spare_image_id(root: Root, node: str, request: SyncRequest) -> Outcome:
+    _require_spare(root, node, request)
+    return Outcome("" if request.image is None else image_id(request.image.engine, request.image.name))
+
+
+def _recheck(root: Root, _node: str, request: SyncRequest) -> Outcome:
+    """Have the daemons compare the nodes, so that the findings end at once; return those that stay."""
+    reply = compare_nodes(root)
+    rows = (*reply.get("errors", ()), *reply["warnings"])
+    return Outcome(
+        lines=tuple(f"{name}: {text}" for name, node, text in rows if node and name in request.services)
+    )
+
+
+_HANDLERS: Mapping[str, Callable[[Root, str, SyncRequest], object]] = {
+    "service sync services": _placements,
+    "service sync offer": make_offer,
+    "service sync compare": compare_offer,
+    "service sync prepare": _prepare,
+    "service sync send": _send,
+    "service sync install": _install,
+    "service sync image": _spare_image_id,
+    "service sync recheck": _recheck,
+}
+
+
+def run_sync_step(root: Root, node: str, message: Mapping[str, object]) -> dict[str, object]:
+    """Decode a request, carry it out, and encode the reply; raises HbError and OSError."""
+    try:
+        handler = _HANDLERS[str(message["do"])]
+        request = read_record(SyncRequest, dict(message))
+    except (KeyError, ValueError) as error:
+        problem = f"this request is not understood ({error})"
+        raise StepFailed(f"{problem}: install the same release on all nodes") from None
+    if request.asked not in ("", node):
+        raise StepFailed(f"it says that it is {node}: correct its address, or its name in `nodes`")
+    return encoded(handler(root, node, request))

@@ -1,0 +1,397 @@
+"""`hbmgr sync` between two nodes on this machine. During a node's step, its own files are at `disk`."""
+
+import io
+import json
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+from opensvc_hb.agent.adapters.repairs import requirement_command
+from opensvc_hb.agent.service.exclusions import is_node_identity
+from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
+from opensvc_hb.cli.hbmgr.add.sync import SyncCommand
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.procedure import Procedure
+from opensvc_hb.cli.hbmgr.provisioning import node_steps
+from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.node.comparison_records import DescribedFact
+from opensvc_hb.node.paths import Root
+
+SSH = """#!/bin/sh
+while [ "$1" = -o ]; do shift 2; done
+[ "$1" = -- ] && shift
+export NODE=$1; shift; eval "$*"
+"""
+PODMAN = """#!/bin/sh
+image=$(dirname "$0")/$NODE.image
+case $1 in
+images|save) cat "$image" 2>/dev/null ;;
+load) if [ -e "$image.full" ]; then echo no space left >&2; else cat >"$image"; fi ;;
+esac
+exit 0
+"""
+NODES = ("n1", "n2")
+
+
+class Cluster:
+    """The service `web` runs on n1. The files of n2 are the older ones, unless a test says otherwise."""
+
+    def __init__(self, top, monkeypatch):
+        self.top = top
+        self.disk = top / "disk"
+        self.roots = {node: Root(top / f"root-{node}") for node in NODES}
+        self.running = {"web": "n1"}
+        self.before = {}  # a function to call before a step
+        self.processes = {}
+        self._monkeypatch = monkeypatch
+        for node in NODES:
+            self.roots[node].hb.mkdir(parents=True)
+            (top / node / "conf").mkdir(parents=True)
+        self.configure()
+        for name, text in (("ssh", SSH), ("podman", PODMAN)):
+            self.write("bin", name, text).chmod(0o755)
+        monkeypatch.setenv("PATH", f"{top}/bin:{os.environ['PATH']}")
+        monkeypatch.setenv("NODE", "n1")
+        monkeypatch.setattr(
+            steps, "is_started", lambda root, name: root is self.roots.get(self.running.get(name))
+        )
+        monkeypatch.setattr(users, "list_processes", lambda: self.processes)
+        monkeypatch.setattr(users, "other_units", lambda _own: {})
+
+    def file_text(self, lines=""):
+        text = f"[DEFAULT]\nservice_type = TST\nnodes = n1 n2\nconfig_paths = DISK/conf\n{lines}\n"
+        return text.replace("DISK", str(self.disk))
+
+    def configure(self, lines="", name="web"):
+        for root in self.roots.values():
+            (root.etc / f"{name}.env").write_text(self.file_text(lines))
+
+    def write(self, node, name, text, is_newest=False):
+        path = self.top / node / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        mtime = 4e9 if is_newest else {"n1": 2000}.get(node, 1000)
+        os.utime(path, (mtime, mtime))
+        return path
+
+    def differ(self, *names):
+        for name in names:
+            self.write("n1", name, "new")
+            self.write("n2", name, "old")
+
+    def files(self, folder):
+        top = self.top / folder
+        return {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
+
+    def client(self, node):
+        def ask(request):
+            self.before.get((node, request["do"].split()[-1]), bool)()
+            (self.top / node).rename(self.disk)
+            try:
+                with self._monkeypatch.context() as patch:
+                    patch.setenv("NODE", node)
+                    return json.loads(json.dumps(node_steps.local_client(self.roots[node], node)(request)))
+            finally:
+                self.disk.rename(self.top / node)
+
+        return ask
+
+    def procedure(self, answers):
+        procedure = Procedure(make_parser(["sync"]).parse_args(["sync"]))
+        procedure.is_interactive = answers is not None
+        self._monkeypatch.setattr(sys, "stdin", io.StringIO(answers))
+        return procedure
+
+    def sync(self, line="web", typed_on="n1", answers=None):
+        options = make_parser(["sync"]).parse_args(["sync", *line.split()])
+        procedure = self.procedure(answers)
+        try:
+            code = SyncCommand(
+                options, procedure, {node: self.client(node) for node in (typed_on, *NODES)}
+            ).execute()
+        except HbError as error:
+            code = error.exit_code
+            procedure.report(str(error))
+        self.said = "\n".join(procedure.output).replace(f"{self.disk}/", "")
+        return code
+
+    def first_sync(self, answers):
+        return FirstSync("web", False, self.procedure(answers), {node: self.client(node) for node in NODES})
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    return Cluster(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("typed_on", NODES)
+def test_spare_node_gets_contents_modes_and_removals_and_keeps_its_old_files(cluster, typed_on):
+    cluster.differ("conf/a b")
+    cluster.write("n1", "conf/new/key", "secret").chmod(0o640)
+    cluster.write("n1", "conf/same", "same").chmod(0o600)
+    same = cluster.write("n2", "conf/same", "same")
+    cluster.write("n2", "conf/further", "further")
+    wanted = cluster.files("n1")
+    former = cluster.files("n2")
+    assert cluster.sync("web --dry-run", typed_on) is ExitCode.DONE
+    assert "  replace conf/a b\n" in cluster.said
+    assert cluster.files("n2") == former
+    assert cluster.sync("web", typed_on) is ExitCode.DONE
+    assert cluster.files("n2") == cluster.files("n1") == wanted
+    assert [path.stat().st_mode & 0o777 for path in (same, same.parent / "new/key")] == [0o600, 0o640]
+    assert sorted(cluster.files("root-n2/var/lib/opensvc/replaced").values()) == ["further", "old"]
+    assert cluster.sync("web", typed_on) is ExitCode.DONE
+    assert cluster.said == "web: n2 already has the files and images of n1"
+
+
+def test_node_without_the_service_gets_its_file_and_scripts_but_no_disk_image(cluster):
+    cluster.configure("[disk#1]\ntype = loop\nfile = DISK/image\npre_start = /bin/sh DISK/hook")
+    (cluster.roots["n2"].etc / "web.env").unlink()
+    for name in ("image", "hook"):
+        cluster.write("n1", name, name)
+    cluster.write("root-n1", "etc/opensvc/web.dir/run", "run")
+    (cluster.roots["n1"].etc / "web.d").symlink_to("web.dir")
+    assert cluster.sync(typed_on="n2") is ExitCode.DONE
+    assert cluster.files("n2") == {"hook": "hook"}
+    assert (cluster.roots["n2"].etc / "web.d/run").read_text() == "run"
+    assert (cluster.roots["n2"].etc / "web.env").exists()
+
+
+def test_renewed_certificate_behind_a_link_arrives_without_a_terminal(cluster):
+    for node, name in (("n2", "1.pem"), ("n1", "2.pem")):
+        cluster.write(node, f"archive/{name}", name)
+        (cluster.top / node / "conf/live.pem").symlink_to(f"../archive/{name}")
+    assert cluster.sync() is ExitCode.DONE
+    assert cluster.files("n2") == {
+        "archive/1.pem": "1.pem",
+        "archive/2.pem": "2.pem",
+        "conf/live.pem": "2.pem",
+    }
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "node_paths = DISK/conf/own",
+        "accept_differences = */own/*",
+        "[fs#1]\ntype = bind\ndev = /tmp\nmnt = DISK/conf/own",
+    ],
+)
+def test_own_accepted_and_mounted_paths_are_left_alone(cluster, lines):
+    cluster.configure(lines)
+    cluster.differ("conf/own/id")
+    cluster.write("n2", "conf/own/further", "old")
+    assert cluster.sync("web --yes") is ExitCode.DONE
+    assert cluster.files("n2") == {"conf/own/id": "old", "conf/own/further": "old"}
+
+
+def test_script_that_the_file_names_only_for_the_running_node_is_not_sent(cluster):
+    cluster.configure("[app#1]\nstart = 1\nscript@n1 = DISK/one\nscript@n2 = DISK/two")
+    cluster.differ("one", "two")
+    assert cluster.sync() is ExitCode.DONE
+    assert cluster.files("n2") == {"one": "old", "two": "old"}
+
+
+def test_newer_files_need_consent_and_hold_no_other_file_back(cluster):
+    cluster.differ("conf/a", "conf/b")
+    for name in ("conf/b", "conf/c"):
+        cluster.write("n2", name, "edited", is_newest=True)
+    assert cluster.sync() is ExitCode.REFUSED
+    assert "conf/b stays, because it is newer on n2; if n1 is right: hbmgr sync web --yes" in cluster.said
+    assert cluster.files("n2") == {"conf/a": "new", "conf/b": "edited", "conf/c": "edited"}
+    assert cluster.sync(answers="y\n\n") is ExitCode.REFUSED
+    assert cluster.files("n2") == {"conf/a": "new", "conf/b": "new", "conf/c": "edited"}
+    assert cluster.sync("web --yes") is ExitCode.DONE
+    assert cluster.files("n2") == cluster.files("n1")
+
+
+def test_file_of_another_service_needs_consent_unless_both_are_synced(cluster):
+    cluster.configure(name="mail")
+    cluster.running["mail"] = "n1"
+    cluster.differ("conf/a")
+    assert cluster.sync() is ExitCode.REFUSED
+    assert "on n2 it is used by the service mail" in cluster.said
+    assert cluster.sync("--all") is ExitCode.DONE
+    assert cluster.said.count("replace conf/a") == 1
+
+
+def test_services_on_two_nodes_do_not_swap_a_shared_file(cluster):
+    cluster.configure(name="mail")
+    cluster.running["mail"] = "n2"
+    cluster.differ("conf/a")
+    assert cluster.sync("--all --yes") is ExitCode.DONE
+    assert cluster.files("n1") == cluster.files("n2") == {"conf/a": "new"}
+
+
+def test_file_that_a_program_has_open_needs_consent(cluster):
+    cluster.differ("conf/a")
+    with (
+        (cluster.top / "n2/conf/a").open() as file,
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file) as cat,
+    ):
+        cluster.processes[cat.pid] = read_pid(cat.pid)
+        assert cluster.sync() is ExitCode.REFUSED
+    assert "on n2 it is used by the program" in cluster.said
+
+
+@pytest.mark.parametrize(
+    ("running", "line", "code", "text"),
+    [
+        ("n1", "web --from n2", ExitCode.REFUSED, "web runs on n1, and a sync never writes there"),
+        ("n1", "web --from n3", ExitCode.USAGE, "write n1 or n2"),
+        ("n1", "wbe", ExitCode.NOT_RUNNING, "no service wbe"),
+        ("", "web", ExitCode.REFUSED, "hbmgr sync web --from NODE"),
+        ("", "--all", ExitCode.DONE, "web runs on no node, and is left out"),
+    ],
+)
+def test_nothing_is_written_without_a_valid_source(cluster, running, line, code, text):
+    cluster.running["web"] = running
+    cluster.differ("conf/a")
+    assert cluster.sync(f"{line} --yes") is code
+    assert text in cluster.said
+    assert [cluster.files(node)["conf/a"] for node in NODES] == ["new", "old"]
+
+
+def test_service_that_is_off_is_sent_from_the_named_node(cluster):
+    cluster.running.clear()
+    cluster.differ("conf/a")
+    assert cluster.sync("web --from n2 --yes") is ExitCode.DONE
+    assert cluster.files("n1") == {"conf/a": "old"}
+
+
+def test_invalid_service_file_is_not_sent(cluster):
+    (cluster.roots["n1"].etc / "web.env").write_text(cluster.file_text("[fs#1]\ntype = ext4"))
+    assert cluster.sync() is ExitCode.FAILED
+    assert (cluster.roots["n2"].etc / "web.env").read_text() == cluster.file_text()
+
+
+def test_node_that_gets_the_service_after_the_plan_is_not_written(cluster):
+    cluster.differ("conf/a")
+    cluster.before["n2", "install"] = lambda: cluster.running.update(web="n2")
+    assert cluster.sync() is ExitCode.FAILED
+    assert cluster.files("n2") == {"conf/a": "old"}
+
+
+def test_no_file_is_replaced_if_one_has_changed_since_the_plan(cluster):
+    cluster.differ("conf/certificate", "conf/key")
+    cluster.write("n1", "conf/key", "key")
+    cluster.before["n1", "send"] = lambda: cluster.write("n1", "conf/key", "next key")
+    assert cluster.sync() is ExitCode.FAILED
+    assert set(cluster.files("n2").values()) == {"old"}
+
+
+def test_file_whose_owner_is_missing_waits_for_the_printed_command(cluster, monkeypatch):
+    def with_owner(*arguments):
+        made = offer.make_offer(*arguments)
+        entries = [
+            replace(entry, user="no-shop") if entry.path.endswith("/a") else entry for entry in made.entries
+        ]
+        return replace(made, entries=entries, requirements=[DescribedFact("", "user", "no-shop", "977")])
+
+    monkeypatch.setitem(steps._HANDLERS, "service sync offer", with_owner)
+    cluster.differ("conf/a", "conf/b")
+    assert cluster.sync() is ExitCode.FAILED
+    assert "no-shop is missing: groupadd -f no-shop && useradd -g no-shop -u 977 no-shop" in cluster.said
+    assert cluster.files("n2") == {"conf/a": "old", "conf/b": "new"}
+
+
+def test_program_of_a_package_is_named_and_not_sent(cluster, monkeypatch):
+    monkeypatch.setattr(offer, "_PACKAGE_FOLDERS", [str(cluster.disk)])
+    monkeypatch.setattr(offer, "package_version", lambda _path: "shop 1.2-3")
+    cluster.configure("[app#1]\nstart = DISK/shopd")
+    cluster.write("n1", "shopd", "")
+    assert cluster.sync() is ExitCode.FAILED
+    assert "shopd is missing: apt install --reinstall shop=1.2-3" in cluster.said
+    assert cluster.files("n2") == {}
+
+
+def test_image_counts_as_sent_only_when_its_id_is_there(cluster):
+    cluster.configure("[container#1]\ntype = podman\nimage = localhost/shop:1")
+    cluster.write("bin", "n1.image", "bbbb")
+    image = cluster.write("bin", "n2.image", "aaaa")
+    full = cluster.write("bin", "n2.image.full", "")
+    assert cluster.sync() is ExitCode.FAILED
+    assert "no space left" in cluster.said
+    full.unlink()
+    assert cluster.sync() is ExitCode.DONE
+    assert "replace podman image localhost/shop:1 (was aaaa)" in cluster.said
+    assert image.read_text() == "bbbb"
+
+
+@pytest.mark.patient
+def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishes(cluster, monkeypatch):
+    """A kill leaves what is on the disk at that moment, so each such state is copied, and then continued."""
+    cluster.differ("conf/a")
+    cluster.write("n1", "conf/new/b", "new")
+    cluster.write("n2", "conf/c", "old")
+    install = steps.install
+    states = []
+
+    def copy_state(_frame, event, function):
+        if event == "c_return" and function.__module__ in ("posix", "io", "_io"):
+            state = (cluster.files("disk"), {path: path.stat().st_mode for path in cluster.disk.rglob("*")})
+            if state not in states:
+                shutil.copytree(cluster.disk, cluster.top / f"state{len(states)}")
+                states.append(state)
+
+    def watched_install(*arguments):
+        sys.setprofile(copy_state)
+        try:
+            return install(*arguments)
+        finally:
+            sys.setprofile(None)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(steps, "install", watched_install)
+        assert cluster.sync() is ExitCode.DONE
+    assert len(states) >= 8
+    for number, (files, _modes) in enumerate(states):
+        assert files["conf/a"] in ("old", "new")
+        assert files.get("conf/new/b", "new") == "new"
+        shutil.rmtree(cluster.top / "n2")
+        (cluster.top / f"state{number}").rename(cluster.top / "n2")
+        assert cluster.sync() is ExitCode.DONE
+        assert cluster.files("n2") == cluster.files("n1")
+
+
+@pytest.mark.parametrize(("answers", "text"), [("\n", "new"), ("no\n", "default"), (None, "default")])
+def test_add_replaces_the_newer_defaults_of_a_package_only_with_consent(cluster, answers, text):
+    cluster.write("n1", "conf/a", "new")
+    cluster.write("n2", "conf/a", "default", is_newest=True)
+    for step in cluster.first_sync(answers).steps():
+        step.do()
+    assert cluster.files("n2") == {"conf/a": text}
+
+
+def test_add_sends_only_what_is_missing_before_the_service_exists(cluster):
+    for root in cluster.roots.values():
+        (root.etc / "web.env").unlink()
+    cluster.differ("conf/a")
+    cluster.write("n1", "run", "script")
+    assert cluster.first_sync("\n").supply_missing(cluster.file_text("[app#1]\nstart = DISK/run"))
+    assert cluster.files("n2") == {"conf/a": "old", "run": "script"}
+    assert not list(cluster.roots["n2"].etc.glob("web*"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "theirs", "ours", "command"),
+    [
+        ("package of", "redis 5:8.0-3", "", "apt install redis=5:8.0-3"),
+        ("package of", "redis-7.2-1.el9", "", "dnf install redis-7.2-1.el9"),
+        ("gid of", "120", "", "groupadd -g 120 shop"),
+        ("groups of", "adm ssl-cert", "adm mail", "usermod -aG ssl-cert shop && gpasswd -d shop mail"),
+    ],
+)
+def test_package_and_account_have_an_exact_command(kind, theirs, ours, command):
+    assert requirement_command(DescribedFact("", kind, "shop", theirs), ours) == command
+
+
+def test_identity_of_a_node_is_never_sent():
+    own = ["/etc/shadow", "/etc/hostname", "/etc/network/interfaces", "/run/shop/token"]
+    assert list(filter(is_node_identity, [*own, "/etc/mosquitto/passwd", "/etc/hosts.allow"])) == own
