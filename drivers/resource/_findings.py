@@ -9,4 +9,4 @@ from opensvc_hb.agent.resource import Finding, Severity
 
 def findings_of(severity: Severity, messages: Iterable[str], keyword: str = "") -> list[Finding]:
     """Return a finding for each message that is not empty."""
-    return [Finding.from_message(message, severity, keyword) for message in messages if message]
+    return [Finding(message, severity=severity, keyword=keyword) for message in messages if message]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult
+from opensvc_hb.agent.resource import ActionError, CommandResult, ToolMissingError
 from opensvc_hb.linux.process.programs import (
     Program,
 )
@@ -54,7 +54,7 @@ def start_tool(
     try:
         process = program.start()
     except FileNotFoundError:
-        raise ActionError(f"{argv[0]}: command not found") from None
+        raise ToolMissingError(argv[0]) from None
     except OSError as error:
         raise ActionError(f"{argv[0]}: {error.strerror}") from None
 

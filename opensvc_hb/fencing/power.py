@@ -23,7 +23,7 @@ from typing import Callable, Mapping, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.agent_metadata import agent_path
 from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device
-from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, IS_OFF, IS_ON, NO_OUTPUT, Result, run, script_output
+from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, IS_OFF, IS_ON, Result, run, script_output
 
 POLL_PAUSE_S = 0.5  # the pause between two status queries
 # A status query may take this many seconds, but at most this fraction of the device's time limit. The rest is
@@ -90,6 +90,7 @@ class Switch:
         self._is_cancelled = is_cancelled
         self._commanded_devices: list[str] = []
         self._off_reports: dict[str, bool] = {}
+        self._failures: dict[str, str] = {}  # why a device has failed, by its name
         self._busy_s = 0.0
 
     def off(self) -> PowerState:
@@ -101,7 +102,9 @@ class Switch:
                 all_devices += devices
             on_text = self._still_on_text(all_devices)
             if on_text:
-                reason = power_state.detail.removeprefix(f"{on_text}: ")
+                reason = power_state.detail
+                if len(all_devices) == 1:  # its name need not be repeated
+                    reason = self._failures.get(all_devices[0].name, reason)
                 detail = f"{on_text} says that it is on ({reason})"
                 power_state = replace(power_state, detail=detail, is_known=True, is_on=True)
         if power_state.is_off or not self._is_cancelled():
@@ -222,7 +225,10 @@ class Switch:
             return PowerState(True, f"{device.name} says that it is off")
         # Mask passwords before the text is truncated, or part of a password could stay visible.
         output, error_text = (device.mask(text, script_output) for text in (result.output, result.errors))
-        reason = replace(result, output=output, errors=error_text).why
-        if device.agent and (reason.endswith(NO_OUTPUT) or _DENIED_PREFIX in reason):
+        masked = replace(result, output=output, errors=error_text)
+        reason = masked.why
+        may_be_denied = not masked.last_message or _DENIED_PREFIX in masked.last_message
+        if device.agent and not masked.run_error and may_be_denied:
             reason += ": see whether its user and password are right"
+        self._failures[device.name] = reason
         return PowerState(False, f"{device.name}: {reason}", is_known=False)

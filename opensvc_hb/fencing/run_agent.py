@@ -22,7 +22,6 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH
 # The exit statuses of a fence agent's `status` action.
 IS_ON = 0
 IS_OFF = 2
-NO_OUTPUT = "it said nothing"
 CANCELLED_TEXT = "called off"
 PASSWORD_SCRIPT_TIMEOUT_S = 5.0
 SHOWN_CHARS_MAX = 300  # the longest line of an agent's output that is shown
@@ -50,13 +49,17 @@ class Result:
     run_error: str = ""
 
     @property
-    def why(self) -> str:
-        """The reason in one line: the program's last output, or why it did not run or finish."""
+    def last_message(self) -> str:
+        """The last line of the output that is no hint on usage; "" if there is none."""
         lines = (_LOG_PREFIX.sub("", line).strip() for line in f"{self.output}\n{self.errors}".splitlines())
         messages = [line for line in lines if line and not _USAGE_HINT.match(line)]
-        cause = messages[-1][:REGEX_INPUT_CHARS_MAX] if messages else NO_OUTPUT
-        cause = _CMD_ERR.sub(r"\1", _CAUSE.sub(r"\g<host>, port \g<port>: \g<why>", cause))[:SHOWN_CHARS_MAX]
-        return self.run_error or f"exit status {self.status}: {cause}"
+        cause = messages[-1][:REGEX_INPUT_CHARS_MAX] if messages else ""
+        return _CMD_ERR.sub(r"\1", _CAUSE.sub(r"\g<host>, port \g<port>: \g<why>", cause))[:SHOWN_CHARS_MAX]
+
+    @property
+    def why(self) -> str:
+        """The reason in one line: the program's last output, or why it did not run or finish."""
+        return self.run_error or f"exit status {self.status}: {self.last_message or 'it said nothing'}"
 
 
 class CancelToken:

@@ -20,7 +20,7 @@ for folder in (ROOT, ROOT / "tests", ROOT / "tests/unit"):
 from driver_loader import Recorder, context, converted, driver  # noqa: E402
 from waiting import wait_for  # noqa: E402
 
-from opensvc_hb.agent.resource import ActionError, CommandResult  # noqa: E402
+from opensvc_hb.agent.resource import CommandResult, ToolMissingError  # noqa: E402
 from opensvc_hb.linux.kernel_files import text_of  # noqa: E402
 
 DEADLINE_S = 60.0
@@ -38,7 +38,7 @@ def run(argv, timeout_s=30.0):
             env={**os.environ, "LC_ALL": "C"},
         )
     except FileNotFoundError as error:
-        raise ActionError(f"{argv[0]}: command not found") from error
+        raise ToolMissingError(argv[0]) from error
     return CommandResult(tuple(argv), done.returncode, done.stdout, done.stderr)
 
 

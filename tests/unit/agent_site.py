@@ -11,7 +11,7 @@ import re
 from pathlib import Path
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.agent.resource import ActionError, CommandResult
+from opensvc_hb.agent.resource import CommandResult, ToolMissingError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.paths import Root
 
@@ -116,7 +116,7 @@ class Site:
         """Keep a command and answer it."""
         self.commands.append(list(argv))
         if argv[0] not in self.results:
-            raise ActionError(f"{argv[0]}: command not found")
+            raise ToolMissingError(argv[0])
         return self.results[argv[0]]
 
     def ask(self, request: Mapping[str, Any]) -> Mapping[str, Any]:

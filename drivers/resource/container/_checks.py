@@ -42,9 +42,13 @@ def daemon_findings(
         yield Finding(cause, severity=Severity.UNKNOWN)
     if daemon is None:
         return
-    obstacle = daemon.start_obstacle() or _argument_error(context, daemon)
-    if obstacle:
-        yield Finding.from_message(obstacle)
+    obstacle = daemon.start_obstacle()
+    if obstacle is not None:
+        yield obstacle
+        return
+    refusal = _argument_error(context, daemon)
+    if refusal:
+        yield Finding(refusal)
         return
     yield from findings_of(Severity.ADVICE, [daemon.settings.warning])
     if len(context.nodes) > 1:  # the images of a stopped engine cannot be listed

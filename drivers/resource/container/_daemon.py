@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, ContextManager, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
+from opensvc_hb.agent.resource import ActionError, Finding, Resource, ResourceContext
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers import docker_api
 from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
@@ -97,27 +97,27 @@ class PrivateDaemon:
         """Return the living processes of the daemon and its containers, without asking the daemon."""
         return self.processes.find()
 
-    def start_obstacle(self) -> str:
+    def start_obstacle(self) -> Optional[Finding]:
         extra_bytes = docker_api.socket_path_excess(self.paths.socket)
         if extra_bytes:
-            return (
+            return Finding(
                 f"the path of the docker daemon's socket, {self.paths.socket}, is {extra_bytes} bytes longer "
                 f"than the {docker_api.SOCKET_PATH_BYTES_MAX} of a socket: give the service a shorter name"
             )
         try:
             uses_packet_filter = self.settings.uses_packet_filter
         except ActionError as error:
-            return str(error)
+            return Finding(str(error))
         if not program_path(self.program):
             remedy = install_command("docker.io", "docker-ce")
-            return f"docker executable not found: {remedy}, or set dockerd_exe"
+            return Finding(f"docker executable not found: {remedy}, or set dockerd_exe")
         if not program_path(CONTAINERD):
-            return f"containerd executable not found: {install_command('containerd', 'containerd.io')}"
+            return Finding("containerd executable not found", install_command("containerd", "containerd.io"))
         if uses_packet_filter and not program_path("iptables"):
-            return f"iptables executable not found: {install_command('iptables', 'iptables-nft')}"
+            return Finding("iptables executable not found", install_command("iptables", "iptables-nft"))
         if uses_packet_filter and not os.access(network.PACKET_FILTER, os.X_OK):
-            return f"{network.PACKET_FILTER} cannot be run: chmod 755 {network.PACKET_FILTER}"
-        return ""
+            return Finding(f"{network.PACKET_FILTER} cannot be run", f"chmod 755 {network.PACKET_FILTER}")
+        return None
 
     def storage_warnings(self) -> tuple[str, ...]:
         if moves_with_service(self.context.service_resources(), self.paths.data_root):
@@ -135,8 +135,8 @@ class PrivateDaemon:
         if self._is_responding() and self.has_containerd():
             return False
         obstacle = self.start_obstacle()
-        if obstacle:
-            raise ActionError(obstacle)
+        if obstacle is not None:
+            raise ActionError(obstacle.text)
         missing_fs = missing_file_system(self.context.service_resources(), self.paths.data_root)
         if missing_fs:
             self.context.warning(missing_fs)

@@ -300,13 +300,15 @@ class KvmMachine(ExternallyManagedResource):
         if occasion.wants_dangers:
             yield from findings_of(Severity.DANGER, (*self._danger_texts(), *self._fw_sync.failures()))
         yield from findings_of(Severity.ERROR, [self._definition_error()], "name")
-        if occasion.is_thorough:
+        if not occasion.is_thorough:
+            return
+        if shutil.which("virsh"):
             yield from findings_of(Severity.ERROR, [self._libvirt_error()])
+        else:
+            fix = install_command("libvirt-clients libvirt-daemon-system", "libvirt")
+            yield Finding("virsh is not on this node", fix)
 
     def _libvirt_error(self) -> str:
-        if not shutil.which("virsh"):
-            remedy = install_command("libvirt-clients libvirt-daemon-system", "libvirt")
-            return f"virsh is not on this node: {remedy}"
         try:
             result = self.managed.virsh("version")
         except ActionError as error:

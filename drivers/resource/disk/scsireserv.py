@@ -35,7 +35,7 @@ from ._sg_io import read_reservation
 
 NO_DISK_LABEL = "preserv 0 scsi disk"
 SG_PERSIST = "sg_persist"
-NO_TOOL_TEXT = f"sg_persist is not installed: {install_command('sg3-utils', 'sg3_utils')}"
+NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils", "sg3_utils"))
 OLD_PORT_TEXT = "a former connection of this node (initiator port)"
 RESTART_TIP = "stop and start the service"
 MULTIPATH_TIMEOUT_S = 10.0
@@ -83,7 +83,7 @@ class DiskScsireserv(Resource):
 
     def status(self) -> Status:
         if not self._has_tool(SG_PERSIST):
-            return self.report(Status.NA, NO_TOOL_TEXT)
+            return self.report(Status.NA, NO_TOOL.text)
         try:
             found_disks = self._find_disks()
         except ActionError as error:
@@ -98,25 +98,27 @@ class DiskScsireserv(Resource):
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         yield from super().findings(occasion)
         if occasion.is_thorough:
-            yield from findings_of(Severity.ERROR, self._start_obstacles(), "scsireserv")
+            yield from (finding._replace(keyword="scsireserv") for finding in self._start_obstacles())
 
-    def _start_obstacles(self) -> Sequence[str]:
+    def _start_obstacles(self) -> list[Finding]:
         if not self._has_tool(SG_PERSIST):
-            return (NO_TOOL_TEXT,)
+            return [NO_TOOL]
         try:
             scan = self._find_disks()
         except ActionError as error:
-            return (str(error),)
+            return [Finding(str(error))]
         problems = [f"{device} takes no reservations: set scsireserv = false" for device in scan.unsupported]
+        findings = findings_of(Severity.ERROR, problems)
         if any(disk.is_multipath for disk in scan.disks):
-            problems.append(self._multipath_concern())
-        return [*problems, *(self._reservations().obstacle(disk) for disk in scan.disks)]
+            findings += self._multipath_findings()
+        obstacles = [self._reservations().obstacle(disk) for disk in scan.disks]
+        return findings + findings_of(Severity.ERROR, obstacles)
 
     def start(self) -> None:
         """Reserve every disk, or none."""
         self.activated = False
         if not self._has_tool(SG_PERSIST):
-            raise ActionError(NO_TOOL_TEXT)
+            raise ActionError(NO_TOOL.text)
         scan = self._find_disks()
         if scan.unsupported:
             raise ActionError(
@@ -219,17 +221,18 @@ class DiskScsireserv(Resource):
     def _has_tool(self, name: str) -> bool:
         return shutil.which(name, path=self.tools_path) is not None
 
-    def _multipath_concern(self) -> str:
+    def _multipath_findings(self) -> list[Finding]:
         if not self._has_tool("mpathpersist"):
-            remedy = install_command("multipath-tools", "device-mapper-multipath")
-            return f"mpathpersist is not installed: {remedy}"
+            fix = install_command("multipath-tools", "device-mapper-multipath")
+            return [Finding("mpathpersist is not installed", fix)]
         try:
             config_dump = self.context.run(["multipath", "-t"], MULTIPATH_TIMEOUT_S)
         except ActionError as error:
-            return str(error)
+            return [Finding(str(error))]
         if config_dump.status == 0 and not re.search(r"(?m)^\s*reservation_key\s", config_dump.stdout):
-            return "mpathpersist needs a key: write reservation_key file into the defaults of multipath.conf"
-        return ""
+            advice = "write reservation_key file into the defaults of multipath.conf"
+            return [Finding(f"mpathpersist needs a key: {advice}")]
+        return []
 
     @property
     def _guarded_resource(self) -> Resource:

@@ -24,6 +24,7 @@ from opensvc_hb.agent.resource import (
     Resource,
     Severity,
     Status,
+    ToolMissingError,
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
@@ -106,8 +107,8 @@ class DiskVg(Resource):
             volume_group = lvm.volume_group(self.context, self.name)
             settings = {} if volume_group is None else lvm.lvm_settings(self.context)
         except ActionError as error:
-            remedy = f": {install_command('lvm2')}" if str(error).endswith("command not found") else ""
-            yield Finding.from_message(f"{error}{remedy}", keyword="vgname")
+            fix = install_command("lvm2") if isinstance(error, ToolMissingError) else ""
+            yield Finding(str(error), fix, keyword="vgname")
             return
         if volume_group is None:
             yield Finding(self._not_found_text(), keyword="vgname")

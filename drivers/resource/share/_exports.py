@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Iterator, NamedTuple, Sequence
 
-from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.mounts import unescaped
@@ -59,11 +59,16 @@ _PER_SEC_OPTIONS = frozenset({"rw", "secure", "root_squash", "no_all_squash"})
 _INT_OPTS = frozenset({"fsid", "anonuid", "anongid"})
 
 
+def not_installed() -> Finding:
+    fix = install_command("nfs-kernel-server", "nfs-utils")
+    return Finding("exportfs is not installed", fix, keyword="type")
+
+
 class NotInstalledError(ActionError):
     """The node has no NFS server."""
 
     def __init__(self) -> None:
-        super().__init__(f"exportfs is not installed: {install_command('nfs-kernel-server', 'nfs-utils')}")
+        super().__init__(not_installed().text)
 
 
 class Export(NamedTuple):

@@ -145,7 +145,7 @@ class ShareNfs(Resource):
         if not occasion.is_thorough:
             return
         if not is_installed("exportfs", self.tools_path):
-            yield Finding.from_message(str(exports.NotInstalledError()), keyword="type")
+            yield exports.not_installed()
             return
         units = [str(sibling.options.get("unit")) for sibling in self.context.service_resources()]
         if not self._is_nfsd_running() and not any(unit.startswith("nfs-") for unit in units):

@@ -37,6 +37,10 @@ class UnresolvedError(ValueError):
     """A reference cannot be resolved; the text is for the operator."""
 
 
+class _NamedReferenceError(UnresolvedError):
+    """The text already names the reference that is at fault."""
+
+
 class TooManyReferencesError(ValueError):
     """There are so many nested references that the file would take minutes to read."""
 
@@ -130,7 +134,7 @@ class ResolvedConfig:
 
         def substitute(match: re.Match[str]) -> str:
             if not is_free_text and text[: match.start()].endswith("$"):
-                raise UnresolvedError(f"${match[0]} is written without $ here: {match[0]}")
+                raise _NamedReferenceError(f"${match[0]} is written without $ here: {match[0]}")
             try:
                 value = self._resolve_reference(match["name"], section, value_kind, scopes, nesting_depth)
                 if match["item"] is None:
@@ -139,9 +143,10 @@ class ResolvedConfig:
             except (UnresolvedError, IndexError) as error:
                 if is_free_text:
                     return match[0]  # keep the braces: they may belong to a shell, awk or a template
+                if isinstance(error, _NamedReferenceError):
+                    raise
                 reason = str(error) if isinstance(error, UnresolvedError) else "has no such item"
-                # a nested reference is already named in the reason
-                raise UnresolvedError(reason if "{" in reason else f"{match[0]} {reason}") from None
+                raise _NamedReferenceError(f"{match[0]} {reason}") from None
 
         text = _REFERENCE.sub(substitute, text)
         if len(text) > _EXPANDED_CHARS_MAX and nesting_depth:

@@ -12,6 +12,7 @@ Source: the offsets of the signatures are from libblkid's superblock probes, and
 
 from __future__ import annotations
 
+import errno
 from typing import Callable, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.links.openha import packet
@@ -23,6 +24,15 @@ DISK_HEAD = Extent(0, (1 << 20) // BLOCK_BYTES)
 _SEARCH_MARGIN_BLOCKS = packet.SLOT_BLOCKS
 
 ReadBlocks = Callable[[Extent], bytes]  # reads a range of blocks; the result is shorter at the disk's end
+
+
+class ForeignDataError(OSError):
+    """A first write would damage what a disk holds."""
+
+    def __init__(self, device: str, content: str) -> None:
+        self.problem = f"{device} holds {content}"
+        remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"
+        super().__init__(errno.EMEDIUMTYPE, f"{self.problem}: nothing is written there. {remedy}")
 
 
 class FoundSlot(NamedTuple):

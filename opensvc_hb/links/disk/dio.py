@@ -19,7 +19,7 @@ from typing import Callable, Iterator
 
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
-from opensvc_hb.links.disk.content_check import foreign_data_at
+from opensvc_hb.links.disk.content_check import ForeignDataError, foreign_data_at
 from opensvc_hb.links.openha import packet as openha_packet
 from opensvc_hb.links.wire.sectors import Extent, conflict_text, whole_sectors
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -76,8 +76,7 @@ class DioCarrier(SlotCarrier):
         device = self.link.device
         problem = foreign_data_at(self.read_blocks, self.extent, neighbours, self.link.node, self.cluster_tag)
         if problem:
-            remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"
-            raise OSError(errno.EMEDIUMTYPE, f"{device} holds {problem}: nothing is written there. {remedy}")
+            raise ForeignDataError(device, problem)
         packet = openha_packet.decode(slot_content[: openha_packet.PACKET_BYTES])
         if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
             self.note = f"replaced a slot: OpenHA's, of {packet.node}"

@@ -53,6 +53,7 @@ _HANG_UP_TEXTS = {
     "http": "hung up; if it speaks TLS, write https:// in the monitor file",
     "https": "hung up; it may want a certificate that it knows: see [etcd] in hb.conf",
 }
+_TIMEOUTS = (socket.timeout, TimeoutError)  # two classes before Python 3.10
 TIMEOUT_TEXT = "does not answer in time"
 
 
@@ -67,6 +68,10 @@ class EtcdRefusedError(OSError):
 
 class WrongClusterError(EtcdRefusedError):
     """This URL leads to a different etcd cluster than the other URLs."""
+
+    def __init__(self, url: str, reason: str) -> None:
+        super().__init__(f"{url}: {reason}")
+        self.reason = reason
 
 
 @dataclass(eq=False)
@@ -123,9 +128,9 @@ class EtcdClient:
             try:
                 return self._request_current(path, request_body, try_until)
             except WrongClusterError as error:
-                explanation = str(error.strerror)
+                is_timeout = False
                 cluster_errors[self.url] = error
-                url_errors[self.url] = explanation.partition(": ")[2]
+                url_errors[self.url] = error.reason
                 if len(cluster_errors) == len(self.urls):
                     self.close()
                     raise
@@ -133,11 +138,11 @@ class EtcdClient:
                 self.close()
                 raise
             except (OSError, http.client.HTTPException, ValueError, TypeError, RecursionError) as error:
-                explanation = _explain_error(error, urlsplit(self.url).scheme)
-                if explanation != TIMEOUT_TEXT or self.url not in url_errors:
-                    url_errors[self.url] = explanation
+                is_timeout = isinstance(error, _TIMEOUTS)
+                if not is_timeout or self.url not in url_errors:
+                    url_errors[self.url] = _explain_error(error, urlsplit(self.url).scheme)
             self.close()
-            if is_reused and explanation != TIMEOUT_TEXT:
+            if is_reused and not is_timeout:
                 continue  # the kept connection was stale (etcd may have restarted): retry the same URL
             self._url_index = (self._url_index + 1) % len(self.urls)
             failed_attempts += 1
@@ -200,7 +205,7 @@ class EtcdClient:
         if count < len(self._members) and not self._has_url_majority(reply["header"]["cluster_id"], deadline):
             members_text = f"{count} member{'s' if count > 1 else ''}"
             text = f"an etcd of {members_text}, while {len(self._members)} URLs are named"
-            raise WrongClusterError(f"{self.url}: {text}: all must be members of one, or both nodes may win")
+            raise WrongClusterError(self.url, f"{text}: all must be members of one, or both nodes may win")
 
     def _has_url_majority(self, cluster_id: str, deadline: float) -> bool:
         """Tell whether more than half of the URLs lead to this etcd."""
@@ -317,7 +322,7 @@ def _explain_error(error: Exception, scheme: str) -> str:
         if "EOF" in error.reason:
             return "hung up as TLS began; if it speaks none, write http:// in the monitor file"
         return f"no TLS with it: {error.reason.replace('_', ' ').lower()}"
-    if isinstance(error, (TimeoutError, socket.timeout)):  # these are one class only from Python 3.10 on
+    if isinstance(error, _TIMEOUTS):
         return TIMEOUT_TEXT
     if isinstance(error, socket.gaierror):
         return "nobody knows an address of that name"

@@ -61,7 +61,7 @@ class Access:
         try:
             ssl_context = ssl.create_default_context(cafile=self.ca or None)
         except (OSError, ValueError) as error:
-            raise _unusable_error(self.ca, "certificates in PEM format", error) from None
+            raise _unusable_error("ca", self.ca, "certificates in PEM format", error) from None
         # Every Python verifies as curl does. Python 3.13 would refuse an authority without keyUsage.
         ssl_context.verify_flags = ssl_context.verify_flags & ~ssl.VERIFY_X509_STRICT | _VERIFY_PARTIAL_CHAIN
         if self.certificate:
@@ -71,7 +71,7 @@ class Access:
             except (OSError, ValueError) as error:
                 expected_content = "certificate with its key, in PEM format and without a password"
                 file_names = " with ".join(filter(None, (self.certificate, self.key)))
-                raise _unusable_error(file_names, expected_content, error) from None
+                raise _unusable_error("certificate", file_names, expected_content, error) from None
         return ssl_context
 
     def password(self) -> str:
@@ -93,11 +93,19 @@ class AccessError(OSError):
 NO_ACCESS = Access()  # for an etcd without authentication
 
 
-def _unusable_error(path: str, expected: str, error: Exception) -> AccessError:
+class UnusableFileError(AccessError):
+    """The files that a keyword of [etcd] names are of no use for TLS."""
+
+    def __init__(self, keyword: str, problem: str) -> None:
+        super().__init__(errno.EINVAL, problem)
+        self.keyword = keyword
+
+
+def _unusable_error(keyword: str, path: str, expected: str, error: Exception) -> UnusableFileError:
     """Return an error that explains why files cannot be used, because OpenSSL's texts do not help."""
     io_error = isinstance(error, OSError) and error.errno in (errno.ENOENT, errno.EACCES)
     why = os.strerror(error.errno or 0) if io_error and isinstance(error, OSError) else f"holds no {expected}"
-    return AccessError(errno.EINVAL, f"{path}: {why}")
+    return UnusableFileError(keyword, f"{path}: {why}")
 
 
 def _run_password_script(script: str) -> str:
@@ -182,10 +190,8 @@ def _file_problems(settings: Mapping[str, str], access: Access) -> list[tuple[st
     if not problems and (access.ca or access.certificate) and os.geteuid() == 0:
         try:
             access.context()
-        except OSError as ssl_error:
-            problem = str(ssl_error.strerror)
-            is_about_ca = access.ca and problem.startswith(f"{access.ca}:")
-            problems.append(("ca" if is_about_ca else "certificate", problem))
+        except UnusableFileError as error:
+            problems.append((error.keyword, str(error.strerror)))
     return problems
 
 

@@ -26,7 +26,7 @@ from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.disk.content_check import extents_to_erase
+from opensvc_hb.links.disk.content_check import ForeignDataError, extents_to_erase
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.links.manager import CARRIERS
 from opensvc_hb.links.openha.limits import slot_extent
@@ -55,12 +55,14 @@ def disk_obstacles(root: Root, files: ClusterFiles, node: str) -> list[str]:
     ]
 
 
-def _write_refusal(files: ClusterFiles, link: Link) -> str:
+def _write_refusal(files: ClusterFiles, link: Link, with_advice: bool = True) -> str:
     """Return why the daemon would refuse to write to this link's disk, "" if it would write."""
     slot_format = carrier_format(link, files.settings.protocol, files.links)
     link_carrier = CARRIERS[link.type](link, files.keyring.cluster_tag, slot_format)
     try:
         link_carrier.open(LinkRole.SENDER)
+    except ForeignDataError as error:
+        return error_text(error) if with_advice else error.problem
     except OSError as error:
         return error_text(error)
     finally:
@@ -80,7 +82,7 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
         links = [ln for ln in files.links if ln.type.is_disk and _device_id(ln.device) == disk_facts.identity]
         if not links:
             raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
-        refusal_texts = list(filter(None, (_write_refusal(files, link) for link in links)))
+        refusal_texts = list(filter(None, (_write_refusal(files, link, with_advice=False) for link in links)))
         slot_extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
         node = links[0].node
         tag = files.keyring.cluster_tag
@@ -92,7 +94,7 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
         tag = b""
         next_step = f"now: hbmgr setup NODE --disk {device}"
     if refusal_texts:
-        _confirm_data_loss(options, device, refusal_texts[0].partition(": ")[0])
+        _confirm_data_loss(options, device, refusal_texts[0])
         _erase_slots(device, slot_extents, node, tag)
         result_text = f"{device}: cleared; {next_step}"
     else:

@@ -11,7 +11,7 @@ from driver_loader import Recorder, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, HoldingKind, Status
+from opensvc_hb.agent.resource import ActionError, CommandResult, HoldingKind, Status, ToolMissingError
 
 GROUP = "vg-data"
 
@@ -70,7 +70,7 @@ def test_missing_lvm_tools_give_one_line_error(tmp_path):
     """Without LVM a status is a warning and a start an error, each naming the tool."""
 
     def absent(argv, _timeout_s):
-        raise ActionError(f"{argv[0]}: command not found")
+        raise ToolMissingError(argv[0])
 
     made = vg(tmp_path, absent)
     assert (made.status(), made.messages) == (Status.WARN, ["vgs: command not found"])
