@@ -19,7 +19,7 @@ from opensvc_hb.core.model.states import TRANSITIONAL, UP
 from opensvc_hb.daemon.comparison_pace import RECHECK_S, RecheckPace
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.verdict.records import Evidence
-from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
+from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
@@ -96,7 +96,7 @@ class NodeComparer(Worker):
         # called with the svcnames whose `start_errors` have changed, before the peers and clients hear of it
         on_start_errors: Callable[[Sequence[str]], None] = lambda _svcnames: None,
     ) -> None:
-        super().__init__("comparison", age_max_s=ASKING_AGE_MAX_S)
+        super().__init__("comparison", age_max_s=QUERIES_AGE_MAX_S)
         self._published = board
         self._tasks_path = tasks_path
         self._run_round = run_round

@@ -27,7 +27,7 @@ from opensvc_hb.daemon.inbox import Inbox, Reconfigured
 from opensvc_hb.daemon.watchers.fences import validate_devices
 from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.daemon.watchers.node_health import fork_error
-from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
+from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.links.manager import Links
@@ -127,7 +127,7 @@ class ConfigReloader(Worker):
         self._last_mismatch: dict[str, tuple[list[str], list[str]]] = {}
         self._reloaded_at = boottime()
         self._retry: Optional[Callable[[], None]] = None  # the repetition of a reload that has raised
-        super().__init__("configuration", age_max_s=ASKING_AGE_MAX_S)
+        super().__init__("configuration", age_max_s=QUERIES_AGE_MAX_S)
 
     def reload(
         self,

@@ -24,7 +24,7 @@ INHERITED_S = 60.0  # a new daemon has found a lasting problem again within this
 class Changes(NamedTuple):
     """The findings to notify after one check."""
 
-    begun: list[Finding]
+    raised: list[Finding]
     ended: list[Finding]
 
 
@@ -69,7 +69,7 @@ class FindingChanges:
         absent = [case for case in self._cases if case.counts and case not in present]
         # This comes first, so that an error here changes no case.
         held = {case for case in absent if now < case.kept_until or may_still_hold(case.latest, sight)}
-        begun = []
+        raised = []
         ended = []
         self._cases = list(present)
         for case, finding in present.items():
@@ -79,7 +79,7 @@ class FindingChanges:
             if not case.counts and now >= case.seen_at + must_last_s(finding):
                 case.counts = True
                 case.first = finding
-                begun.append(finding)
+                raised.append(finding)
         for case in absent:
             if case.is_missing and case not in held:
                 ended.append(case.first)
@@ -87,7 +87,7 @@ class FindingChanges:
                 case.is_missing = case not in held
                 self._cases.append(case)
         self._cases += [_Case(finding, finding, now) for finding in new_findings]
-        return Changes(self._sent_here(begun), self._sent_here(ended))
+        return Changes(self._sent_here(raised), self._sent_here(ended))
 
     def _sent_here(self, findings: Sequence[Finding]) -> list[Finding]:
         return [finding for finding in findings if is_sent_by(self._node, finding)]

@@ -111,7 +111,7 @@ class Observer(Worker):
             return
         if self.notifications.command is not None:
             changes = self.changes.update(sight, boottime())
-            self._notify(ALARM, changes.begun, sight.status)
+            self._notify(ALARM, changes.raised, sight.status)
             self._notify(ALARM_OVER_EVENT, changes.ended, sight.status)
         if self.metrics.directory is not None:
             self.metrics.offer(metrics_text(sight.status, wall_clock_s()))

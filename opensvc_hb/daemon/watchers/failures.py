@@ -16,7 +16,7 @@ from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.daemon.watchers.failure_schedule import FailureSchedule
 from opensvc_hb.daemon.workers.triggers import Readable
-from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
+from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.error_events import open_error_events, watch_errors
@@ -55,7 +55,7 @@ class FailureWatch(Worker):
         self._reads_errors_at = 0.0
         self._may_search_at = 0.0
         self._signs = Readable(self._descriptors)
-        super().__init__("failures", self._signs, ASKING_AGE_MAX_S)
+        super().__init__("failures", self._signs, QUERIES_AGE_MAX_S)
 
     def on_status(self, svcname: str, is_up: bool) -> None:
         """Take note of whether all monitored resources of a service are up. Runs in: any thread."""

@@ -17,7 +17,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.workers.health import is_shortage
-from opensvc_hb.daemon.workers.worker import ASKING_AGE_MAX_S, Worker
+from opensvc_hb.daemon.workers.worker import QUERIES_AGE_MAX_S, Worker
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
@@ -49,7 +49,7 @@ class HangWatch(Worker):
         self._namespaces = OtherNamespaces()
         self._finders: dict[str, StallFinder] = {}  # by the name of the namespace; "" for the node's own
         self._last_warning = ""
-        super().__init__("hangs", age_max_s=ASKING_AGE_MAX_S)
+        super().__init__("hangs", age_max_s=QUERIES_AGE_MAX_S)
 
     def work(self) -> float:
         self._publish(self._find_stalls())

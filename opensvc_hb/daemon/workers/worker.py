@@ -25,7 +25,7 @@ log = logging.getLogger("daemon")
 # Most rounds take milliseconds, so no load makes them this late. A worker that waits for programs adds their
 # time limits.
 AGE_MAX_S = 60.0
-ASKING_AGE_MAX_S = 300.0  # for a round that asks the agent, systemd or an engine about many services
+QUERIES_AGE_MAX_S = 300.0  # for a round that asks the agent, systemd or an engine about many services
 RETRY_FIRST_S = 0.05  # the pause after an error; it doubles with each further one
 
 

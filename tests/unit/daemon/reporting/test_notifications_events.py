@@ -121,7 +121,7 @@ def announced(*rounds):
         document = status(*alarms)
         assert tracker.update(Sight(document), 1.0) == ([], [])
         changes = tracker.update(Sight(document), 3.0)
-        events += [finding_event(ALARM, finding, document, 3.0, "") for finding in changes.begun]
+        events += [finding_event(ALARM, finding, document, 3.0, "") for finding in changes.raised]
         events += [finding_event(ALARM_OVER_EVENT, finding, document, 3.0, "") for finding in changes.ended]
     return events
 

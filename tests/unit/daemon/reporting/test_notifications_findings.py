@@ -48,7 +48,7 @@ class Notifier:
         for _ in range(checks):
             self.now += 10
             changes = self.changes.update(sight(*findings, **circumstances), self.now)
-            sent += [finding.cause for finding in changes.begun]
+            sent += [finding.cause for finding in changes.raised]
             sent += [f"over: {finding.cause}" for finding in changes.ended]
         return sent
 
