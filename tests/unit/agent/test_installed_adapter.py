@@ -365,7 +365,7 @@ def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
     description = comparison.describe()
     script.write_text("two")
     (finding,) = comparison.compare("n2", description)
-    assert finding.cause.endswith(f"= {script}  into [env]")
+    assert f"= {script}  into [env]. " in finding.cause
 
 
 def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):

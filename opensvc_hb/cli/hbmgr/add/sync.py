@@ -74,7 +74,7 @@ class SyncCommand:
     def _ask_for_services(self) -> None:
         for node in self._nodes:
             try:
-                reply = self._run.ask(node, "services", SyncRequest(limit_s=REPLY_TIMEOUT_S), Placements)
+                reply = self._run.query(node, "services", SyncRequest(limit_s=REPLY_TIMEOUT_S), Placements)
             except HbError as error:
                 self._unreachable[node] = str(error)
                 continue
@@ -167,7 +167,7 @@ class SyncCommand:
         for source in dict.fromkeys(delivery.source for delivery in deliveries):
             names = tuple(delivery.service for delivery in deliveries if delivery.source == source)
             with self._run.noting_failure():
-                lines += self._run.ask(source, "recheck", SyncRequest(services=names), Outcome).lines
+                lines += self._run.query(source, "recheck", SyncRequest(services=names), Outcome).lines
         return lines
 
     def _report_result(self) -> ExitCode:

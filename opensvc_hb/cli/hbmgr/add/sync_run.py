@@ -80,8 +80,8 @@ class SyncRun:
         self.left: list[str] = []  # what stays different, each with its remedy
         self.notes: list[str] = []
 
-    def ask(self, node: str, step: str, request: SyncRequest, reply_type: Callable[..., Reply]) -> Reply:
-        return query_node(self._clients[node], f"sync {step}", replace(request, asked=node), reply_type)
+    def query(self, node: str, step: str, request: SyncRequest, reply_type: Callable[..., Reply]) -> Reply:
+        return query_node(self._clients[node], f"sync {step}", replace(request, addressee=node), reply_type)
 
     @contextlib.contextmanager
     def noting_failure(self) -> Iterator[None]:
@@ -97,8 +97,8 @@ class SyncRun:
     def plan(self, service: str, source: str, nodes: Iterable[str], draft: str = "") -> None:
         for node in nodes:
             with self.noting_failure():
-                offer = self.ask(source, "offer", SyncRequest(service, text=draft, node=node), Offer)
-                found = self.ask(node, "compare", SyncRequest(service, offer=offer), Comparison)
+                offer = self.query(source, "offer", SyncRequest(service, text=draft, node=node), Offer)
+                found = self.query(node, "compare", SyncRequest(service, offer=offer), Comparison)
                 self.deliveries.append(
                     Delivery(service, source, node, list(found.changes), found.is_unfinished)
                 )
@@ -181,15 +181,15 @@ class SyncRun:
         request = SyncRequest(delivery.service, node=delivery.node)
         contents = tuple(change for change in changes if change.needs_content)
         if contents:
-            folder = self.ask(delivery.node, "prepare", request, Outcome).text
-            self.ask(delivery.source, "send", replace(request, folder=folder, changes=contents), Outcome)
-        backup = self.ask(delivery.node, "install", replace(request, changes=changes), Outcome).text
+            folder = self.query(delivery.node, "prepare", request, Outcome).text
+            self.query(delivery.source, "send", replace(request, folder=folder, changes=contents), Outcome)
+        backup = self.query(delivery.node, "install", replace(request, changes=changes), Outcome).text
         if backup:
             self._procedure.report(f"  {delivery.node} keeps its old files in {backup}")
 
     def _send_image(self, delivery: Delivery, image: Image) -> None:
         request = SyncRequest(delivery.service, image=image)
-        if self.ask(delivery.node, "image", request, Outcome).text == image.id:
+        if self.query(delivery.node, "image", request, Outcome).text == image.id:
             return
         save = self._argv(delivery.source, (image.engine, "save", "--", image.name))
         load = self._argv(delivery.node, (image.engine, "load"))
@@ -203,7 +203,7 @@ class SyncRun:
 
         with display.display(), display.step(f"{image.name}: being saved for"):
             errors = pipe_image(save, load, NO_TIME_LIMIT, show)
-        if self.ask(delivery.node, "image", request, Outcome).text != image.id:
+        if self.query(delivery.node, "image", request, Outcome).text != image.id:
             pull = shlex.join((image.engine, "pull", image.name))
             problem = f"image {image.name} has not arrived with its name and ID ({remote.reason_of(errors)})"
             raise HbError(f"on {delivery.node}: {problem}; if a registry has it: {pull}")

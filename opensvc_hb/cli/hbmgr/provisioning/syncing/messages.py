@@ -134,7 +134,7 @@ class SyncRequest:
 
     service: str = ""
     services: tuple[str, ...] = ()
-    asked: str = ""  # the node that is meant; a wrong address could lead to another one
+    addressee: str = ""  # the node that is meant; a wrong address could lead to another one
     text: str = ""  # the file of a service that `add` has not written yet
     node: str = ""  # the receiving node
     folder: str = ""  # its directory for files that have arrived

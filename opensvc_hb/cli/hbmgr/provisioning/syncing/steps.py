@@ -163,6 +163,6 @@ def run_sync_step(root: Root, node: str, message: Mapping[str, object]) -> dict[
     except (KeyError, ValueError) as error:
         problem = f"this request is not understood ({error})"
         raise StepFailed(f"{problem}: install the same release on all nodes") from None
-    if request.asked not in ("", node):
+    if request.addressee not in ("", node):
         raise StepFailed(f"it says that it is {node}: correct its address, or its name in `nodes`")
     return encoded(handler(root, node, request))

@@ -20,7 +20,15 @@ from opensvc_hb.cli.hbmgr.provisioning import node_steps
 from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.table import read_pid
-from opensvc_hb.node.comparison_records import DescribedFact
+from opensvc_hb.node.comparison_records import (
+    UNLIKE,
+    DescribedFact,
+    NodeDocument,
+    decode_document,
+    encode_document,
+)
+from opensvc_hb.node.finding.checks import as_sendable, check_finding, sync_fix, with_sync_fix
+from opensvc_hb.node.finding.record import ERROR
 from opensvc_hb.node.paths import Root
 
 SSH = """#!/bin/sh
@@ -395,3 +403,16 @@ def test_package_and_account_have_an_exact_command(kind, theirs, ours, command):
 def test_identity_of_a_node_is_never_sent():
     own = ["/etc/shadow", "/etc/hostname", "/etc/network/interfaces", "/run/shop/token"]
     assert list(filter(is_node_identity, [*own, "/etc/mosquitto/passwd", "/etc/hosts.allow"])) == own
+
+
+def test_fix_of_a_difference_reaches_a_peer_as_data_and_an_older_peer_in_the_line():
+    finding = UNLIKE._replace(quoted="it differs:", fix=sync_fix("web"))
+    encoded = encode_document(NodeDocument("1", key=1, results={"web": [finding]}))
+    assert encoded["results"] == {"web": {"warnings": "it differs: hbmgr sync web"}}
+    assert decode_document(encoded).results == {"web": [finding]}
+
+
+def test_missing_image_names_the_sync_only_if_the_running_node_has_it():
+    finding = as_sendable(check_finding("web", "container#1.image", ERROR, "it is missing", "podman pull a"))
+    assert with_sync_fix(finding, "web", []).line.endswith(": hbmgr sync web")
+    assert with_sync_fix(finding, "web", [finding]).command == "podman pull a"
