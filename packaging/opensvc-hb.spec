@@ -98,6 +98,7 @@ install -m 644 conf.d/logrotate/opensvc-hb %{buildroot}/etc/logrotate.d/
 install -D -m 644 conf.d/logrotate/outputs.conf %{buildroot}%{units}/logrotate.service.d/outputs.conf
 install -D -m 644 -t %{buildroot}/usr/lib/firewalld/services conf.d/firewalld/*
 install -D -m 644 conf.d/sos/plugin %{buildroot}%{sos_plugins}/opensvc_hb.py
+install -D -m 644 -t %{buildroot}/etc/profile.d conf.d/profile/*
 install -m 644 conf.d/systemd/* %{buildroot}%{units}/
 mkdir %{buildroot}%{units}/multi-user.target.wants
 ln -s ../opensvc-hb-boot.service %{buildroot}%{units}/multi-user.target.wants/
@@ -149,6 +150,7 @@ done
 /usr/bin/svcmgr
 /usr/bin/svcmon
 /usr/bin/all*services
+%config(noreplace) /etc/profile.d/opensvc-hb-agent.sh
 # The two packages need each other, so rpm may remove either one last.
 %dir %{modules}
 %dir %{modules}/drivers

@@ -113,6 +113,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/bin/openha",
         f"{MODULES}/conf_d/hb.conf",
         "etc/logrotate.d/opensvc-hb",
+        "etc/profile.d/opensvc-hb-agent.sh",
         "lib/systemd/system/logrotate.service.d/outputs.conf",
         "usr/lib/firewalld/services/opensvc-hb.xml",
         "usr/lib/python3/dist-packages/sos/report/plugins/opensvc_hb.py",

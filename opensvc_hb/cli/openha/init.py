@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, NamedTuple, NoReturn, Optional, Sequence
 
-from opensvc_hb.agent.run_tool import run_systemctl
+from opensvc_hb.agent.run_tool import run, run_systemctl
 from opensvc_hb.cli.openha.console import (
     ANSWER_LIMIT_S,
     ARGV0_ENV,
@@ -42,11 +42,12 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import bytes_of, is_run_by_systemd
+from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
 from opensvc_hb.node.log_permissions import open_output
-from opensvc_hb.node.paths import Root
+from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus
 
 ERROR = 1
@@ -87,7 +88,10 @@ class DaemonStarter:
         if has_systemd_unit(self._root):
             result = run_systemctl("start", UNIT)
             if result.status:
-                raise DaemonNotStarted(result.stderr.strip() or f"systemctl start {UNIT} failed")
+                reason = (
+                    self._file_errors() or f"systemctl start {UNIT}: {Unit(UNIT, run).failure_reason(result)}"
+                )
+                raise DaemonNotStarted(reason)
             return
         environment = {name: value for name, value in os.environ.items() if name != ARGV0_ENV}
         try:
@@ -104,8 +108,21 @@ class DaemonStarter:
     def problem(self) -> str:
         if self._process is None or self._process.poll() is None:
             return ""
+        file_errors = self._file_errors()
+        if file_errors:
+            return file_errors
         last_line = bytes_of(self._log_path).decode(errors="replace").strip().splitlines()[-1:]
         return last_line[0] if last_line else f"the daemon ended with code {self._process.returncode}"
+
+    def _file_errors(self) -> Optional[str]:
+        """Return what the daemon refuses in the cluster's files; its log's last line has only one error."""
+        from opensvc_hb.daemon.configuration.files import read_cluster_files
+
+        try:
+            read_cluster_files(self._root, node_name(), may_be_late=lambda _link: True)
+        except HbError as error:
+            return str(error)
+        return None
 
 
 def has_systemd_unit(node_root: Root) -> bool:

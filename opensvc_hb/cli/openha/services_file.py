@@ -6,16 +6,21 @@ program, except where a comment says otherwise.
 
 from __future__ import annotations
 
+import contextlib
+import os
+import shutil
 import socket
 import stat
 from pathlib import Path
-from typing import Callable
+from typing import Callable, Iterator
 
+from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.cli.openha.editing import locked_for_editing
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.service_limits import SERVICE_NAME_MAX_BYTES
-from opensvc_hb.node.services_table import name_problem, services_path
+from opensvc_hb.node.services_table import CLUSTER_SUFFIX, SVCMGR, name_problem, services_path
 from opensvc_hb.parsing.text_file import split_columns
 
 SERVICES_MAX = 128  # an OpenHA heartbeat packet has room for only this many services
@@ -52,10 +57,37 @@ def add_service(root: Root, *columns: str, resolves: Callable[[str], bool] = _is
         root.hb.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise ConfigurationError(str(root.hb), 0, "", f"cannot be made: {error.strerror}") from error
-    with locked_for_editing(root, services_path(root)) as services_file:
+    _name, script, *_ = columns
+    with locked_for_editing(root, services_path(root)) as services_file, _cluster_link(root, Path(script)):
         in_use = {line[0] for _, line in split_columns(services_file.file.text)}  # includes invalid lines
         _check_service(in_use, columns, resolves)
         services_file.save([*services_file.lines, "\t".join(columns)])
+
+
+@contextlib.contextmanager
+def _cluster_link(root: Root, script: Path) -> Iterator[None]:
+    """Create a service's missing link `SVC.cluster`, and remove it again after a refusal.
+
+    Agent 2.1 never creates that link, and the other agents do so only at some of their commands.
+    """
+    agent = find_agent(root.top)
+    svcmgr = shutil.which(SVCMGR) if agent is None else agent.tree / "bin" / SVCMGR
+    is_cluster_link = script.suffix == CLUSTER_SUFFIX and script.stem in list_services(root)
+    is_missing = (
+        is_cluster_link and script.parent.resolve() == root.etc.resolve() and not os.path.lexists(script)
+    )
+    if svcmgr is None or not is_missing:
+        yield
+        return
+    try:
+        script.symlink_to(svcmgr)
+    except OSError as error:
+        raise ServiceEditRefused(f"Error: unable to create {script}: {error.strerror}") from error
+    try:
+        yield
+    except HbError:
+        script.unlink()
+        raise
 
 
 def remove_service(root: Root, name: str) -> None:

@@ -202,7 +202,7 @@ class Unit(external_manager.ExternallyManaged):
             self._run_tool(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
         result = self._run_tool(["systemctl", "start", "--", self.name], limit_s)
         if result.status != 0:
-            raise ManagerError(f"systemctl start {self.name}: {self._failure_reason(result)}")
+            raise ManagerError(f"systemctl start {self.name}: {self.failure_reason(result)}")
         if self._last_properties.get("Type") == "simple":
             time.sleep(SETTLE_S)
 
@@ -224,7 +224,7 @@ class Unit(external_manager.ExternallyManaged):
     def _is_halting(self) -> bool:
         return self._run_tool(["systemctl", "is-system-running"], QUERY_LIMIT_S).stdout.strip() == "stopping"
 
-    def _failure_reason(self, start_result: CommandResult) -> str:
+    def failure_reason(self, start_result: CommandResult) -> str:
         argv = ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"]
         try:
             properties = self.properties()

@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 from openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
 
+from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.openha.init import (
     DELAY_OPTION,
     EZHA_TEXTS,
     FREEZE_TUNABLE,
     OPENHA_TEXTS,
     DaemonNotStarted,
+    DaemonStarter,
     InitCommand,
     read_tunables,
 )
@@ -192,3 +194,17 @@ def test_init_script_kill_signals_no_process_if_pid_file_is_not_locked(tmp_path)
     sent = []
     assert end_daemon(place, send=lambda *call: sent.append(call)) is False
     assert sent == []
+
+
+def test_failed_start_under_systemd_names_the_command_for_a_missing_key(tmp_path, monkeypatch):
+    root = Root(tmp_path)
+    root.hb.mkdir(parents=True)
+    (root.hb / "nodes").write_text("n1\nn2\n")
+    (root.hb / "monitor").write_text("n1 net lo 239.1.1.1 5010 10\nn2 net lo 239.1.1.2 5011 10\n")
+    monkeypatch.setenv("OSVC_NODENAME", "n1")
+    monkeypatch.setattr("opensvc_hb.cli.openha.init.has_systemd_unit", lambda _root: True)
+    monkeypatch.setattr(
+        "opensvc_hb.cli.openha.init.run_systemctl", lambda *_: CommandResult((), 1, "", "Job failed")
+    )
+    with pytest.raises(DaemonNotStarted, match="hbmgr keygen"):
+        DaemonStarter(root)()

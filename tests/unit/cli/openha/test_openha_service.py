@@ -150,3 +150,17 @@ def test_a_service_can_be_removed_without_a_daemon(site):
     """As with OpenHA; the daemon reads the file when it starts."""
     site.daemon.is_up = False
     assert site.run("-r", "one") == (0, "Remove of service one done\nDone.\n")
+
+
+@pytest.mark.parametrize(
+    ("svcname", "secondary", "code"), [("a.b", "n2", 0), ("a.b", "n1", 255), ("typo", "n2", 255)]
+)
+def test_missing_cluster_link_of_a_service_is_created_unless_the_line_is_refused(
+    site, monkeypatch, svcname, secondary, code
+):
+    (site.top / "svcmgr").touch(0o755)
+    monkeypatch.setenv("PATH", str(site.top))
+    (site.hb.parent / "a.b.conf").write_text("[hb#0]\ntype = OpenHA\n")
+    link = site.hb.parent / f"{svcname}.cluster"
+    assert site.run("-a", "new", str(link), "n1", secondary, str(site.script))[0] == code
+    assert link.is_symlink() == (code == 0)
