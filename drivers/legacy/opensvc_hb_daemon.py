@@ -144,26 +144,29 @@ def report_change(name, **extra_fields):
 
 
 def seen(name, ask=DAEMON.instance):
-    """Return the status of a service in the heartbeat: up, down or warn, and its messages as (level, text)."""
+    """Return the status of a service in the heartbeat: up, down or warn, and its messages as (level, text).
+
+    The most important message comes first.
+    """
     try:
         instance = ask(name) or {}
     except DaemonError as error:
         return "warn", [("warn", str(error))]
-    notes = [("info", str(note)) for note in instance.get("notes") or []]
-    notes += [("warn", str(warning)) for warning in instance.get("warnings") or []]
+    messages = [("warn", str(warning)) for warning in instance.get("warnings") or []]
+    messages += [("info", str(note)) for note in instance.get("notes") or []]
     state = str(instance.get("state") or "unknown").lower()
     if state in ("started", "stopped"):
-        return ("up" if state == "started" else "down"), notes
-    state_text = "cluster service status is %s" % state
-    return "warn", notes + [("warn", UNDETERMINED if state == "unknown" else state_text)]
+        return ("up" if state == "started" else "down"), messages
+    state_text = UNDETERMINED if state == "unknown" else "cluster service status is %s" % state
+    return "warn", [("warn", state_text)] + messages
 
 
-def forget_old_status(cache_path, rid, name):
-    """Delete the agent's cached status of a service if it shows another heartbeat state."""
+def forget_old_status(cache_path, rid, look):
+    """Delete the agent's cached status of a service unless it has the status and messages that `look` returns."""
     try:
         with open(cache_path) as file:
             cached_resource = json.load(file)["resources"][rid]
-        status, messages = seen(name)
+        status, messages = look()
         log = cached_resource.get("log") or ""
         lines = log if isinstance(log, list) else log.splitlines()
         if (cached_resource.get("status"), lines) != (status, ["%s: %s" % message for message in messages]):

@@ -50,9 +50,11 @@ def with_resources(module):
                 module.add_resource(service, "hb", section)
         resources = list(service.resources_by_id.values())
         if any(resource.rid.startswith("hb#") and not resource.disabled for resource in resources):
+            from opensvc_hb_addresses import spare_pings
             from opensvc_hb_orders import let_programs_wait
 
             let_programs_wait(service)
+            spare_pings(service)
             for resource in resources:  # only our daemon may restart resources, not OpenSVC's
                 if not resource.is_standby:
                     resource.nb_restart = 0

@@ -19,6 +19,7 @@ import rcStatus
 import resHb
 from rcGlobalEnv import rcEnv
 
+IS_1_8 = hasattr(rcEnv, "paths")
 MOVES = ("start", "stop", "restart", "switch")
 MISFIT = "our driver does not fit this agent, so use hbmgr: %s"
 OPENHA = (
@@ -47,7 +48,7 @@ daemon = load_ours("opensvc_hb_daemon")
 load_ours("opensvc_hb_detached")
 permission = load_ours("opensvc_hb_permission")
 orders = load_ours("opensvc_hb_orders")
-keywords = load_ours("opensvc_hb_keywords")
+addresses = load_ours("opensvc_hb_addresses")
 DAEMON = daemon.DAEMON
 
 
@@ -112,6 +113,16 @@ class Hb(resHb.Hb):
             self.cluster_files()
         except Exception:  # harmless: a concurrent status check may be creating the same links
             pass
+        status, messages = self.look()
+        for level, text in messages:
+            try:
+                self.status_log(text, level)
+            except TypeError:  # OpenSVC before 1.8 has no message levels
+                self.status_log(text)
+        return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(status, rcStatus.WARN)
+
+    def look(self):
+        """Return the status, and the messages for this agent."""
         try:
             status, messages = daemon.seen(self.cluster_name())
         except Exception as error:  # the service must be shown despite any error
@@ -119,13 +130,11 @@ class Hb(resHb.Hb):
             messages = [("warn", "%s (%s)" % (daemon.UNDETERMINED, error))]
         if self.problem:
             status = "warn"
-            messages = messages + [("warn", self.problem)]
-        for level, text in messages:
-            try:
-                self.status_log(text, level)
-            except TypeError:  # OpenSVC before 1.8 has no message levels
-                self.status_log(text)
-        return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(status, rcStatus.WARN)
+            messages = [("warn", self.problem)] + messages
+        if messages and IS_1_8:  # it prints only the first message
+            worst_level = messages[0][0]
+            messages = [(worst_level, "; ".join(text for _level, text in messages))]
+        return status, messages
 
     def need_stonith(self):
         """Tell whether all other nodes are silent; False if this node's daemon cannot be asked."""
@@ -142,13 +151,12 @@ class Hb(resHb.Hb):
     def on_add(self):
         """Patch the service, and drop an outdated cached status; called when the service is built."""
         try:
-            keywords.accept_in_validation(self.svc)
             if not self.disabled:
                 self.listen_to_people()
                 self.take_over_restarts()
-            if hasattr(rcEnv, "paths"):  # agent 1.8 caches the status of the whole service
+            if IS_1_8:  # it caches the status of the whole service
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
-                daemon.forget_old_status(cache_path, self.rid, self.cluster_name())
+                daemon.forget_old_status(cache_path, self.rid, self.look)
         except Exception as error:  # an error here must not hide the service
             self.problem = MISFIT % error
             self.svc.log.error(self.problem)
@@ -163,6 +171,8 @@ class Hb(resHb.Hb):
 
         def decide(verb, args, kwargs):
             orders.let_programs_wait(service)
+            addresses.spare_pings(service)
+            addresses.spare_arping(service)
             options = orders.options_of(service, args, kwargs)
             meaning = actions.meaning_of(verb, options)[0]
             is_checked = meaning in (actions.MONITOR, actions.WHEN_OFF) and os.environ.get(permission.CALLER) != "1"

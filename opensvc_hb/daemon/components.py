@@ -50,7 +50,7 @@ from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.report_exchange import ReportExchange
 from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
-from opensvc_hb.daemon.verdict.records import Evidence
+from opensvc_hb.daemon.verdict.records import Evidence, Protection
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.failures import FailureWatch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
@@ -333,13 +333,17 @@ class Components:
         if self._new_boot_id and state.sequence > 0 and self.executor.has_stored:
             self.errands.run("boot", partial(save_boot_id, self._root, self._new_boot_id))
             self._new_boot_id = ""
-        self._agent.follow(state, self._status_cache.probe_next)
+        self._agent.follow(state, self._protection_of, self._status_cache.probe_next)
         self._silence_tracker.follow(state)
         self._reservations.follow(state)
         self._fences.follow(state)
         self._comparisons.follow(state)
         self._reports.follow(state)
         self._clients.follow(state)
+
+    def _protection_of(self, name: str) -> Optional[Protection]:
+        verdict = self._reports.verdict
+        return verdict.services[name].protection if verdict and name in verdict.services else None
 
     def close(self) -> None:
         """Shut all components down; pending decisions are stored and reported first."""

@@ -65,7 +65,9 @@ class _Wording(NamedTuple):
             first = f"{self.root.log}/{first.removeprefix(_LOG_FOLDER)}"
         elif is_svcmgr and self.agent.family is Family.V2:
             _option, svcname, *arguments = rest
-            return _om_words(object_path(svcname), self._of_words(arguments))
+            # The thaw of a service does not end the freeze of its node.
+            thaws_node = arguments[:1] == ["thaw"] and self.agent.is_node_frozen
+            return _om_words("node" if thaws_node else object_path(svcname), self._of_words(arguments))
         elif is_svcmgr and self.agent.tree.parent.name == "opt":  # that folder is not in PATH
             first = f"{self.agent.command.parent}/svcmgr"
         return [first, *self._of_words(rest)]

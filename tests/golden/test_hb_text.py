@@ -196,7 +196,7 @@ def test_service_status_warns_of_split_brain_risk_only_where_it_applies(world):
     ]
     silent = replace(core.peers[NODES[1]], liveness=Liveness.UNKNOWN)
     (note,) = instance_document(replace(core, peers={NODES[1]: silent}), instance)["notes"]
-    assert note.startswith(f"{NODES[1]} is silent: if /dev/mapper/disk.hb.0 fails as well")
+    assert note == f"without {NODES[1]}, this node ends its services if /dev/mapper/disk.hb.0 fails"
 
 
 def test_link_listing_has_one_line_per_link_in_order_of_config_file(world, check):

@@ -6,10 +6,11 @@ import core.status
 from core.objects.svcdict import KEYS
 from core.resource import Resource
 from opensvc_hb_daemon import DAEMON, forget_old_status, seen
+from opensvc_hb_keywords import TYPE_SPELLINGS
 
 DRIVER_GROUP = "hb"
 DRIVER_BASENAME = "openha"
-DRIVER_BASENAME_ALIASES = ["OpenHA", "openHA", "OPENHA"]
+DRIVER_BASENAME_ALIASES = list(TYPE_SPELLINGS)
 """Keywords are looked up by the type as it is written."""
 KEYWORDS = [
     {
@@ -50,7 +51,7 @@ class HbOpenha(Resource):
 
     def on_add(self):
         """Drop an outdated cached status; the agent calls this while it builds the service."""
-        forget_old_status(os.path.join(self.svc.var_d, "status.json"), self.rid, self.hb_name)
+        forget_old_status(os.path.join(self.svc.var_d, "status.json"), self.rid, lambda: seen(self.hb_name))
 
     def status(self, **kwargs):
         """Return the current status, bypassing the agent's cache, which may be outdated."""

@@ -7,7 +7,10 @@ start and stop, not the reverse.
 
 from __future__ import annotations
 
+from typing import Any, Mapping
+
 from opensvc_hb.agent.resource import (
+    Cause,
     Keyword,
     Kind,
     Names,
@@ -70,8 +73,14 @@ class HbOpenHa(Resource):
         if not reply.get("ok"):
             self.passive = bool(reply.get("running", True))
             return self.report(Status.WARN, UNDETERMINED_TEXT if self.passive else NOT_RUNNING_TEXT)
-        for note in (*reply.get("notes", ()), *reply.get("warnings", ())):
-            self.say(str(note))
+        status = self._status_of_state(reply)
+        for line in (*reply.get("warnings", ()), *reply.get("notes", ())):
+            self.say(str(line))
+        if reply.get("links_down"):
+            self.cause = Cause.NO_LINK
+        return status
+
+    def _status_of_state(self, reply: Mapping[str, Any]) -> Status:
         state = str(reply.get("state") or "UNKNOWN").lower()
         if reply.get("marked") == "FROZEN_START":
             state = "frozen_start"

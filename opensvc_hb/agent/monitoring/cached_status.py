@@ -11,7 +11,7 @@ from typing import Any, Mapping
 
 from opensvc_hb.agent.config.names import service_file
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver
-from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext, Status
+from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
 from opensvc_hb.agent.status.document import heartbeat_rids, with_live_heartbeat
 from opensvc_hb.agent.support.frozen import is_frozen
 from opensvc_hb.errors import HbError
@@ -55,16 +55,15 @@ def refresh_hb_status(
     root: Root, svcname: str, document: Mapping[str, Any], instance_info: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Update a cached status with the current freeze flag, and the hb status from `instance_info`."""
-    hb_statuses: dict[str, tuple[Status, tuple[str, ...]]] = {}
+    heartbeats = []
     driver_finder = DriverFinder(None)
     for rid in heartbeat_rids(document):
         hb_type = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
         driver = driver_finder.choose("hb", hb_type)
         if isinstance(driver, NoDriver):
             continue  # a site's driver may need more context than we have: keep its cached status
-        resource = driver(rid, {}, _resource_context(svcname, instance_info))
-        hb_statuses[rid] = (resource.status(), tuple(resource.messages))
-    live_document = with_live_heartbeat(document, hb_statuses)
+        heartbeats.append(driver(rid, {}, _resource_context(svcname, instance_info)))
+    live_document = with_live_heartbeat(document, heartbeats)
     live_document["frozen"] = is_frozen(root, svcname)
     return live_document
 

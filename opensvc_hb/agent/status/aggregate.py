@@ -128,6 +128,12 @@ class ServiceStatus(NamedTuple):
     totals: StatusTotals
 
     @property
+    def shown_overall(self) -> Status:
+        """The overall status in all outputs. A heartbeat link that is down changes no exit code."""
+        causes = (resource.cause for resource in self.resources if resource.group == "hb")
+        return with_link_warning(self.totals.overall, causes)
+
+    @property
     def unknown(self) -> tuple[str, ...]:
         return tuple(resource.rid for resource in self.resources if not resource.known)
 
@@ -176,6 +182,11 @@ def overall_status(avail: Status, hb_status: Status, sync_statuses: Iterable[Sta
         elif sync_status is not Status.UP:
             overall = merge_statuses(overall, Merged.WARN)
     return overall.shown
+
+
+def with_link_warning(overall: Status, hb_causes: Iterable[Optional[Cause]]) -> Status:
+    """Return warn if a heartbeat link is down; the status of [hb#N] itself says where the service runs."""
+    return Status.WARN if Cause.NO_LINK in hb_causes else overall
 
 
 def infra_status(resources: Iterable[ResourceStatus]) -> Status:

@@ -8,9 +8,9 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Mapping, NamedTuple
+from typing import Any, Mapping, NamedTuple, Sequence
 
-from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.status import aggregate
 from opensvc_hb.agent.status.aggregate import STATUS_GROUPS, Merged, ResourceStatus, ServiceStatus
 
@@ -28,7 +28,7 @@ def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any
     }
     document.update(
         avail=status.totals.avail.text,
-        overall=status.totals.overall.text,
+        overall=status.shown_overall.text,
         encap={},
         frozen=status.frozen,
         mtime=wall_clock_s,
@@ -77,7 +77,7 @@ def json_status_document(service_status: ServiceStatus) -> dict[str, Any]:
     """Return the document of `json status` in the format of June 2014: one raw `# text` line a message."""
     document: dict[str, Any] = {group: service_status.totals.groups[group].text for group in STATUS_GROUPS}
     document["avail"] = service_status.totals.avail.text
-    document["overall"] = service_status.totals.overall.text
+    document["overall"] = service_status.shown_overall.text
     document["resources"] = {
         resource.rid: {
             "status": resource.status.text,
@@ -119,21 +119,25 @@ def row_of_document(svcname: str, document: Mapping[str, Any]) -> ServiceRow:
     )
 
 
-def with_live_heartbeat(
-    document: Mapping[str, Any], hb_statuses: Mapping[str, tuple[Status, tuple[str, ...]]]
-) -> dict[str, Any]:
+def with_live_heartbeat(document: Mapping[str, Any], heartbeats: Sequence[Resource]) -> dict[str, Any]:
     """Return the document with the hb resources' current statuses and messages, and a new overall."""
     resources = {rid: dict(resource) for rid, resource in document.get("resources", {}).items()}
-    for rid, (hb_state, messages) in hb_statuses.items():
+    for heartbeat in heartbeats:
+        hb_state = heartbeat.status()
         log_level = "warn" if hb_state is Status.WARN else "info"
-        log_text = "".join(f"{log_level}: {message}\n" for message in messages)
-        resources[rid].update(status=hb_state.text, log=log_text)
+        log_text = "".join(f"{log_level}: {message}\n" for message in heartbeat.messages)
+        entry = resources[heartbeat.rid]
+        entry.update(status=hb_state.text, log=log_text)
+        entry.pop("cause", None)
+        if heartbeat.cause is not None:
+            entry["cause"] = heartbeat.cause.value
     hb_states = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(document))
     hb_status = aggregate.merge_all((Merged(hb_state) for hb_state in hb_states), start=Merged.NA).shown
     all_syncs = [resource for rid, resource in resources.items() if rid.startswith("sync#")]
     syncs = [resource for resource in all_syncs if not resource.get("disable")]
     sync_statuses = [status_of_text(str(resource.get("status"))) for resource in syncs]
     overall = aggregate.overall_status(status_of_text(str(document.get("avail"))), hb_status, sync_statuses)
+    overall = aggregate.with_link_warning(overall, (heartbeat.cause for heartbeat in heartbeats))
     return {**document, "resources": resources, "hb": hb_status.text, "overall": overall.text}
 
 

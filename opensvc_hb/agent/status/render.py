@@ -1,4 +1,7 @@
-"""The texts of `print status` and `svcmon`, byte for byte those of June 2014, trailing blanks included."""
+"""The texts of `print status` and `svcmon`, byte for byte those of June 2014, trailing blanks included.
+
+Only the messages of a resource differ: each one begins a new line.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ TABLE_HEADERS: tuple[tuple[str, str, str], ...] = (
 
 def render_tree(service_status: ServiceStatus) -> str:
     status_totals = service_status.totals
-    tree_lines = [service_status.svcname, _group_line("overall", status_totals.overall)]
+    tree_lines = [service_status.svcname, _group_line("overall", service_status.shown_overall)]
     tree_branches = (
         ("|- avail", status_totals.avail, AVAIL_GROUPS, "|  "),
         ("|- sync", status_totals.groups["sync"], ("sync",), "|  "),
@@ -72,14 +75,14 @@ def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> lis
 
 
 def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
-    """Return a resource's messages as one paragraph, wrapped at 78 columns, long words cut."""
+    """Return each of a resource's messages as a paragraph, wrapped at 78 columns, long words cut."""
     if not messages:
         return []
     import textwrap
 
-    paragraph = " ".join(f"# {message}" for message in messages)
-    width = TREE_WIDTH - LABEL_COL
-    wrapped_lines = textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
+    wrapped_lines = []
+    for message in messages:
+        wrapped_lines += textwrap.wrap(f"# {message}", TREE_WIDTH - LABEL_COL, break_on_hyphens=False)
     return [f"{prefix:<{LABEL_COL}}{line}" for line in wrapped_lines]
 
 

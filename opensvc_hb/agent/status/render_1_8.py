@@ -33,7 +33,7 @@ def render_tree(service_status: ServiceStatus) -> str:
     avail_heading = "|- avail" if accessory_resources else "'- avail"
     lines = [
         service_status.svcname,
-        f"{'overall':<{STATUS_COL}}{status_totals.overall.text:<{STATUS_WIDTH}} {frozen_text}",
+        f"{'overall':<{STATUS_COL}}{service_status.shown_overall.text:<{STATUS_WIDTH}} {frozen_text}",
         f"{avail_heading:<{STATUS_COL}}{status_totals.avail.text:<{STATUS_WIDTH}} ",
     ]
     lines.extend(_resource_lines(avail_resources, "|  " if accessory_resources else "   "))

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 import opensvc_hb
-from opensvc_hb.agent.adapters.installed_commands import python_argv
+from opensvc_hb.agent.adapters.installed_commands import is_1_8, python_argv
 from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
@@ -36,6 +36,7 @@ from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, 
 from opensvc_hb.node.paths import Root
 
 LEGACY_DIR = Path(opensvc_hb.__file__).parent / "drivers/legacy"
+DICTIONARY = "svcDict"  # the module of agent 1.8 that has its keywords
 PTH_FILE_NAME = "opensvc-hb-agent.pth"
 BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
 CHANGES_FILE_NAME = "hb.agent-driver"
@@ -136,6 +137,7 @@ def _undo_changes(edits: DriverChanges, agent: Optional[InstalledAgent]) -> None
         else:
             Path(edits.kept).rename(path)
     _remove_byte_code(path)
+    _unlink_dictionary(path.parent)
     _remove_empty_dirs(path.parent)
 
 
@@ -210,7 +212,21 @@ def _replace_driver(agent: InstalledAgent) -> DriverChanges:
         temp_path.symlink_to(our_driver_path)
         temp_path.replace(path)
     _remove_byte_code(path)
+    _unlink_dictionary(agent.library)
+    if is_1_8(agent) and (agent.library / f"{DICTIONARY}.py").exists():
+        _link_dictionary(agent.library)
     return DriverChanges(str(path), str(backup), is_diverted)
+
+
+def _link_dictionary(library: Path) -> None:
+    """Put a package next to the agent's module of keywords, which loads that module and adds ours."""
+    (library / DICTIONARY).mkdir(mode=0o755, exist_ok=True)
+    (library / DICTIONARY / "__init__.py").symlink_to(LEGACY_DIR / "opensvc_hb_dictionary.py")
+
+
+def _unlink_dictionary(library: Path) -> None:
+    if (library / DICTIONARY / "__init__.py").is_symlink():
+        shutil.rmtree(library / DICTIONARY)
 
 
 def _is_owned_by_package(path: Path) -> bool:

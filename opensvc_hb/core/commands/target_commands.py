@@ -17,7 +17,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, FROZEN, RUNNING, TARGET_VERBS, TRANSITIONAL, UP, State, Verb
 from opensvc_hb.core.model.target import TargetState, next_target
 from opensvc_hb.core.queries.owners import rivals
-from opensvc_hb.core.queries.remedy import command_for_peer
+from opensvc_hb.core.queries.remedy import command_for_peer, unfreeze_words
 from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
 from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
 from opensvc_hb.core.rules.related import RULE_SENTENCES
@@ -173,7 +173,10 @@ def _off_or_hold_reply(
             verb = "freeze-stop" if goal is TargetState.OFF else "freeze-start"
             errors.append(f"{node} runs it with a program that knows no such word: {verb} it there")
         elif state is State.FROZEN_START and goal is TargetState.OFF:
-            errors.append(f"an operator froze it started on {node}: hbmgr unfreeze {name} there lets it stop")
+            words = (
+                unfreeze_words(turn.state, name) if node == turn.config.node else ("hbmgr", "unfreeze", name)
+            )
+            errors.append(f"an operator froze it started on {node}: {' '.join(words)} there lets it stop")
         elif node == turn.config.node and refusal(turn.state, name):
             errors.append(f"{state.name} on {node}: {refusal(turn.state, name)}")
         elif state not in wanted:
@@ -231,7 +234,8 @@ def _reply_if_blocked(
             return None  # another node starts the service
         if instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT:
             return ExitCode.REFUSED, f"target on, but frozen {thaw_hint(turn.config.services[name].svcname)}"
-        return ExitCode.REFUSED, f"target on, but frozen here{_freeze_text(instance)}: hbmgr unfreeze {name}"
+        remedy = " ".join(unfreeze_words(turn.state, name))
+        return ExitCode.REFUSED, f"target on, but frozen here{_freeze_text(instance)}: {remedy}"
     is_transient = rule.id in _TRANSIENT_RULE_IDS or (rule.id in RULE_SENTENCES and not rule.alarm)
     if rule.verdict is not Verdict.HOLD or is_transient:
         return None

@@ -122,7 +122,7 @@ class ProbeStatus(enum.Enum):
 class Cause(enum.Enum):
     """Why a resource is down, as the kernel or its manager reports it."""
 
-    NO_LINK = "no link"  # the interface of an address has no link
+    NO_LINK = "no link"  # the interface of an address has no link; for [hb#N], a heartbeat link is down
     DISK_LOST = "disk lost"  # the kernel has taken the disk of a file system offline
     GIVEN_UP = "given up"  # the kernel has shut a file system down after an error
     STOPPED = "stopped"  # somebody has stopped the resource cleanly

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Mapping
 
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.node_state import Peer
+from opensvc_hb.core.model.node_state import NodeState, Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
 
@@ -38,6 +38,13 @@ def retry_verb(instance: Instance) -> str:
     """Return the command that retries a failed action; a held service needs `on`."""
     is_target_held = instance.target is not None and instance.target.state is TargetState.HELD
     return "on" if is_target_held else "retry"
+
+
+def unfreeze_words(state: NodeState, name: str) -> tuple[str, ...]:
+    """Return the command that ends a freeze here; `hbmgr unfreeze` would leave the agent frozen."""
+    if name in (state.frozen_in_agent or ()):
+        return ("svcmgr", "-s", state.config.services[name].svcname, "thaw")
+    return ("hbmgr", "unfreeze", name)
 
 
 def command_for_peer(peer: Peer, service: str) -> str:

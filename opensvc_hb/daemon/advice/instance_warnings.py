@@ -1,10 +1,9 @@
-"""The heartbeat's warnings about one service for an agent's status, and the nodes where it may run. Pure."""
+"""On which nodes may a service run, or have resources up? An agent asks before it acts. Pure."""
 
 from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import RUNNING, State
@@ -40,15 +39,3 @@ def peers_with_resources(state: NodeState, service_name: str) -> Iterator[str]:
             continue
         if entry.state in RUNNING or peer.follows_targets:  # older peers always report their resources as up
             yield peer.node
-
-
-def service_warnings(state: NodeState, instance: Instance) -> Iterator[str]:
-    """Yield a line for a lost lease, and for each silent node."""
-    service_name = instance.service
-    if renewal.is_lease_known(state) and not renewal.is_lease_valid(state, state.step_at):
-        yield "this node has lost its lease, and may run nothing: see hbmgr status"
-    if instance.state is State.STARTED:
-        return  # the verdict names a silent node that leaves the service unprotected
-    peers = [state.peers[node] for node in state.config.services[service_name].nodes if node in state.peers]
-    silent_nodes = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
-    yield from (f"{node} is silent" for node in silent_nodes if not state.in_standby(node))

@@ -12,7 +12,7 @@ from typing import Mapping, NamedTuple, Optional
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.queries.owners import rivals
-from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
+from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb, unfreeze_words
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.writers.instance_health import addresses_without_link
@@ -42,7 +42,7 @@ _ADVICE_BY_RULE: Mapping[str, _Advice] = {
     **dict.fromkeys((CLAIM_REFUSED, NOT_FENCED, "U6", "U20"), _Advice("confirm-dead", _CONFIRM_DEAD)),
     **dict.fromkeys(("R1", "R2", "R3"), _Advice("force", "hbmgr start {name} --force")),
     "H3": _Advice("stop-one", "hbmgr freeze-stop {name}"),
-    "D3": _Advice("let-stop", "hbmgr unfreeze {name}"),
+    "D3": _Advice("let-stop", "{unfreeze}"),
     "O15": _Advice("at-once", _RETRY),
     "O7": _Advice("stop-rest", _RETRY),
     "O9": _Advice("restart", "hbmgr retry {name}"),
@@ -96,7 +96,8 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
         "retry": retry_verb(instance),
         "release": "enable" if service.is_disabled else "thaw",
     }
-    words = [word.format_map(placeholders) for word in advice.template.split()]
+    template = advice.template.replace("{unfreeze}", " ".join(unfreeze_words(state, name)))
+    words = [word.format_map(placeholders) for word in template.split()]
     node = silent_node if advice.variant == "look-there" else ""
     return _advised(alarm, advice.variant, command(*words, node=node))
 

@@ -17,6 +17,7 @@ from opensvc_hb.core.queries.health import (
 )
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import is_unknown
+from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.monitor_table import MonitorVerdict
@@ -268,7 +269,9 @@ def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Finding]:
         if should_run and is_frozen and not has_own_alarm:
             peers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
             if all(peer.state_of(name) is State.FROZEN_STOP for peer in peers):
-                yield Finding.of("frozen-everywhere", ERROR, command("hbmgr", "unfreeze", name), service=name)
+                yield Finding.of(
+                    "frozen-everywhere", ERROR, command(*unfreeze_words(state, name)), service=name
+                )
 
 
 def ignored_relation_alarms(inputs: AlarmInput) -> Iterator[Finding]:

@@ -24,6 +24,7 @@ from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
+from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names
 from opensvc_hb.daemon.advice.instance_warnings import may_run_on, peers_with_resources
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import openha_peer_alarms
@@ -160,18 +161,18 @@ class RequestHandler:
         if isinstance(wanted_names, list):
             name_map = _hb_name_by_alias(state.config.services)
             names = [name_map[str(name)] for name in wanted_names if str(name) in name_map]
-        instances = {name: state.instances[name] for name in names if name in state.instances}
-        return {
-            "ok": True,
-            "instances": {
-                name: self._instance_document(state, instance) for name, instance in instances.items()
-            },
-        }
+        known_names = [name for name in names if name in state.instances]
+        return {"ok": True, "instances": self._instance_documents(state, known_names)}
 
-    def _instance_document(self, state: NodeState, instance: Instance) -> dict[str, Any]:
+    def _instance_documents(self, state: NodeState, names: Iterable[str]) -> dict[str, dict[str, Any]]:
         # Each start asks for its instance, so a new verdict for each request would slow a takeover down.
         verdict = self._sources.last_verdict()
-        return instance_document(state, instance, verdict.services.get(instance.service) if verdict else None)
+        verdicts = verdict.services if verdict else {}
+        links_down = down_link_names(state)
+        return {
+            name: instance_document(state, state.instances[name], verdicts.get(name), links_down)
+            for name in names
+        }
 
     def _query_instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         try:
@@ -192,7 +193,7 @@ class RequestHandler:
             "may_run_on": allowed_nodes,
             "up_on": self._up_on(state, instance.service),
             "by_operator": by_operator,
-            **self._instance_document(state, instance),
+            **self._instance_documents(state, [instance.service])[instance.service],
         }
 
     def _up_on(self, state: NodeState, name: str) -> list[str]:

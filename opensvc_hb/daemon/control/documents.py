@@ -8,7 +8,8 @@ Runs in: control thread, on the state that the event loop published last.
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Mapping, Optional
+import textwrap
+from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.core.lease.renewal import are_peers_dead, uses_lease
@@ -26,11 +27,11 @@ from opensvc_hb.core.queries import relations
 from opensvc_hb.core.queries.health import check_result_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
-from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles
+from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles, thaw_hint
 from opensvc_hb.core.rules.situation import ProofState, Rule
 from opensvc_hb.core.services.resource_monitor import matched_rules
 from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes
-from opensvc_hb.daemon.advice.instance_warnings import service_warnings
+from opensvc_hb.daemon.advice.heartbeat_lines import heartbeat_warnings
 from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection, permanent_warnings, safety_notes
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
@@ -50,6 +51,7 @@ STATUS_SCHEMA = "opensvc.hb.status/1"
 _LinkTraffic = tuple[str, Optional[float], list[str]]
 # The service states that a peer reported are shown only while the peer has one of these liveness values.
 _SHOWN_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)
+_CAUSE_CHARS_MAX = 160  # a longer cause is cut below [hb#N]
 _PROTECTION_LABELS = {
     Protection.TWICE: "see hbmgr status",
     Protection.DOWN: "see hbmgr status",
@@ -387,7 +389,10 @@ def _peer_instance_status(peer: Optional[Peer], name: str) -> st.InstanceStatus:
 
 
 def instance_document(
-    state: NodeState, instance: Instance, verdict: Optional[ServiceVerdict] = None
+    state: NodeState,
+    instance: Instance,
+    verdict: Optional[ServiceVerdict] = None,
+    links_down: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Return what `print status` needs to know of one service here."""
     name = instance.service
@@ -396,8 +401,14 @@ def instance_document(
         "service": state.config.services[name].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
-        "notes": [*_standby_notes(state, name), *_instance_notes(state), *map(check_result_text, checks)],
-        "warnings": [*service_warnings(state, instance), *_protection_warnings(verdict)],
+        "notes": [
+            *_freeze_notes(state, instance),
+            *_standby_notes(state, name),
+            *_instance_notes(state),
+            *map(check_result_text, checks),
+        ],
+        "warnings": [*heartbeat_warnings(state, name, links_down), *_protection_warnings(verdict)],
+        "links_down": list(links_down),
         "copies": compare_peer_files(state, instance),
         "newer_copies": newer_copies(state, instance),
         "cards": _peers_by_mac(state, instance.service),
@@ -408,7 +419,11 @@ def _protection_warnings(verdict: Optional[ServiceVerdict]) -> list[str]:
     if verdict is None:
         return ["not known to be protected: the daemon has no verdict yet"]
     label = _PROTECTION_LABELS.get(verdict.protection)
-    return [f"{label}: {verdict.cause} {verdict.fix}".rstrip()] if label else []
+    if label is None:
+        return []
+    if len(verdict.cause) > _CAUSE_CHARS_MAX:
+        return [f"{label}: {textwrap.shorten(verdict.cause, _CAUSE_CHARS_MAX)}: see hbmgr status"]
+    return [f"{label}: {verdict.cause} {verdict.fix}".rstrip()]
 
 
 def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
@@ -426,6 +441,13 @@ def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
     }
 
 
+def _freeze_notes(state: NodeState, instance: Instance) -> list[str]:
+    """Return a note if the agent has a service frozen, and the instance's state does not show that."""
+    if instance.state is not State.STARTED or instance.service not in (state.frozen_in_agent or ()):
+        return []
+    return [f"frozen {thaw_hint(state.config.services[instance.service].svcname)}"]
+
+
 def _standby_notes(state: NodeState, name: str) -> list[str]:
     standby_orders = (order for order in state.standby if order.node in state.config.services[name].nodes)
     return [f"{order.text} (since {order.wall})" for order in standby_orders if order.is_standby]
@@ -439,5 +461,5 @@ def _instance_notes(state: NodeState) -> list[str]:
     if silent_nodes and not are_peers_dead(state) and uses_lease(state):
         node_names = ", ".join(silent_nodes)
         lease_device = state.config.lease_links[state.config.node].device
-        return [f"{node_names} is silent: if {lease_device} fails as well, this node ends its services"]
+        return [f"without {node_names}, this node ends its services if {lease_device} fails"]
     return []

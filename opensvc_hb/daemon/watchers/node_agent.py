@@ -17,7 +17,7 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.events import AgentFlagsSeen
 from opensvc_hb.core.model.node_state import NodeState
-from opensvc_hb.daemon.advice.instance_warnings import service_warnings
+from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, choose_agent, record_choice
@@ -72,15 +72,19 @@ class NodeAgent:
         self.flag_watch.refresh()
         self._report_frozen()
 
-    def follow(self, state: NodeState, probe_next: Callable[[str], None]) -> None:
-        """Request a status check of each service whose cluster state has changed since the last call."""
+    def follow(
+        self, state: NodeState, protection_of: Callable[[str], object], probe_next: Callable[[str], None]
+    ) -> None:
+        """Request a status check of each service whose [hb#N] has changed since the last call."""
         # This is needed only for an installed agent that displays a cached status; the other agents query the
         # daemon themselves.
         if self._agent is None or not self._agent.shows_cached_status:
             return
+        links_down = down_link_names(state)
         for name, instance in state.instances.items():
             if instance.action is None and name in state.config.services:
-                shown_status = (instance.state, *service_warnings(state, instance))
+                warnings = heartbeat_warnings(state, name, links_down)
+                shown_status = (instance.state, protection_of(name), *warnings)
                 if self._shown_statuses.get(name) != shown_status:
                     self._shown_statuses[name] = shown_status
                     probe_next(state.config.services[name].svcname)

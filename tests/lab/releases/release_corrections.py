@@ -20,8 +20,15 @@ class Correction(NamedTuple):
     change: str
 
 
+_HIDDEN_LINK = Correction(
+    "the overall status looked healthy although a heartbeat link was down",
+    state="link down",
+    command="svcmon .*|svcmgr -s web (print|json) status.*",
+    change=r".*\.overall: '?(up|down)'? -> '?warn'?",
+)
 CORRECTIONS = {
     "916c2b40": (
+        _HIDDEN_LINK,
         Correction(
             "check passed although a takeover would fail",
             state="check fails|start failed|node dead",
@@ -48,6 +55,7 @@ CORRECTIONS = {
         ),
     ),
     "7b56ebec": (
+        _HIDDEN_LINK,
         Correction(
             "a repeated option was refused although nothing would be dropped",
             state="repeated options",

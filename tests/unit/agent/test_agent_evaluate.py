@@ -10,7 +10,9 @@ from agent_site import BASE, Site
 from waiting import LIMIT_S, growing_limits
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.monitoring.cached_status import refresh_hb_status
 from opensvc_hb.agent.resource import CommandResult, Status
+from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.status.render import render_tree
 from opensvc_hb.agent.support.probe_threads import run_in_threads
@@ -454,3 +456,28 @@ def test_service_status_sent_to_daemon_has_all_fields_of_json_status(site):
     assert document["resources"]["fs#1"]["type"] == "fs"
     assert document["service"] == {"type": "DEV", "mode": "hosted", "app": "", "node": "n1"}
     assert document["unknown"] == []
+
+
+def test_each_remark_on_the_heartbeat_has_its_line_and_the_state_comes_first(site):
+    site.service("svc", BASE + HEARTBEAT)
+    site.ask = lambda _: {
+        "ok": True,
+        "state": "STARTING",
+        "notes": ["no guard"],
+        "warnings": ["n2 is silent"],
+    }
+    lines = [line.strip() for line in render_tree(look(site)).splitlines()]
+    assert lines[-3:] == ["# cluster service status is starting", "# n2 is silent", "# no guard"]
+
+
+def test_dead_link_makes_overall_warn_also_in_a_cached_status_but_keeps_the_exit_code(site):
+    site.service("svc", BASE + HEARTBEAT + "[sync#i0]\ndisable = true\n")
+    healthy = {"ok": True, "state": "STARTED"}
+    degraded = {**healthy, "links_down": ["eth1"]}
+    site.ask = lambda _: degraded
+    status = look(site)
+    document = status_document(status, 0.0)
+    assert (document["hb"], document["overall"], status.totals.overall) == ("up", "warn", Status.UP)
+    healed = refresh_hb_status(site.root, "svc", document, healthy)
+    assert healed["overall"] == "up"
+    assert refresh_hb_status(site.root, "svc", healed, degraded) == document

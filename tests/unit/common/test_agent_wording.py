@@ -51,3 +51,10 @@ def test_finding_of_peer_keeps_the_command_of_the_agent_there(tmp_path):
     findings = [{"node": node, "command": "svcmgr -s web print status"} for node in ("n1", "n2")]
     shown = reword(Root(tmp_path), agent, {"node": "n1", "findings": findings})["findings"]
     assert [finding["command"] for finding in shown] == ["om web print status", "svcmgr -s web print status"]
+
+
+def test_frozen_node_of_agent_2_1_needs_the_thaw_of_the_node(tmp_path):
+    agent = find_agent(make_tree(tmp_path, "2.1"))
+    agent.node_flag.parent.mkdir(parents=True, exist_ok=True)
+    agent.node_flag.touch()
+    assert reword(Root(tmp_path), agent, {"fix": "svcmgr -s web thaw"}) == {"fix": "om node thaw --local"}

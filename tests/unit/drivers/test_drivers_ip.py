@@ -1,15 +1,18 @@
 """The ip driver, with a network of its own; and the packets it sends."""
 
 import ipaddress
+import os
 import socket
 import types
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from driver_loader import Recorder, checked, context, converted, driver, module, obstacle_of
 from hypothesis import given
 from hypothesis import strategies as st
 
+from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE, proof_in_environment
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
 from opensvc_hb.linux.network.addresses import Interface, InterfaceAddress, IpRecord, NetState
 
@@ -73,6 +76,9 @@ class FakeNetwork:
 
     def repeat_announcements(self, runtime):
         self.did.append("announce later")
+
+    def close_sockets(self):
+        self.did.append("close")
 
     def has_link(self, name):
         return self.read().interface(name).has_carrier
@@ -921,3 +927,21 @@ def test_wait_for_a_released_address_follows_the_slowest_answer_of_the_stopping_
     probe = probes.Probe(arp_socket, address, frozenset(), with_ping=True, leaving_macs=leaving_macs)
     assert probe.run() is None
     assert probe.reprobe_s == pytest.approx(wait_s)
+
+
+@pytest.mark.parametrize(
+    ("ipname", "ipdev", "proof"),
+    [
+        ("37.59.71.26", "eth0", ["37.59.71.26@eth0"]),
+        pytest.param("37.59.71.27", "eth0", [], id="another host has it"),
+        pytest.param("37.59.71.10", "eth0", [], id="this node has it"),
+        pytest.param("37.59.71.26", "eth1", [], id="the interface is down"),
+        pytest.param("37.59.71.26", "lo", [], id="no probe is possible"),
+    ],
+)
+def test_installed_agent_learns_only_of_addresses_that_a_probe_found_free(tmp_path, ipname, ipdev, proof):
+    made, _ = ip(tmp_path, FakeNetwork(elsewhere=["37.59.71.27"]), ipname=ipname, ipdev=ipdev)
+    service = SimpleNamespace(enabled=[SimpleNamespace(rid=made.rid, resource=made)])
+    with proof_in_environment(lambda: service):
+        assert os.environ.get(PROOF_VARIABLE, "").split()[1:] == proof
+    assert PROOF_VARIABLE not in os.environ

@@ -23,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 from agents.trees import make_tree
 from waiting import LIMIT_S
 
+from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE
 from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
 from opensvc_hb.node.installed_agent import find_agent
 
@@ -165,8 +166,12 @@ def test_opensvc_agent_status_shows_current_cluster_state_of_service(tmp_path, v
     for daemon.state, (word, text) in shown.items():
         status, output = node.svcmgr("print", "status")
         assert (status, f"hb#0            .... {word} " in output, text in output) == (0, True, True), output
-    daemon.state, daemon.warnings = "STARTED", ["unprotected: n2 is silent"]
-    assert "unprotected: n2 is silent" in node.svcmgr("print", "status")[1]
+    daemon.state = "STARTING"
+    daemon.warnings = ["n2 is silent", "link down: eth1"]
+    between = "; " if version == "1.8" else r"\n[| ]+# "  # agent 1.8 prints only one message
+    assert re.search(
+        between.join(["status is starting", *daemon.warnings]), node.svcmgr("print", "status")[1]
+    )
 
 
 @pytest.mark.patient
@@ -717,3 +722,25 @@ def test_restart_whose_stop_fails_says_that_the_service_was_started_again(tmp_pa
     environment = {"OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
     output = subprocess.check_output([python, "-B", "-c", FAILED_STOP], cwd=DRIVER.parent, env=environment)
     assert b"the stop has failed, so what had stopped was started again" in output
+
+
+PINGS = """
+import logging, os, opensvc_hb_addresses
+class Ip(object):
+    rid, ipdev, log = "ip#1", "eth0", logging
+    def check_ping(self):
+        return True
+ip = Ip()
+ip.resources_by_id = {"ip#1": ip}
+opensvc_hb_addresses.spare_pings(ip)
+for ip.addr in ("192.0.2.1", "2001:DB8:0::1", "192.0.2.2", "192.0.2.3"):
+    print("pings" if ip.check_ping() else "free")
+assert "192.0.2.1" not in str(os.environ)
+"""
+
+
+@pytest.mark.parametrize(("expiry", "result"), [("9e9", "free free pings pings"), ("0", "pings " * 4)])
+def test_agent_pings_each_address_without_a_valid_proof_for_its_interface(python, expiry, result):
+    environment = {PROOF_VARIABLE: f"{expiry} 192.0.2.1@eth0 2001:db8::1@eth0 192.0.2.2@eth1"}
+    output = subprocess.check_output([python, "-Bc", PINGS], cwd=DRIVER.parent, env=environment, text=True)
+    assert output.split() == result.split()

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 import sys
 import venv
 from pathlib import Path
@@ -148,3 +149,23 @@ def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
     with pytest.raises(agent_driver.AgentRefused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
         agent_driver.install(root)
     assert ran[-1] == "systemctl"
+
+
+KEY_DICT = """
+class KeyDict(KeywordStore):
+    def __init__(self):
+        self += Keyword("hb", "type")
+        self["hb"].getkey("type").candidates = ("openha",)
+"""
+
+
+@pytest.mark.patient
+def test_agent_1_8_validates_our_keywords_before_any_file_has_a_heartbeat(root):
+    library = root.top / "usr/share/opensvc/lib"
+    store = Path(__file__).parents[3] / "lab/agents/two/core/objects/svcdict.py"
+    (library / "svcDict.py").write_text(store.read_text() + KEY_DICT)
+    query = "from svcDict import KeyDict; print(KeyDict()['hb'].getkey('type').candidates)"
+    run(["agent", "install"])
+    assert "OpenHA" in subprocess.check_output([sys.executable, "-c", query], cwd=library, text=True)
+    run(["agent", "remove"])
+    assert not (library / "svcDict").exists()

@@ -5,10 +5,13 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
+from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
-from opensvc_hb.daemon.advice.instance_warnings import may_run_on, service_warnings
+from opensvc_hb.core.queries.remedy import unfreeze_words
+from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
+from opensvc_hb.daemon.advice.instance_warnings import may_run_on
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.control.documents import instance_document
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
@@ -27,8 +30,52 @@ def pair(own, theirs, wish=None, links=("net",), **of_peer):
 def test_lost_lease_gives_warning_line(until, is_lost):
     """A new daemon does not know its lease yet."""
     state, instance = pair(State.STOPPED, State.STARTED, links=("net", "dio"))
-    lines = list(service_warnings(replace(state, lease=Lease(until)), instance))
+    lines = list(heartbeat_warnings(replace(state, lease=Lease(until)), instance.service, ()))
     assert lines == ["this node has lost its lease, and may run nothing: see hbmgr status"] * is_lost
+
+
+def with_link_ages(heard_s, acked_s, disk_s):
+    """Return a node by the ages of its network's two directions, and of its disk."""
+    state, _ = pair(State.STARTED, State.STOPPED, links=("net", "dio"))
+    peer = state.peers["deb2"]
+    links = {}
+    for link, age_s in zip(peer.links.values(), (heard_s, disk_s)):
+        links[link.link_id] = replace(link, heard_at=NOW - age_s)
+    own_links = state.config.links_from("deb1")
+    acks = {link_tag(link.id): NOW - age_s for link, age_s in zip(own_links, (acked_s, disk_s))}
+    return replace(state, peers={"deb2": replace(peer, links=links, acked_links=acks)})
+
+
+@pytest.mark.parametrize(
+    ("ages_s", "is_down"),
+    [
+        ((0, 0, 0), False),
+        ((60, 60, 0), True),
+        pytest.param((60, 0, 0), True, id="only we do not hear"),
+        pytest.param((0, 60, 0), True, id="only the peer does not hear"),
+        pytest.param((60, 60, 59), False, id="the peer has died"),
+    ],
+)
+def test_link_is_down_if_one_direction_fails_while_the_peer_lives(ages_s, is_down):
+    state = with_link_ages(*ages_s)
+    assert down_link_names(state) == [state.config.links[0].device] * is_down
+
+
+def test_running_node_shows_silent_peer_then_links_then_why_nobody_takes_over():
+    state, instance = pair(State.STARTED, State.STOPPED, liveness=Liveness.UNKNOWN)
+    verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
+    peer, links, protection = instance_document(state, instance, verdict, ["eth1", "eth2"])["warnings"]
+    assert (peer, links) == ("deb2 is silent", "links down: eth1, eth2")
+    assert protection.startswith("unprotected: ")
+
+
+def test_service_that_the_agent_has_frozen_is_shown_so_and_needs_a_thaw():
+    state, instance = pair(State.STARTED, State.STOPPED)
+    assert unfreeze_words(state, "svc1") == ("hbmgr", "unfreeze", "svc1")
+    state = replace(state, frozen_in_agent=frozenset({"svc1"}))
+    thaw = f"svcmgr -s {state.config.services['svc1'].svcname} thaw"
+    assert " ".join(unfreeze_words(state, "svc1")) == thaw
+    assert thaw in instance_document(state, instance)["notes"][0]
 
 
 NOWHERE = "see hbmgr status: it runs nowhere"
