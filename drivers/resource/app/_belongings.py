@@ -111,10 +111,12 @@ def dangers_of(resource: Resource, belongings: Belongings) -> Iterator[Finding]:
     """Yield the alarms for undeclared work and restart policies; only a service that moves has any."""
     if not has_heartbeat(resource):
         return
-    undeclared, restarts = belongings.dangers_by_kind(service_holdings(resource))
-    for text in undeclared:
+    dangers = belongings.dangers_by_kind(service_holdings(resource))
+    for text in dangers.undeclared:
         yield Finding(text, severity=Severity.DANGER, kind=FindingKind.UNDECLARED)
-    for text in restarts:
+    for text in dangers.triggers:
+        yield Finding(text, severity=Severity.DANGER, kind=FindingKind.SETTLED_BY_ADD)
+    for text in dangers.restarts:
         yield Finding(text, severity=Severity.DANGER)
 
 

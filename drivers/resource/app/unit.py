@@ -29,6 +29,7 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
+from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.ended_programs import unit_wait_limit_s
 
@@ -198,6 +199,7 @@ class UnitApp(ExternallyManagedResource):
             yield Finding.from_message(problem_text, keyword="unit")
         elif occasion is Occasion.CHECK:
             yield from self._drop_in_advice(properties)
+            yield from self._start_advice(properties)
             yield from findings_of(Severity.ADVICE, self._unit_advice(properties), "unit")
 
     def _drop_in_advice(self, properties: Mapping[str, str]) -> Iterator[Finding]:
@@ -207,16 +209,28 @@ class UnitApp(ExternallyManagedResource):
             cause = f"others than the cluster may start {name}"
             yield Finding(cause, "hbmgr reload", Severity.ADVICE, "unit", kind=FindingKind.SETTLED_BY_ADD)
 
+    def _start_advice(self, properties: Mapping[str, str]) -> Iterator[Finding]:
+        """Name the units that start this unit, and those that the boot starts for it."""
+        name = self.managed.name
+        triggers = self.belongings.loose_triggers(service_holdings(self))
+        if triggers:
+            cause = self.belongings.triggers_text(triggers)
+            yield Finding(cause, "", Severity.ADVICE, "unit", kind=FindingKind.SETTLED_BY_ADD)
+        texts = []
+        for unit in properties.get("TriggeredBy", "").split():
+            if not unit.endswith(TRIGGER_SUFFIXES):
+                texts.append(f"{unit} starts {name}, too: systemctl disable --now {unit}")
+        if self._is_hb_managed:
+            for unit in self.belongings.boot_units():
+                if all(unit != trigger.name for trigger in triggers):
+                    texts.append(
+                        f"{unit} runs on each node, as the boot starts it. If it is to move with {name}: "
+                        f"systemctl disable {unit}; if not, write  node_units = {unit}"
+                    )
+        yield from findings_of(Severity.ADVICE, texts, "unit")
+
     def _unit_advice(self, properties: Mapping[str, str]) -> Iterator[str]:
         name = self.managed.name
-        for trigger_unit in properties.get("TriggeredBy", "").split():
-            yield f"{trigger_unit} starts {name}, too: systemctl disable --now {trigger_unit}"
-        if self._is_hb_managed:
-            for trigger_unit in self.belongings.boot_units():
-                yield (
-                    f"{trigger_unit} runs on each node, as the boot starts it. If it is to move with {name}: "
-                    f"systemctl disable {trigger_unit}; if not, write  node_units = {trigger_unit}"
-                )
         if properties.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
         unit_stop_s = timespan_s(properties.get("TimeoutStopUSec", ""))

@@ -41,6 +41,7 @@ from .._keywords import required_path
 from .._path_mounts import locate, sibling_mounts_of
 from .._reservation_check import require_reservation
 from ..share._exports import ETAB
+from ._space import space_findings
 from ._unmounting import Unmounter
 
 PROBE_TIMEOUT_S = 5.0
@@ -214,7 +215,12 @@ class FileSystem(Resource):
             yield Finding(cause, "", Severity.UNKNOWN, "type")
         path_mounts = locate(self.context, self.mnt, self.proc_path)
         is_reachable = set(path_mounts.unmounted) <= {path_mounts.path}
-        if not is_reachable or mounts_at(self.mounts(), self.mnt):
+        if not is_reachable:
+            return
+        mounted = mounts_at(self.mounts(), self.mnt)
+        if mounted:
+            if self.type_to_mount() != "none":  # a bind mount has no space of its own
+                yield from space_findings(mounted[-1])
             return
         may_bind_file = self.type_to_mount() == "none" and not Path(self.dev).is_dir()
         if not (may_bind_file and Path(self.mnt).is_file()):

@@ -16,7 +16,7 @@ import pwd
 import re
 import shutil
 import sys
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from itertools import islice
 from pathlib import Path
 from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional, Sequence
@@ -25,35 +25,41 @@ from opensvc_hb.agent.adapters.installed_names import Unchecked
 from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
 from opensvc_hb.agent.resource import ActionError, Fact
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.exclusions import is_accepted
+from opensvc_hb.agent.service.exclusions import is_accepted, is_node_identity
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
-from opensvc_hb.linux.containers.declared import Containers
-from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.agent.service.ports import ServicePorts
+from opensvc_hb.linux.kernel_files import command_line, open_files, text_of
 from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.managers.unit_settings import UnitSettings
+from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.linux.tracking.data_paths import is_below, written_files
 from opensvc_hb.linux.tracking.settings import guess_config_paths, login_users, server_packages
-from opensvc_hb.linux.tracking.strangers import tcp_listeners
+from opensvc_hb.linux.tracking.used_files import UsedFiles, is_system_file
 from opensvc_hb.node.comparison_records import (
     START_FAILS,
     UNLIKE,
     DescribedFact,
     Description,
-    Endpoint,
     not_compared,
 )
 from opensvc_hb.node.finding.checks import sync_fix
 from opensvc_hb.node.finding.record import Finding
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 DIFFS_MAX = 5  # the most differences that one warning lists
 FILES_MAX = 300  # the most files that are read in one directory tree
 _ENTRIES_MAX = 30  # the most entries of one directory whose owners are read
 _DYNAMIC_UIDS = range(61184, 65536)  # systemd's DynamicUser=, and nobody
-FIRST_RANDOM_PORT = 32768  # the lowest ephemeral port of the kernel
+# Older releases do not know these origins, and so skip their facts.
+_SYSTEM_ORIGIN = "system"
+_ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
 _SHELL = re.compile("(bash|dash|coreutils)[ -]")  # the versions of these packages are not compared
 IGNORED_FILE = re.compile(
     r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
@@ -120,17 +126,9 @@ def _groups_of(user: str) -> str:
     return " ".join(sorted(group.gr_name for group in grp.getgrall() if user in group.gr_mem)) or "none"
 
 
-_listeners = cache(tcp_listeners)
-
-
-def _port_of(socket_address: str) -> str:
-    return str(int(socket_address[-4:], 16))
-
-
-def _port_state(port: str) -> str:
-    """Tell whether a program listens on a TCP port of all addresses, so that no other one can bind it."""
-    wildcard_addrs = (address for address in _listeners().values() if address.strip("0")[0] == ":")
-    return "in use" if port in map(_port_of, wildcard_addrs) else "free"
+@cache
+def _listeners() -> dict[str, Listener]:
+    return read_listeners()
 
 
 # How each kind of fact is probed. For a missing object a probe returns a false value, or raises KeyError.
@@ -141,7 +139,7 @@ KINDS: Mapping[str, Callable[[str], object]] = {
     "program": lambda name: Path(name).is_file() and os.access(name, os.X_OK),
     "permissions of": _permissions_text,
     "groups of": _groups_of,
-    "port": _port_state,
+    "system file": os.path.isfile,
     "user": lambda name: bool(pwd.getpwnam(name)),
     "group": lambda name: bool(grp.getgrnam(name)),
     "uid of": lambda name: str(pwd.getpwnam(name).pw_uid),
@@ -159,8 +157,11 @@ def probe(fact: Fact) -> object:
 
 
 def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
-    """Yield the programs, files and accounts without which systemd cannot start a unit; asks systemd."""
-    settings = UnitGraph(run_tool).settings_of(unit)
+    """Return the programs, files and accounts without which systemd cannot start a unit; asks systemd."""
+    return _prerequisites(unit, UnitGraph(run_tool).settings_of(unit))
+
+
+def _prerequisites(unit: str, settings: UnitSettings) -> Iterator[Fact]:
     paths = []
     for command in settings.commands:
         if command.key == "ExecStart" or not command.is_optional:
@@ -179,11 +180,11 @@ def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
             yield Fact(kind, name, must_exist=True)
 
 
-def _unit_facts(unit: str, running_programs: Iterable[str]) -> list[Fact]:
+def _unit_facts(unit: str, settings: UnitSettings, running_programs: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     unit_files = paths_of_unit(unit)[:1]
     is_installed = any(not path.startswith("/run/") for path in unit_files)  # units in /run are temporary
-    facts = [Fact("unit", unit, must_exist=is_installed), *unit_prerequisites(unit, run)]
+    facts = [Fact("unit", unit, must_exist=is_installed), *_prerequisites(unit, settings)]
     paths = (*unit_files, *running_programs, *(fact.name for fact in facts if fact.kind == "program"))
     for path in paths:
         version = _package(path).version
@@ -195,7 +196,7 @@ def _unit_facts(unit: str, running_programs: Iterable[str]) -> list[Fact]:
 
 
 def _process_facts(pids: Sequence[int]) -> Iterator[Fact]:
-    """Yield what these processes use: programs, ports, and directories for logs."""
+    """Yield what these processes use: programs, and directories for logs."""
     programs: set[str] = set()
     for pid in pids:
         programs.update(command_line(pid)[:1])
@@ -203,19 +204,18 @@ def _process_facts(pids: Sequence[int]) -> Iterator[Fact]:
         if path.startswith("/") and os.access(path, os.X_OK):
             yield Fact("program", path, must_exist=True)
     for pid in pids:
-        for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
-            with contextlib.suppress(OSError):
-                yield from _open_file_facts(str(descriptor.readlink()))
+        for _, path in open_files(pid):
+            log_directory = re.match("(/var/log/(?!opensvc/)[^/]+)/", path)
+            if log_directory:
+                yield Fact("directory", log_directory[1])
 
 
-def _open_file_facts(open_path: str) -> Iterator[Fact]:
-    if open_path in _listeners():
-        port = _port_of(_listeners()[open_path])
-        if int(port) < FIRST_RANDOM_PORT:
-            yield Fact("port", port, "free")
-    log_directory = re.match("(/var/log/(?!opensvc/)[^/]+)/", open_path)
-    if log_directory:
-        yield Fact("directory", log_directory[1])
+def _is_installed(path: str) -> bool:
+    """Tell whether a file comes from a package, and is no setting."""
+    vendor_folder = re.match("/opt/[^/]+(?=/)", path)
+    if vendor_folder and (os.access(path, os.X_OK) or re.search(r"\.(so|jar)\b", path)):
+        return bool(_package(vendor_folder[0]).version)
+    return is_system_file(path)
 
 
 def _log_facts(uids: Sequence[int], logs: Path = Path("/var/log")) -> Iterator[Fact]:
@@ -307,6 +307,7 @@ class NodeComparison:
         self._loader = loader
         self._held = uses
         self._digest_key = key
+        self._graph = UnitGraph(run)
         self.config = loader.read_config(name)
         self.section = loader.settings_section
         needed = [
@@ -323,11 +324,18 @@ class NodeComparison:
         self._mounts = [holding.name for holding in uses if holding.kind is HoldingKind.MOUNT_POINT]
         self._skipped_paths = [*self._mounts, *excluded_paths(self.config), str(loader.root.etc)]
 
+    @cached_property
+    def _ports(self) -> ServicePorts:
+        return ServicePorts(self._loader.root, self.config.svcname, self._held, _listeners(), run)
+
     def _is_compared(self, name: str) -> bool:
         return not name.startswith("/") or not is_below(os.path.realpath(name), self._skipped_paths)
 
     def _is_accepted(self, name: str) -> bool:
         return is_accepted(name, self._accepted)
+
+    def _is_followed(self, path: str) -> bool:
+        return self._is_compared(path) and not self._is_accepted(path) and not is_node_identity(path)
 
     def _fact_value(self, fact: Fact) -> str:
         fact_value = probe(fact)
@@ -350,7 +358,7 @@ class NodeComparison:
 
     def _general_facts(self) -> list[Fact]:
         """Return the facts that follow from the service's data, containers and processes."""
-        containers = Containers([item for item in self._held if item.kind in CONTAINER_KINDS], run).existing()
+        containers = self._ports.containers
         pids = []
         uids: list[int] = []
         for pid in service_pids(self._loader.root, self.config.svcname, self._held):
@@ -365,17 +373,52 @@ class NodeComparison:
         for container in containers:
             if container.is_alive:
                 facts.append(Fact(f"{container.engine} image", container.image, must_exist=True))
-        facts += self._config_facts(units_of(self._held), pids)
+        config_facts = list(self._config_facts(units_of(self._held), pids))
+        facts += config_facts
+        facts += self._used_file_facts([fact.name for fact in config_facts if fact.kind == "file"], pids)
         facts += _process_facts(pids)
         facts += _log_facts(uids)
-        return facts
+        return [
+            fact for fact in facts if not (fact.kind == "directory" and self._is_made_at_start(fact.name))
+        ]
+
+    def _is_made_at_start(self, folder: str) -> bool:
+        for unit in units_of(self._held):
+            if any(is_below(made, [folder]) for made in self._graph.settings_of(unit).log_folders):
+                return True
+        return False
+
+    def _used_file_facts(self, config_files: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
+        """Yield the files that the settings and the units name, and those that the processes have mapped."""
+        sources = [path for path in config_files if "-available/" not in path]  # these count by their links
+        for unit in units_of(self._held):
+            sources += paths_of_unit(unit, with_ours=False)
+            sources += [file.path for file in self._graph.settings_of(unit).environment_files]
+        written = {write.path for write in recent_writes.read(self._loader.root, self.config.svcname)}
+        for pid in pids:
+            written.update(path for path, _ in written_files(pid))
+        finder = UsedFiles(read_mounts(), self._is_followed)
+        paths = finder.named_in(sources)
+        paths += finder.mapped_by(pid for pid in pids if not is_our_cmd(command_line(pid)))
+        read_count = 0
+        for path in dict.fromkeys(paths):
+            if path in written or path in config_files:
+                continue
+            if _is_installed(path) or read_count == FILES_MAX:
+                yield Fact("system file", path)
+            else:
+                read_count += 1
+                yield Fact("file", path)
 
     def _facts_by_origin(self) -> dict[str, list[Fact]]:
         general_facts = self._general_facts()
         programs = [fact.name for fact in general_facts if fact.kind == "program"]
-        by_origin = {"": general_facts}
+        by_origin = {
+            "": [fact for fact in general_facts if fact.kind != "system file"],
+            _SYSTEM_ORIGIN: [fact for fact in general_facts if fact.kind == "system file"],
+        }
         for unit in units_of(self._held):
-            by_origin[unit] = _unit_facts(unit, programs)
+            by_origin[unit] = _unit_facts(unit, self._graph.settings_of(unit), programs)
         for script in self._scripts:
             by_origin[script] = [Fact("file", script)]
         return by_origin
@@ -402,25 +445,32 @@ class NodeComparison:
         value = self._fact_value(fact)
         return DescribedFact(origin, fact.kind, fact.name, value, fact.fix, fact.must_exist, fact.must_match)
 
-    def _endpoints(self) -> list[Endpoint]:
-        ports = [port for port in map(_port_of, _listeners().values()) if not self._is_accepted(port)]
-        endpoints: set[Endpoint] = set()
-        for name in names_of(self._held, HoldingKind.ADDRESS):
-            address = name.partition(" ")[0]
-            endpoints.update(Endpoint(port, address) for port in ports)
-        return sorted(endpoints)
+    def _port_facts(self) -> Iterator[DescribedFact]:
+        # Docker's driver checks the ports that its section publishes.
+        has_own_check = any(resource.type_name == "container.docker" for resource in self._resources)
+        for listener in self._ports.needed(with_published=not has_own_check):
+            yield DescribedFact(
+                _ADDRESS_ORIGIN + listener.address, "port", listener.name, "free", must_match=True
+            )
+            if listener.protocol == TCP:  # the form that older releases compare
+                yield DescribedFact("", "port", listener.name, "free")
 
     def describe(self) -> Description:
         facts = self._holding_facts()
         facts += self._synced_script_facts()
         for (origin, _, _), fact in self._driver_facts.items():
             facts.append(self._described(origin, fact))
-        return Description(sorted(facts), self._endpoints())
+        facts += set(self._port_facts())
+        endpoints = [endpoint for endpoint in self._ports.endpoints() if not self._is_accepted(endpoint.port)]
+        return Description(sorted(facts), endpoints)
 
     def _facts_to_compare(self, described: Sequence[DescribedFact]) -> list[DescribedFact]:
         """Return the facts whose origins this node has, and one for each file that only this node has."""
         origins = {"", *units_of(self._held), *self._scripts, *(resource.rid for resource in self._resources)}
-        facts = [fact for fact in described if fact.origin in origins]
+        origins.add(_SYSTEM_ORIGIN)
+        facts = [
+            fact for fact in described if fact.origin in origins or fact.origin.startswith(_ADDRESS_ORIGIN)
+        ]
         own_files: set[str] = set()
         for fact in facts:
             if fact.kind == "settings in":
@@ -430,10 +480,19 @@ class NodeComparison:
                 facts.append(DescribedFact("", "file", path))
         return facts
 
+    def _port_difference(self, owner: str, theirs: DescribedFact) -> Optional[Finding]:
+        """A port can be accepted, because the settings of this node may name another one."""
+        address = theirs.origin.removeprefix(_ADDRESS_ORIGIN)
+        if self._is_accepted(theirs.name) or not self._ports.is_taken(theirs.name, address):
+            return None
+        return _other_value(theirs, "in use", owner)
+
     def _difference(self, owner: str, theirs: DescribedFact) -> Optional[Finding]:
         kind = theirs.kind
         name = theirs.name
         is_of_driver = "#" in theirs.origin
+        if kind == "port" and not is_of_driver:
+            return self._port_difference(owner, theirs)
         if kind not in (*KINDS, "settings in") and not is_of_driver:
             return _fact_finding(theirs, "unread", prevents=False, reason="not compared")
         own_fact = self._driver_facts.get((theirs.origin, kind, name), Fact(kind, name))
@@ -459,10 +518,11 @@ class NodeComparison:
         """Return the differences as one finding for each level."""
         differences = list(self.differences(owner, description))
         errors = [difference for difference in differences if difference.prevents]
-        warnings = [difference for difference in differences if not difference.prevents]
+        failing = {error.subject for error in errors}
+        warnings = [difference for difference in differences if difference.subject not in failing]
         findings = []
         if errors:
-            causes = "; ".join(error.cause for error in errors)
+            causes = "; ".join(dict.fromkeys(error.cause for error in errors))
             findings.append(self._joined(START_FAILS, errors).with_facts(peer=owner, causes=causes))
         if warnings:
             findings.append(self._joined_warnings(owner, warnings))

@@ -17,6 +17,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
+from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
@@ -98,6 +99,7 @@ class _Round:
             config = comparison.config
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
                 self.local_data.append(undeclared_use(svcname, text, is_data=True))
+            self.local_data += named_data_findings(self._root, config, holdings, comparison.section)
             return comparison.describe()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))

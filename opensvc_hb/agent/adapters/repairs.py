@@ -13,7 +13,10 @@ REQUIREMENT_KINDS = ("package of", "gid of", "group", "uid of", "user", "groups 
 # Where an account has files on a spare node. In /var/lib its number may stand for a container's user.
 _OWNED_FOLDERS = "/etc /var/log /var/cache"
 _SYNCED_KINDS = ("file", "directory", "program", "unit", "permissions of", *ENGINE_BY_KIND)
-_ADVICE = {"port": "stop the program that `ss -ltnp sport = {name}` shows"}
+_ADVICE = {
+    "port": "stop the program that `ss -ltunp sport = {number}` shows",
+    "system file": "install the package that has it on the running node (dpkg -S, rpm -qf), or copy it",
+}
 
 
 def is_synced(fact: DescribedFact) -> bool:
@@ -27,7 +30,7 @@ def advice_for(theirs: DescribedFact, own_value: str) -> str:
         return theirs.fix
     if theirs.kind in REQUIREMENT_KINDS and theirs.value:
         return requirement_command(theirs, own_value)
-    return _ADVICE.get(theirs.kind, "make it equal").format(name=theirs.name)
+    return _ADVICE.get(theirs.kind, "make it equal").format(number=theirs.name.removesuffix("/udp"))
 
 
 def package_command(version: str, again: bool = False) -> str:

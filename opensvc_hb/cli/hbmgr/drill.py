@@ -13,7 +13,6 @@ import time
 from datetime import datetime
 from typing import Callable, Mapping, Sequence
 
-from opensvc_hb.agent.adapters.comparison import FIRST_RANDOM_PORT
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
@@ -43,6 +42,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, states_of
@@ -86,8 +86,11 @@ def _answers(port: str, address: str) -> bool:
 
 def _await_ports(
     ports: Ports, node: str, left: str, procedure: Procedure, require_up: Callable[[], None]
-) -> None:
-    """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
+) -> list[str]:
+    """Wait until these TCP ports answer again; return those that are excused.
+
+    An older peer also lists the ports of other programs, which stay on the node `left`.
+    """
     deadline = time.monotonic() + PORTS_LIMIT_S
     stale_ports = []
     for port, address in ports:
@@ -104,6 +107,7 @@ def _await_ports(
     if stale_ports:
         numbers = " ".join(dict.fromkeys(stale_ports))
         procedure.report(f"ports that stay with other programs on {left}, or change at each start: {numbers}")
+    return stale_ports
 
 
 def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -> ExitCode:
@@ -125,12 +129,14 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
         ports += _check_target(root, status["node"], peer, status["services"][member]["service"], procedure)
     if trip["group"][1:]:
         procedure.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
+    tested = {port for port, _address in ports}
 
     def switch_to(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
         query(root, message, COMMAND_LIMIT_S)
         left = peer if node == source else source
-        _await_ports(ports, node, left, procedure, lambda: _require_up(root, members, node))
+        excused = _await_ports(ports, node, left, procedure, lambda: _require_up(root, members, node))
+        tested.difference_update(excused)
 
     def move_back() -> None:
         _await_rest(root, members)
@@ -154,8 +160,13 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
         lines = lines or [f"{name} is {states_text(service_status(query_status(root), name))}"]
         error.args = ("\n".join([str(error), *lines]),)
         raise
-    procedure.result.update(nodes=[source, peer, source])
+    procedure.result.update(nodes=[source, peer, source], tested_ports=sorted(map(int, tested)))
     _report_outages(root, name, drill_began_s, procedure)
+    if not tested:
+        procedure.report(
+            f"warning: no port was tested, so it is not known whether clients reach {name} on {peer}. "
+            f"Try a client after: hbmgr switch {name} --to {peer}"
+        )
     return ExitCode.DONE
 
 
@@ -204,7 +215,12 @@ def _check_target(root: Root, own_node: str, target: str, svcname: str, procedur
     for name, _node, text in comparison["warnings"]:
         if name == svcname or "ports" not in comparison:
             procedure.report(f"warning: {name}: {text}")
-    ports = [port for port in comparison.get("ports", {}).get(svcname, ()) if _answers(*port)]
+    ports = []
+    for port, address in comparison.get("ports", {}).get(svcname, ()):
+        if _answers(port, address):
+            ports.append((port, address))
+        else:
+            procedure.report(f"warning: port {port} of {address} does not answer now, so it is not tested")
     port_numbers = " ".join(number for number, _address in ports)
     procedure.report(f"TCP ports that must answer after each move: {port_numbers or 'none known'}")
     return ports

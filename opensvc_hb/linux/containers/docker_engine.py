@@ -26,6 +26,15 @@ _ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")  # the name of an anonymous volum
 
 
 @dataclass(frozen=True)
+class PublishedPort:
+    """A port of the node that leads to a container."""
+
+    protocol: str
+    number: int
+    address: str  # "" for all addresses
+
+
+@dataclass(frozen=True)
 class Container:
     """A container as its daemon knows it."""
 
@@ -48,6 +57,7 @@ class Container:
     mounts: Mapping[str, str] = field(default_factory=dict)  # {container path: volume or node path}
     engine: str = "docker"  # "docker" or "podman"; both describe a container in the same format
     image: str = ""  # the name of the image, as it was given
+    ports: tuple[PublishedPort, ...] = ()  # empty unless it runs
 
     @property
     def short_id(self) -> str:
@@ -250,7 +260,18 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
         finished_at=_parse_time(str(state_json.get("FinishedAt") or "")),
         started_at=_parse_time(str(state_json.get("StartedAt") or "")),
         mounts=mounts,
+        ports=_parse_ports(container.get("NetworkSettings") or {}) if state_json.get("Running") else (),
     )
+
+
+def _parse_ports(network: Mapping[str, Any]) -> tuple[PublishedPort, ...]:
+    ports = []
+    for inner_port, bindings in (network.get("Ports") or {}).items():
+        protocol = inner_port.partition("/")[2] or "tcp"
+        for binding in bindings or ():
+            if str(binding.get("HostPort")).isdigit():
+                ports.append(PublishedPort(protocol, int(binding["HostPort"]), binding.get("HostIp") or ""))
+    return tuple(ports)
 
 
 def _parse_time(time_text: str) -> float:

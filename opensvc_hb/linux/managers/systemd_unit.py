@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -116,6 +117,12 @@ def paths_of_unit(name: str, folders: Sequence[str] = _UNIT_FOLDERS, with_ours: 
         for file_name in _file_names(name):
             paths += sorted(str(path) for path in Path(folder, f"{file_name}.d").glob("*.conf"))
     return [path for path in paths if with_ours or "opensvc-hb" not in Path(path).name]
+
+
+def is_linked_to_target(name: str, folder: str) -> bool:
+    """Tell whether a directory of unit files lets a target pull in a unit, without asking systemd."""
+    targets = (entry for entry in names_in(folder) if entry.endswith(".target.wants"))
+    return any(os.path.lexists(f"{folder}/{target}/{name}") for target in targets)
 
 
 def unit_text(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:

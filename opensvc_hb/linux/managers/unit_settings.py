@@ -57,6 +57,7 @@ class UnitSettings(NamedTuple):
     environment_files: tuple[EnvironmentFile, ...]
     folder: str  # the working directory; "" for none, "~" for the user's home
     needs_folder: bool  # True if the working directory must exist before a start
+    log_folders: tuple[str, ...]  # the directories that systemd creates for its logs
     user: str
     group: str
     has_dynamic_user: bool
@@ -93,6 +94,7 @@ def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
         environment_files=tuple(EnvironmentFile(path, optional == "yes") for path, optional in files),
         folder=folder.removeprefix("!"),
         needs_folder=folder.startswith("/") and not any(map(properties.get, _MADE_FOLDER_KEYS)),
+        log_folders=tuple(f"/var/log/{name}" for name in properties.get("LogsDirectory", "").split()),
         user=properties.get("User", ""),
         group=properties.get("Group", ""),
         has_dynamic_user=properties.get("DynamicUser") == "yes",

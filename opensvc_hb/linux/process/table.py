@@ -23,6 +23,10 @@ def ticks_now() -> int:
     return int(boottime() * _TICKS_PER_S)
 
 
+def age_s(process: Process) -> float:
+    return (ticks_now() - process.started_ticks) / _TICKS_PER_S
+
+
 class Process(NamedTuple):
     """One entry of the process table; `alive` is False for a zombie, and `name` has 15 characters."""
 

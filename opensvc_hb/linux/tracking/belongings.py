@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 from pathlib import Path
-from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.clock import boottime
@@ -24,6 +24,7 @@ from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
+from opensvc_hb.linux.managers.unit_triggers import Trigger, binding_line, loose_triggers
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.application import Application
@@ -40,6 +41,14 @@ class CrashReport(NamedTuple):
 
     reason: str  # which container has failed; "" if none has
     was_stopped: bool  # whether each of the ends looks like a clean stop
+
+
+class Dangers(NamedTuple):
+    """The messages about an application, each with its remedy."""
+
+    undeclared: list[str]  # hand-offs, and ties to other units
+    triggers: list[str]  # one message for all ties to its own socket and path units
+    restarts: list[str]  # the restart policies of containers
 
 
 class Belongings(DeclaredHoldings):
@@ -67,34 +76,51 @@ class Belongings(DeclaredHoldings):
         """Return a holding for each manager that may run something that the guardian cannot see."""
         return self.undeclared.unseen(service_holdings)
 
-    def _ties(self, holdings: ServiceHoldings) -> Iterator[str]:
-        """Yield a message with the line to write for each tie to a unit that is not the service's."""
+    def loose_triggers(self, holdings: ServiceHoldings) -> list[Trigger]:
+        """Return the socket and path units that start the application, and that no line covers."""
+        if not any(self.graph.values_of(unit, "TriggeredBy") for unit in self.units):
+            return []
+        return loose_triggers(self.graph, self.units, self._settled_units(holdings))
+
+    def _settled_units(self, holdings: ServiceHoldings) -> set[str]:
+        return {*self.all_units, *unit_groups.units_of(holdings()), *self.declaration.node_units}
+
+    def _ties(self, holdings: ServiceHoldings) -> list[unit_ties.Tie]:
+        """Return the ties to units that are not the service's."""
         if not self.units:
-            return
-        node_units = self.declaration.node_units
-        own_units = self.all_units
-        settled = {*own_units, *unit_groups.units_of(holdings()), *node_units}
-        ties = list(unit_ties.stop_ties(self.graph, self.units, self.pulled_in, settled))
-        ties += unit_ties.boot_ties(self.graph, own_units, node_units)
-        for tie in ties:
-            advice = self.application.placement_of("node_units = " + " ".join((*node_units, tie.node_unit)))
-            yield f"{tie.problem}: {tie.remedy}; or, {tie.effect}, write  {advice}"
+            return []
+        stop_ties = unit_ties.stop_ties(self.graph, self.units, self.pulled_in, self._settled_units(holdings))
+        return [*stop_ties, *unit_ties.boot_ties(self.graph, self.all_units, self.declaration.node_units)]
+
+    def _tie_text(self, tie: unit_ties.Tie) -> str:
+        line = " ".join(("node_units =", *self.declaration.node_units, tie.node_unit))
+        return f"{tie.problem}: {tie.remedy}; or, {tie.effect}, write  {self.application.placement_of(line)}"
+
+    def triggers_text(self, triggers: Sequence[Trigger]) -> str:
+        unit = self.units[0]
+        names = " and ".join(trigger.name for trigger in triggers)
+        line = binding_line(triggers, keeps_running=self.is_permitted(unit))
+        return f"this node starts {names} by itself, not together with {unit}: {line}"
 
     def dangers(self, service_holdings: ServiceHoldings) -> tuple[str, ...]:
         """Return the undeclared hand-offs, the ties to other units, and the restart policies."""
-        undeclared, restarts = self.dangers_by_kind(service_holdings)
-        return (*undeclared, *restarts)
+        dangers = self.dangers_by_kind(service_holdings)
+        return (*dangers.undeclared, *dangers.triggers, *dangers.restarts)
 
-    def dangers_by_kind(self, service_holdings: ServiceHoldings) -> tuple[list[str], list[str]]:
-        """Return the undeclared hand-offs and ties, and apart from them the restart policies."""
-        undeclared: list[str] = []
-        restarts: list[str] = []
+    def dangers_by_kind(self, service_holdings: ServiceHoldings) -> Dangers:
+        dangers = Dangers([], [], [])
         with contextlib.suppress(ActionError):  # the status already reports an unresponsive manager
-            undeclared += self.undeclared.warnings(service_holdings)
-            undeclared += self._ties(service_holdings)
+            dangers.undeclared.extend(self.undeclared.warnings(service_holdings))
+            ties = self._ties(service_holdings)
+            triggers = self.loose_triggers(service_holdings) if ties else []
+            trigger_names = {trigger.name for trigger in triggers}
+            other_ties = [tie for tie in ties if tie.node_unit not in trigger_names]
+            dangers.undeclared.extend(map(self._tie_text, other_ties))
+            if other_ties != ties:
+                dangers.triggers.append(self.triggers_text(triggers))
             for container in self._all_containers().existing():
-                restarts += restart_warnings(container)
-        return undeclared, restarts
+                dangers.restarts.extend(restart_warnings(container))
+        return dangers
 
     # -- while the application runs --------------------------------------------------------------
 

@@ -38,6 +38,9 @@ _NODE_FOLDERS = re.compile(
 )
 # Several applications may keep their directories in one of these, such as /data or /var/www.
 _COLLECTIONS = re.compile(r"/[^/]*|/(home|var|usr/local)/[^/]+")
+_BACKUP = re.compile(
+    r"(?<![a-z])(backups?|dumps)(?![a-z])|\.(bak|old|orig|dump|sql|tar|tgz)([./]|$)", re.IGNORECASE
+)
 
 
 class DataPlace(NamedTuple):
@@ -68,6 +71,11 @@ def is_disk_type(fs_type: str) -> bool:
 def may_be_data(path: str) -> bool:
     """Tell whether a path of the node is no log, cache or temporary file, and no container engine's."""
     return not _NO_DATA.match(path) and not _ENGINE_FOLDER.match(path)
+
+
+def is_backup(path: str) -> bool:
+    """Guess by its name whether a path has copies of data."""
+    return _BACKUP.search(path) is not None
 
 
 def volume_of(path: str) -> str:

@@ -1,34 +1,34 @@
 """Which processes work for a service, or on its data, and belong to no service by declaration?
 
 Such a stranger descends from one of the service's units, uses one of its file systems, or listens on one of
-its addresses. Only /proc is read. The result is reported; nothing is stopped because of it.
+its addresses. A process that only reads, as a backup does, is none.
+Only /proc is read. The result is reported; nothing is stopped because of it.
 Runs in: a worker of the daemon's runner.
 """
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import ipaddress
 import re
-import struct
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Collection, Iterator, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import command_line, open_files, text_of
+from opensvc_hb.linux.managers.systemd_unit import is_linked_to_target
+from opensvc_hb.linux.managers.unit_drop_ins import UNIT_FOLDER
 from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
 from opensvc_hb.linux.managers.unit_groups import unit_of_group, units_of
+from opensvc_hb.linux.network.listeners import TCP, read_listeners
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage.mount_users import is_open_for_writing
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo, read_mounts
-from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.data_paths import is_below, link_of
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 _CONTAINER_GROUP = re.compile(r"/(docker|libpod)[-/](?:conmon-|payload-)?([0-9a-f]{64})")
-_LISTEN_STATE = "0A"  # in /proc/net/tcp; see proc_net(5)
+_JOB_RUNNER = re.compile(r"(crond?|anacron|atd|sshd?|rsyncd?)\.service")
 
 
 @dataclass(frozen=True)
@@ -62,13 +62,6 @@ class _Usage:
     place: Place
     files: frozenset[str]  # paths, and sockets by their names in /proc/PID/fd
     volumes: tuple[Mount, ...]  # the mounts of its container
-
-
-def tcp_listeners() -> dict[str, str]:
-    """Return each listening socket's hexadecimal ADDRESS:PORT, by the name that /proc/PID/fd gives it."""
-    socket_lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
-    listen_rows = (fields for fields in map(str.split, socket_lines) if fields[3:4] == [_LISTEN_STATE])
-    return {f"socket:[{fields[9]}]": fields[1] for fields in listen_rows}
 
 
 def place_of(cgroups: str) -> Place:
@@ -108,7 +101,9 @@ class StrangerFinder:
 
     @functools.cached_property
     def _listeners(self) -> dict[str, str]:
-        return {name: _decode_address(text) for name, text in tcp_listeners().items()}
+        return {
+            name: listener.address for name, listener in read_listeners().items() if listener.protocol == TCP
+        }
 
     @functools.cached_property
     def _usages(self) -> list[_Usage]:
@@ -122,20 +117,23 @@ class StrangerFinder:
         if not argv or is_manager or is_our_cmd(argv):
             return None
         if place.engine:  # a container's paths are not the node's
-            sockets = (name for _, name in open_files(process.pid) if name.startswith("socket:"))
-            table = parse_mountinfo(text_of(f"/proc/{process.pid}/mountinfo"))
-            return _Usage(process, place, frozenset(sockets), volumes_in(table, self._mounts))
-        return _Usage(process, place, frozenset(_files_of(process.pid, is_daemon=bool(place.unit))), ())
+            sockets = frozenset(name for _, name in open_files(process.pid) if name.startswith("socket:"))
+            return _Usage(process, place, sockets, self._used_volumes(process.pid, sockets))
+        files = {name for link, name in open_files(process.pid) if is_open_for_writing(link)}
+        files.add(link_of(process.pid, "exe"))
+        if place.unit and (not files.isdisjoint(self._listeners) or _is_daemon(place.unit)):
+            files.add(link_of(process.pid, "cwd"))
+        return _Usage(process, place, frozenset(files), ())
+
+    def _used_volumes(self, pid: int, sockets: frozenset[str]) -> tuple[Mount, ...]:
+        volumes = volumes_in(parse_mountinfo(text_of(f"/proc/{pid}/mountinfo")), self._mounts)
+        is_server = bool(sockets) and not sockets.isdisjoint(read_listeners(str(pid)))
+        return tuple(volume for volume in volumes if is_server or "ro" not in volume.options)
 
 
-def _files_of(pid: int, is_daemon: bool) -> Iterator[str]:
-    """Yield the files that a process uses. A person who only stands in a directory, or reads, uses none."""
-    for link, name in open_files(pid):
-        if is_daemon or is_open_for_writing(link):
-            yield name
-    for link in ("exe", "cwd") if is_daemon else ("exe",):
-        with contextlib.suppress(OSError):  # the process has ended
-            yield str(Path(f"/proc/{pid}/{link}").readlink())
+def _is_daemon(unit: str) -> bool:
+    """Tell whether the boot starts a unit for lasting work. A daemon may open its files only briefly."""
+    return not _JOB_RUNNER.fullmatch(unit) and is_linked_to_target(unit, str(UNIT_FOLDER))
 
 
 def volumes_in(table: Sequence[Mount], node_mounts: Sequence[Mount]) -> tuple[Mount, ...]:
@@ -154,12 +152,3 @@ def _uses_mount(usage: _Usage, mount: Mount) -> bool:
 
 def _addresses_of(holdings: Sequence[Holding]) -> set[str]:
     return {name.partition(" on ")[0] for name in names_of(holdings, HoldingKind.ADDRESS)}
-
-
-def _decode_address(text: str) -> str:
-    """Convert an ADDRESS:PORT of /proc/net, which has words of 32 bits in the machine's byte order."""
-    words = re.findall(".{8}", text.partition(":")[0])
-    address = ipaddress.ip_address(b"".join(struct.pack("=I", int(word, 16)) for word in words))
-    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
-        return str(address.ipv4_mapped)
-    return str(address)

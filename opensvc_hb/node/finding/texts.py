@@ -381,6 +381,11 @@ _COMPARISON = {
 }
 
 _VERDICT = {
+    "undeclared-use/node-name": (
+        "its data are named after {subject}, so it may start empty on another node: {paths}. "
+        "Give the application a fixed name (docs/data.md). "
+        "If the name does no harm, write  accept_differences = {accepted}  into [{section}]"
+    ),
     "undeclared-use/absent": "the last report of {peer} named {reason}",
     "needs-repair/unknown-accepted": (
         "accept_unprotected in hb.conf names {subject}, which is no service: correct that, and then type"

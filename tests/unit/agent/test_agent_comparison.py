@@ -4,7 +4,6 @@ import grp
 import json
 import os
 import pwd
-import socket
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,6 +17,7 @@ from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs import _device
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
+from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking import settings
@@ -211,7 +211,7 @@ def test_compose_project_images_are_compared_between_nodes_without_compose_file(
 ):
     """The containers on the running node name them. An engine that does not answer is no equal node."""
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
-    monkeypatch.setattr(comparison.Containers, "existing", lambda _self: [running])
+    monkeypatch.setattr(Containers, "existing", lambda _self: [running])
     monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
     nodes.describe()
     monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, status, image, ""))
@@ -302,17 +302,8 @@ def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
     assert "unit shop.service is missing (n1: present)" in nodes.compare()["errors"]
 
 
-def test_ports_and_log_directories_used_by_service_must_be_available_on_standby_node(monkeypatch):
-    """The port must be free on the standby; one that is bound to another single address does no harm."""
-    monkeypatch.setattr(comparison, "FIRST_RANDOM_PORT", 65536)
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port = str(server.getsockname()[1])
-        comparison._listeners.cache_clear()
-        assert ("port", port, "free") in [fact[:3] for fact in comparison._process_facts([os.getpid()])]
-        assert comparison._port_state(port) == "free"
-    monkeypatch.setattr(comparison, "_listeners", lambda: {"socket:[1]": "00000000:1F90"})
-    assert comparison._port_state("8080") == "in use"
-    monkeypatch.setattr(Path, "readlink", lambda _path: Path("/var/log/nginx/old/access.log"))
+def test_directory_of_an_open_log_is_compared(monkeypatch):
+    monkeypatch.setattr(comparison, "open_files", lambda _pid: [("", "/var/log/nginx/old/access.log")])
     assert ("directory", "/var/log/nginx") in [fact[:2] for fact in comparison._process_facts([os.getpid()])]
 
 

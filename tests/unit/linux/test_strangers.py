@@ -74,6 +74,30 @@ def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tm
     assert writer.poll() is None
 
 
+@pytest.mark.parametrize(
+    ("unit", "count"), [("nightly.service", 0), ("cron.service", 0), ("supervisor.service", 1)]
+)
+def test_backup_that_only_reads_is_no_stranger_but_a_daemon_that_works_there_is(
+    tmp_path, spawn, monkeypatch, unit, count
+):
+    monkeypatch.setattr(strangers, "read_mounts", lambda: [mount("8:1", tmp_path)])
+    monkeypatch.setattr(strangers, "place_of", lambda _cgroups: Place(unit))
+    monkeypatch.setattr(strangers, "UNIT_FOLDER", tmp_path)
+    (tmp_path / "multi-user.target.wants").mkdir()
+    for name in (
+        "rows",
+        "multi-user.target.wants/cron.service",
+        "multi-user.target.wants/supervisor.service",
+    ):
+        (tmp_path / name).touch()
+    with (tmp_path / "rows").open() as rows:
+        reader = spawn(cwd=tmp_path, pass_fds=[rows.fileno()])
+    found = strangers.StrangerFinder([read_pid(reader.pid)]).find(
+        [Holding(HoldingKind.MOUNT_POINT, str(tmp_path))]
+    )
+    assert len(list(found)) == count
+
+
 def test_listener_on_address_of_service_is_reported(tmp_path, spawn):
     """The listener on another address is not."""
     for address in ("127.0.75.1", "127.0.75.2"):

@@ -38,6 +38,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers.unit_triggers import Trigger, binding_commands, undoing_commands
 from opensvc_hb.linux.process.programs import (
     NO_TIME_LIMIT,
     Program,
@@ -59,6 +60,11 @@ class AddPlan:
     restarts: dict[str, Commands] = field(default_factory=dict)  # commands to restart the app, by node
     renamed: dict[str, list[str]] = field(default_factory=dict)  # the directories to rename, by node
     suffix: str = ""  # appended to the name of each old data directory
+    triggers: dict[str, Sequence[Trigger]] = field(default_factory=dict)  # as they were at first, by node
+
+    def __post_init__(self) -> None:
+        for node, rows in self.triggers.items():  # JSON has made lists of them
+            self.triggers[node] = [Trigger(*row) for row in rows]
 
 
 def add(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -242,6 +248,7 @@ class AddCommand:
         return [
             *([mkfs_step] if request.is_disk_blank else []),
             *map(self._stop_step, reversed([node for node in self._clients if node in plan.restarts])),
+            *self._trigger_steps([node for node in restarts if node not in plan.restarts]),
             *reversed(rm_steps),
             *copy_steps,
             *map(self._write_step, self._clients),
@@ -261,20 +268,21 @@ class AddCommand:
     def _validate_nodes(self, is_final_check: bool) -> dict[str, Commands]:
         """Have each node judge the file; return the nodes that run the application, with what restarts it."""
         restarts = {}
-        errors = []
-        warnings = []
+        judgements = {}
         for node, client in self._clients.items():
             request = replace(self._message, definition=self._plan.definition, starts=node == self._node)
             judgement = query_node(client, "judge", request, Judgement)
-            errors += [f"{node}: {line}" for line in judgement.errors]
-            warnings += [f"{node}: {line}" for line in judgement.warnings]
+            judgements[node] = judgement
+            if judgement.triggers:
+                self._plan.triggers.setdefault(node, judgement.triggers)
             if judgement.runs:
                 restarts[node] = judgement.restarts
         if restarts and self._node not in (*restarts, *self._plan.restarts):
             nodes = " and ".join(restarts)
             raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: type this command there")
+        errors = _once_each({node: judgement.errors for node, judgement in judgements.items()})
         if is_final_check:
-            for line in warnings:
+            for line in _once_each({node: judgement.warnings for node, judgement in judgements.items()}):
                 self._run.report(line)
         if is_final_check and not errors:
             errors += query_node(self._clients[self._node], "probe", self._message, Judgement).errors
@@ -358,6 +366,26 @@ class AddCommand:
         )
         return Step(f"stop {self._plan.called} on {node}", partial(self._call, node, "stop"), undo_stop)
 
+    def _trigger_steps(self, running_nodes: Container[str]) -> list[Step]:
+        """Return the step after which the application's socket and path units move with it, if it has any."""
+        by_node = self._plan.triggers
+        triggers: list[Trigger] = []
+        for found in by_node.values():
+            triggers += found
+        names = sorted({trigger.name for trigger in triggers})
+        if not names:
+            return []
+        binding = {node: binding_commands(triggers, node in running_nodes) for node in self._clients}
+        undoing = {node: undoing_commands(found) for node, found in by_node.items()}
+        text = (
+            f"on {' and '.join(self._clients)}, let {' and '.join(names)} start with the service, not at boot"
+        )
+        return [Step(text, partial(self._run_on_nodes, binding), partial(self._run_on_nodes, undoing))]
+
+    def _run_on_nodes(self, by_node: Mapping[str, Commands]) -> None:
+        for node, commands in by_node.items():
+            order(self._clients[node], "restart", replace(self._message, commands=commands))
+
     def _write_step(self, node: str) -> Step:
         definition = "" if node == self._node else self._plan.definition
         write_file = partial(
@@ -377,6 +405,15 @@ class AddCommand:
         for name, _node, text in (*node_comparison.get("errors", ()), *node_comparison["warnings"]):
             if name == self._svc:
                 self._run.report(f"warning: {name}: {text}")
+
+
+def _once_each(lines_by_node: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return each line once, after the nodes that have it."""
+    nodes_by_line: dict[str, list[str]] = {}
+    for node, lines in lines_by_node.items():
+        for line in dict.fromkeys(lines):
+            nodes_by_line.setdefault(line, []).append(node)
+    return [f"{' and '.join(nodes)}: {line}" for line, nodes in nodes_by_line.items()]
 
 
 def _sync_to_peers(service: str) -> None:

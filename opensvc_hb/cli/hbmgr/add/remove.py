@@ -87,6 +87,8 @@ def _remove(client: Client, name: str) -> None:
 def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
+    if parts.triggers:
+        yield f"To start its socket and path units at boot: systemctl reenable {' '.join(parts.triggers)}"
     if parts.mounts:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
         yield from (f"    {command}" for command, _ in parts.mounts)

@@ -30,7 +30,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     parse_mounts,
     quoted,
 )
-from opensvc_hb.linux.tracking.data_paths import DataPlace, is_node_folder, volume_of
+from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below, is_node_folder, volume_of
 from opensvc_hb.parsing.ini import parse
 
 _NO_PLACES = (
@@ -239,6 +239,21 @@ class AddRequest:
         choice = DataChooser(self._procedure, self.disk, is_embedded, self._options.move_data).choose(report)
         self.extra_dirs += choice.moved
         self.left_behind = choice.left
+        if self.disk and len(self._clients) > 1:
+            moved = [os.path.realpath(folder) for folder in (self.mount, *self.extra_dirs)]
+            self._ask_about_named_data([path for path in report.named_after_node if is_below(path, moved)])
+
+    def _ask_about_named_data(self, paths: Sequence[str]) -> None:
+        """The name may be there by chance, so without a terminal this is a warning."""
+        if not paths:
+            return
+        self._procedure.report(
+            f"warning: these data are named after {self._own_node}: {', '.join(paths)}\n"
+            "On another node the application may look for that node's name, and start empty.\n"
+            "Give it a fixed name in its settings; see docs/data.md"
+        )
+        if self._procedure.is_interactive and not dialogue.confirm("Go on with these names?", default=False):
+            raise SetupRefused("nothing was written: type this command again when the name is fixed")
 
     def _data_report(self) -> DataReport:
         request = Request(self._options.service, text=self.render())

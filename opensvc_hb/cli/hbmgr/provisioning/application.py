@@ -5,6 +5,7 @@ Called by `service_steps`.
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 from pathlib import Path
 from typing import Optional, Sequence
@@ -26,11 +27,13 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     Commands,
     Request,
 )
+from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Unit
+from opensvc_hb.linux.managers.unit_triggers import Trigger
 from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.node.installed_agent import choose_agent
@@ -89,18 +92,32 @@ class NewService:
         return [script for script, is_unit in installed.start_scripts(self.config) if not is_unit]
 
     @property
+    def settings_section(self) -> str:
+        return "DEFAULT" if self.agent is None else "env"
+
+    @property
     def config_paths(self) -> tuple[str, ...]:
-        return read_paths(self.config, "DEFAULT" if self.agent is None else "env", "config_paths")
+        return read_paths(self.config, self.settings_section, "config_paths")
 
     def all_holdings(self) -> Sequence[Holding]:
         """Return what the file names, and what its units pull in."""
         if self.service is not None:
             return service_holdings(self.service)
+        return all_holdings(self._holdings(), self._belongings())
+
+    def _belongings(self) -> list[belongings.Belongings]:
+        if self.service is not None:
+            return [resource.belongings for resource in self.resources("app") if resource.belongings]
         runtime = str(self.loader.root.run)
         applications = [Application((unit,), has_section=False) for unit in self.units]
-        return all_holdings(
-            self._holdings(), [belongings.Belongings(each, runtime, run) for each in applications]
-        )
+        return [belongings.Belongings(application, runtime, run) for application in applications]
+
+    def loose_triggers(self) -> tuple[Trigger, ...]:
+        triggers: list[Trigger] = []
+        with contextlib.suppress(ActionError):  # the drivers report that systemd does not answer
+            for application in self._belongings():
+                triggers += application.loose_triggers(self.all_holdings)
+        return tuple(triggers)
 
     def address_conflicts(self) -> list[str]:
         """Ask the network whether another machine has one of its addresses."""

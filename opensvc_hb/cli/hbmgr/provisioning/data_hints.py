@@ -11,6 +11,7 @@ import pwd
 import re
 import stat
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from pathlib import Path
 from typing import Iterator, Mapping, NamedTuple, Sequence
 
@@ -20,6 +21,7 @@ from opensvc_hb.linux.tracking.data_paths import (
     DataPlace,
     contains,
     data_folder,
+    is_backup,
     is_below,
     is_node_folder,
     may_be_data,
@@ -98,7 +100,7 @@ class HintFinder:
             doubt = f"{name} may be a person" if account.pw_uid in LOGIN_UIDS else ""
             if name in traces.other_users:
                 doubt = f"{traces.other_users[name]} runs as {name}, too"
-            for folder in (account.pw_dir, *self._usual_folders()):
+            for folder in (account.pw_dir, *filterfalse(is_backup, self._usual_folders())):
                 if self._is_reachable(folder) and self._belongs_to(folder, account):
                     yield _Clue(folder, f"it belongs to the user {name}", doubt)
 
@@ -195,4 +197,5 @@ class HintFinder:
 
     def _hint(self, folder: str, clue: _Clue) -> DataHint:
         is_empty = not any(names for _, _, names in os.walk(self.top + folder))
-        return DataHint(DataPlace(folder, clue.reason, is_empty=is_empty), clue.doubt)
+        doubt = "it may hold backups, which belong on another disk" if is_backup(folder) else clue.doubt
+        return DataHint(DataPlace(folder, clue.reason, is_empty=is_empty), doubt)

@@ -13,6 +13,7 @@ from typing import Sequence
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
+from opensvc_hb.agent.service.node_named_data import named_data_finder, running_since
 from opensvc_hb.cli.hbmgr.provisioning import containers, inventory
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
 from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
@@ -64,7 +65,14 @@ class DataSurvey:
             needs_bytes=sum(measure(folder).needs_bytes for folder in folders),
             config_paths=tuple(self._config_paths),
             companions=self._companions(folders) if self._units else {},
+            named_after_node=self._named_after_node(folders),
         )
+
+    def _named_after_node(self, folders: Sequence[str]) -> tuple[str, ...]:
+        service = self._service
+        mount_points = names_of(self._holdings, HoldingKind.MOUNT_POINT)
+        finder = named_data_finder(service.config, [*mount_points, *folders], service.settings_section)
+        return tuple(finder.find(self._pids, since=running_since(self._root, service.name, self._pids)))
 
     def _hints(self) -> list[DataHint]:
         not_on_disks = [mount.mount_point for mount in read_mounts() if not is_disk_type(mount.fs_type)]
@@ -110,4 +118,8 @@ class DataSurvey:
         mount_points = names_of(self._holdings, HoldingKind.MOUNT_POINT)
         reasons.update(inventory.units_using([*folders, *mount_points], self._units))
         free_units = [unit for unit in inventory.other_units(self._units) if kind_of_drop_in(unit) is None]
-        return {unit: reasons[unit] for unit in sorted(free_units) if unit in reasons}
+        return {
+            unit: reasons[unit]
+            for unit in sorted(free_units)
+            if unit in reasons and not inventory.is_job(unit)
+        }

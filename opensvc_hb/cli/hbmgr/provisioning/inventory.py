@@ -129,17 +129,28 @@ def other_units(own_units: Collection[str]) -> dict[str, list[int]]:
 
 
 def units_using(folders: Sequence[str], own_units: Collection[str]) -> dict[str, str]:
-    """Return the other units that write or work in these directories, and how."""
+    """Return the other units that write or work in these directories, and how; a job must write."""
     real_folders = [os.path.realpath(folder) for folder in folders]
     usages = {}
     for unit, pids in other_units(own_units).items():
         for pid in pids:
-            if is_below(link_of(pid, "cwd"), real_folders):
+            if is_below(link_of(pid, "cwd"), real_folders) and not is_job(unit):
                 usages[unit] = f"works in {link_of(pid, 'cwd')}"
             for path, _ in written_files(pid):
                 if is_below(path, real_folders):
                     usages[unit] = f"writes to {path}"
     return usages
+
+
+def is_job(unit: str) -> bool:
+    """Tell whether a unit ends by itself, as a backup does."""
+    shown = stdout_of(
+        "systemctl", "show", "--property=Type,RemainAfterExit,Transient,TriggeredBy", "--", unit
+    )
+    properties = parse_properties(shown)
+    runs_once = properties.get("Type") == "oneshot" and properties.get("RemainAfterExit") != "yes"
+    has_timer = any(name.endswith(".timer") for name in properties.get("TriggeredBy", "").split())
+    return runs_once or has_timer or properties.get("Transient") == "yes"
 
 
 def services_by_mount_point(root: Root, node: str) -> dict[str, str]:

@@ -14,6 +14,7 @@ from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.linux.json_records import to_json_value
+from opensvc_hb.linux.managers.unit_triggers import Trigger
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 
 Commands = tuple[tuple[str, ...], ...]
@@ -93,6 +94,7 @@ class Judgement:
     warnings: tuple[str, ...] = ()
     runs: bool = False
     restarts: Commands = ()  # what starts the application again after a stop
+    triggers: tuple[Trigger, ...] = ()  # the node's socket and path units that start the application
 
 
 @dataclass(frozen=True)
@@ -113,6 +115,7 @@ class DataReport:
     needs_bytes: int = 0
     config_paths: tuple[str, ...] = ()
     companions: Mapping[str, str] = field(default_factory=dict)  # further units that belong to it, and why
+    named_after_node: tuple[str, ...] = ()  # the paths of its data that have this node's name
 
 
 @dataclass(frozen=True)
@@ -143,6 +146,7 @@ class Parts:
     units: tuple[str, ...]
     drop_ins: tuple[str, ...]
     mounted_on: Optional[str] = None  # the node of `hbmgr mount`, or ""; None from a release without it
+    triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
 
 
 @dataclass(frozen=True)

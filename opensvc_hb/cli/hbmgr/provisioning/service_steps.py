@@ -21,12 +21,14 @@ from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_fil
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.resource import Finding as DriverFinding
-from opensvc_hb.agent.resource import Occasion, Severity
+from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_unused_name
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import forget_local_data
+from opensvc_hb.agent.service.prerequisites import provided_by
+from opensvc_hb.agent.service.presence import Provided
 from opensvc_hb.agent.service.relations import ServiceIndex, relation_errors
 from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
@@ -51,9 +53,10 @@ from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.json_records import read_record
-from opensvc_hb.linux.managers.libvirt_files import disk_files
+from opensvc_hb.linux.managers.libvirt_files import disk_devices, disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.managers.unit_triggers import bound_triggers
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.data_paths import is_below
@@ -162,9 +165,26 @@ def _validate_service(root: Root, node: str, request: Request) -> Judgement:
             return Judgement(tuple(map(str, refusal.errors)))
         errors, warnings = _driver_findings(service, request)
         errors += _further_errors(service, request)
+    errors += _missing_devices(service, request.definition)
     warnings += _disk_name_warnings(request.disk)
     runs = not (service.agent and errors) and service.is_running()
-    return Judgement(tuple(errors), tuple(warnings), runs, service.restarts() if runs else ())
+    restarts = service.restarts() if runs else ()
+    return Judgement(tuple(errors), tuple(warnings), runs, restarts, service.loose_triggers())
+
+
+def _missing_devices(service: NewService, definition: str) -> list[str]:
+    """Report the block devices of a virtual machine that this node lacks, and that no start brings along."""
+    if service.agent is None:
+        provided = provided_by(service.resources("disk", "fs"))
+    else:
+        families = {section.partition("#")[0] for section in service.config.file.sections}
+        provided = Provided(has_volumes=not families.isdisjoint(("disk", "vg", "drbd")))
+    remedy = "connect it to each node, and give the machine a name of it that all nodes have (virsh edit)"
+    errors = []
+    for device in disk_devices(definition):
+        if not Path(device).exists() and not provided.covers(Names.DEVICE, device):
+            errors.append(f"the virtual machine's disk {device} does not exist: {remedy}")
+    return errors
 
 
 def _disk_name_warnings(disk: str) -> list[str]:
@@ -182,17 +202,16 @@ def _driver_findings(service: NewService, request: Request) -> tuple[list[str], 
     # Untracked work, or a tie to another unit, does not prevent a start.
     undeclared = [finding for finding in _dangers(service) if finding.kind is FindingKind.UNDECLARED]
     harmless_causes = {finding.cause for finding in (*undeclared, *_settled_by_add(service, request))}
-    unshown_kinds = {FindingKind.SETTLED_BY_ADD.value}
-    if is_compose_hidden:
-        unshown_kinds.add(FindingKind.COMPOSE_FILE.value)
     errors = []
     warnings = []
     for finding in config_text_findings(service.loader, service.name, service.path, service.text):
         kind = finding.facts.get("kind")
+        if kind == FindingKind.SETTLED_BY_ADD.value:
+            continue
         if finding.prevents and kind != FindingKind.UNIT_NEED.value:
             if finding.facts["reason"] not in harmless_causes:
                 errors.append(finding.line)
-        elif kind not in unshown_kinds:
+        elif not (is_compose_hidden and kind == FindingKind.COMPOSE_FILE.value):
             warnings.append(finding.line)
     return errors, [*warnings, *(finding.text for finding in undeclared)]
 
@@ -295,6 +314,8 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
     units = sorted(
         unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
     )
+    triggers = bound_triggers(units)
+    units = [unit for unit in units if unit not in triggers]
     services = query(root, {"request": "status"})["status"]["services"]
     hb_names = {key for key, info in services.items() if name in (key, info["service"])}
     named_by = []
@@ -309,6 +330,7 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
         units=tuple(units),
         drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
         mounted_on=mount_flag.mounting_node(root, name),
+        triggers=triggers,
     )
 
 

@@ -90,3 +90,10 @@ def test_people_count_if_the_settings_name_them_or_the_application_uses_pam(monk
     monkeypatch.setattr(settings, "settings_texts", lambda _paths: [("a.conf", "users = bin, bob")])
     assert settings.login_users(["/etc/web"]) == ["bob"]
     assert settings.login_users(["/etc/files"]) == ["ann", "bob"]
+
+
+def test_backups_are_never_proposed_without_doubt(found):
+    files = dict.fromkeys(("srv/backup/a", "srv/shop.old/a", "srv/db-dumps/a", "srv/shop/backups/a"), "1")
+    account = pwd.struct_passwd(("shop", "x", os.getuid(), os.getgid(), "", "/nowhere", ""))
+    hints = found(files, accounts=[account], texts={"shop.conf": "/srv/db-dumps /srv/shop/backups"})
+    assert hints == {"/srv": False, "/srv/shop": True, "/srv/db-dumps": False}

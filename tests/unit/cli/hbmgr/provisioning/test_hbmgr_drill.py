@@ -229,6 +229,7 @@ def test_drill_fails_if_open_port_stops_answering_after_move(place, monkeypatch,
     if stays_on_n1:
         drill.run_drill("web", True, place, daemon.run)
         assert "ports that stay with other programs on n1, or change at each start: 80" in daemon.run.output
+        assert daemon.run.output[-1].startswith("warning: no port was tested")
     else:
         with pytest.raises(HbError, match=text):
             drill.run_drill("web", True, place, daemon.run)
@@ -244,6 +245,11 @@ def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
         daemon.found["ports"] = {"web": [[port, "127.0.0.1"] for port in ports]}
         drill.run_drill("web", True, place, daemon.run)
     assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.output
+    assert (
+        f"warning: port {ports[1]} of 127.0.0.1 does not answer now, so it is not tested" in daemon.run.output
+    )
+    assert daemon.run.result["tested_ports"] == [int(ports[0])]
+    assert "no port was tested" not in daemon.run.output[-1]
 
 
 def test_drill_of_all_services_skips_those_not_running(place, monkeypatch, capsys):

@@ -1,0 +1,110 @@
+"""Which ports of this node are a service's own, and which does another program keep from it?
+
+Its processes, its socket units and its containers' published ports count. Changes nothing.
+Runs in: a worker of the daemon's runner, with each comparison.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import cached_property
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.agent.service.local_data import service_pids
+from opensvc_hb.linux.containers.declared import Containers, processes_of
+from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.kernel_files import open_files
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.network.listeners import ANY_ADDRESS, FIRST_RANDOM_PORT, TCP, UDP, Listener
+from opensvc_hb.node.comparison_records import Endpoint
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
+from opensvc_hb.node.paths import Root
+
+_LISTEN_PROPERTY = re.compile(r"^Listen=\[?([\da-f.:]+)\]?:(\d+) \((Stream|Datagram)\)$", re.MULTILINE)
+
+
+class ServicePorts:
+    """One look at a service; `listeners` has all those of the node. Each method may raise ActionError."""
+
+    def __init__(
+        self,
+        root: Root,
+        svcname: str,
+        holdings: Sequence[Holding],
+        listeners: Mapping[str, Listener],
+        run: Run,
+    ) -> None:
+        self._root = root
+        self._svcname = svcname
+        self._holdings = holdings
+        self._listeners = listeners
+        self._run = run
+
+    def needed(self, with_published: bool) -> set[Listener]:
+        """Return the listeners without which a start fails."""
+        needed = set(self._published if with_published else ())
+        others = [listener for name, listener in self._listeners.items() if name not in self._sockets]
+        for own in self._sockets.values():
+            # The service does not need a port for itself if it shares the port here, as with SO_REUSEPORT.
+            if not any(other.name == own.name and other.overlaps(own.address) for other in others):
+                needed.add(own)
+        return {listener for listener in needed if listener.port < FIRST_RANDOM_PORT}
+
+    def is_taken(self, port_name: str, address: str) -> bool:
+        """Tell whether another program has a port. A unit that two services pull in may run here already."""
+        for name, listener in self._listeners.items():
+            if listener.name == port_name and listener.overlaps(address):
+                is_published = any(own.name == port_name for own in self._published)
+                if name not in self._sockets and not is_published:
+                    return True
+        return False
+
+    def endpoints(self) -> list[Endpoint]:
+        """Return the TCP ports at the service's addresses; one that is bound to them is always its own."""
+        endpoints = set()
+        for name in names_of(self._holdings, HoldingKind.ADDRESS):
+            address = name.partition(" ")[0]
+            bound = [listener for listener in self._listeners.values() if listener.address == address]
+            for listener in (*self._sockets.values(), *self._published, *bound):
+                if listener.protocol == TCP and listener.serves(address):
+                    endpoints.add(Endpoint(listener.name, address))
+        return sorted(endpoints)
+
+    @cached_property
+    def containers(self) -> Sequence[Container]:
+        declared = [holding for holding in self._holdings if holding.kind in CONTAINER_KINDS]
+        return Containers(declared, self._run).existing()
+
+    @cached_property
+    def _published(self) -> list[Listener]:
+        """The containers' ports; a packet filter may forward them, so they need not have a socket."""
+        published = []
+        for container in self.containers:
+            for port in container.ports:
+                published.append(Listener(port.protocol, port.number, port.address or ANY_ADDRESS))
+        return published
+
+    @cached_property
+    def _sockets(self) -> dict[str, Listener]:
+        pids = service_pids(self._root, self._svcname, self._holdings)
+        pids += [process.pid for process in processes_of([container.id for container in self.containers])]
+        open_names: set[str] = set()
+        for pid in pids:
+            open_names.update(name for _, name in open_files(pid))
+        of_units = set(self._of_socket_units())
+        return {
+            name: listener
+            for name, listener in self._listeners.items()
+            if name in open_names or listener in of_units
+        }
+
+    def _of_socket_units(self) -> Iterator[Listener]:
+        for unit in units_of(self._holdings):
+            if not unit.endswith(".socket"):
+                continue
+            argv = ["systemctl", "show", "--property=ActiveState,Listen", "--", unit]
+            shown = self._run(argv, ORDER_LIMIT_S).stdout
+            if "ActiveState=active" in shown.splitlines():
+                for address, port, kind in _LISTEN_PROPERTY.findall(shown):
+                    yield Listener(TCP if kind == "Stream" else UDP, int(port), address)

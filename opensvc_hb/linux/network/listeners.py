@@ -1,0 +1,63 @@
+"""Which TCP and UDP ports wait for clients, and which of them exclude each other? Only /proc is read.
+
+Source: proc_net(5); ip(7) and ipv6(7) for the rules of bind.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import struct
+from typing import NamedTuple
+
+from opensvc_hb.linux.kernel_files import text_of
+
+TCP = "tcp"
+UDP = "udp"
+FIRST_RANDOM_PORT = 32768  # the lowest ephemeral port of the kernel
+ANY_ADDRESS = "::"  # by default, such a socket also takes IPv4
+_ANY_IPV4_ADDRESS = str(ipaddress.IPv4Address(0))
+_WAITING_STATES = {TCP: "0A", UDP: "07"}  # listening; not connected
+
+
+class Listener(NamedTuple):
+    """A socket that waits for clients."""
+
+    protocol: str
+    port: int
+    address: str
+
+    @property
+    def name(self) -> str:
+        """The port's word in `accept_differences`: 80, or 53/udp."""
+        return str(self.port) if self.protocol == TCP else f"{self.port}/{self.protocol}"
+
+    def serves(self, address: str) -> bool:
+        if self.address == _ANY_IPV4_ADDRESS:
+            return ":" not in address
+        return self.address in (address, ANY_ADDRESS)
+
+    def overlaps(self, address: str) -> bool:
+        """Tell whether this socket keeps another one from binding its port at an address."""
+        return self.serves(address) or self._replace(address=address).serves(self.address)
+
+
+def read_listeners(process: str = "self") -> dict[str, Listener]:
+    """Return the listeners of a process's network namespace, by the names that /proc/PID/fd gives them."""
+    listeners = {}
+    for protocol, state in _WAITING_STATES.items():
+        for table in (protocol, f"{protocol}6"):
+            for fields in map(str.split, text_of(f"/proc/{process}/net/{table}").splitlines()):
+                if fields[3:4] == [state]:
+                    address, _, port = fields[1].partition(":")
+                    listeners[f"socket:[{fields[9]}]"] = Listener(protocol, int(port, 16), _decode(address))
+    return listeners
+
+
+def _decode(text: str) -> str:
+    """Convert an address of /proc/net, which has words of 32 bits in the machine's byte order."""
+    words = re.findall(".{8}", text)
+    address = ipaddress.ip_address(b"".join(struct.pack("=I", int(word, 16)) for word in words))
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
+        return str(address.ipv4_mapped)
+    return str(address)

@@ -1,0 +1,131 @@
+"""`hbmgr add` settles a package's socket and path units, and notices what would spoil the first move."""
+
+from pathlib import Path
+
+import pytest
+from fake_systemd import SPECIAL, FakeSystemd
+from test_hbmgr_add import EXT4, NODES, Cluster
+
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.cli.hbmgr.add import dialogue
+from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import application, inventory, service_steps
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.linux.managers import systemd_unit
+from opensvc_hb.linux.tracking.application import Application
+from opensvc_hb.linux.tracking.belongings import Belongings
+
+GOLDEN = Path(__file__).parents[4] / "golden/hbmgr"
+TRIGGER = {"Triggers": "cups.service", "PartOf": "cups.service", "ActiveState": "active"}
+CUPS = {
+    "cups.service": {"Requires": "cups.socket"},
+    "cups.socket": TRIGGER,
+    "cups.path": TRIGGER,
+    "multi-user.target": {"Wants": "cups.service cups.socket cups.path", **SPECIAL},
+}
+BINDING = [
+    "systemctl disable --now cups.path cups.socket",
+    "systemctl add-wants cups.service cups.path cups.socket",
+]
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    """Two nodes with the units of Debian's CUPS; `commands` has what `add` has run on them."""
+    cluster = Cluster(tmp_path, monkeypatch)
+    cluster.commands = []
+    systemd = FakeSystemd(tmp_path, CUPS)
+    monkeypatch.setattr(application, "Loader", lambda *given, **more: Loader(*given, systemd.run, **more))
+    monkeypatch.setattr(systemd_unit, "_unit_files", lambda name, _folders: [str(tmp_path / name)])
+    monkeypatch.setattr(inventory, "stdout_of", lambda *_: "")
+    monkeypatch.setattr(service_steps, "run_ok", lambda *argv: cluster.commands.append(" ".join(argv)))
+    cluster.seen["n1"]["service places"] = {"places": []}
+    return cluster
+
+
+def test_socket_and_path_units_are_one_step_for_both_nodes(cluster, golden):
+    golden(GOLDEN / "add-cups.txt", cluster.add("--unit", "cups", "--start")[1] + "\n")
+    assert cluster.commands == BINDING * 2
+
+
+def test_socket_of_an_application_that_keeps_running_is_not_stopped(cluster):
+    cluster.seen["n1"]["judged"] = {"runs": True}
+    cluster.add("--unit", "cups", "--start")
+    assert cluster.commands == ["systemctl disable cups.path cups.socket", BINDING[1], *BINDING]
+
+
+def test_failed_add_gives_the_socket_back_and_never_touches_a_unit_of_the_node(cluster):
+    cluster.seen["n2"]["service write"] = True
+    with pytest.raises(StepsFailed, match="all steps were undone"):
+        cluster.add("--unit", "cups", "--kw", "app#1.node_units=cups.path")
+    assert (
+        cluster.commands[4:]
+        == [f"systemctl {verb} cups.socket" for verb in ("disable", "enable", "start")] * 2
+    )
+    assert "cups.path" not in str(cluster.commands)
+
+
+def test_units_that_are_enabled_again_give_one_alarm_with_the_commands_of_add(tmp_path):
+    belongings = Belongings(Application(("cups.service",)), str(tmp_path), FakeSystemd(tmp_path, CUPS).run)
+    (alarm,) = belongings.dangers(tuple)
+    assert alarm.endswith(" && ".join(BINDING))
+
+
+@pytest.mark.parametrize(
+    ("device", "sections", "is_refused"),
+    [
+        ("/dev/guests/web", "", True),
+        ("/dev/null", "", False),
+        ("/dev/guests/web", "[vg#1]\nvgname = guests", False),
+    ],
+)
+def test_machine_needs_its_block_device_on_the_spare_node_unless_the_start_brings_it(
+    tmp_path, monkeypatch, device, sections, is_refused
+):
+    request = {
+        "do": "service judge",
+        "service": "web",
+        "text": f"[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n{sections}\n",
+        "definition": f"<domain><disk type='block'><source dev='{device}'/></disk></domain>",
+    }
+    errors = Cluster(tmp_path, monkeypatch).ask("n2")(request)["errors"]
+    assert any(f"disk {device} does not exist" in line for line in errors) is is_refused
+
+
+def test_data_under_the_name_of_the_node_are_a_warning_in_a_script_and_stop_at_enter(cluster, monkeypatch):
+    cluster.seen["n1"]["service places"] = {"places": [], "named_after_node": ["/m/rabbit@n1", "/left/n1"]}
+    cluster.seen["n1"]["disk"] = EXT4
+    options = make_parser().parse_args(["add", "web", "--unit", "cups", "--disk", "/d", "--mount", "/m"])
+    procedure = Procedure(options)
+    request = AddRequest(options, {node: cluster.ask(node) for node in NODES}, procedure)
+    request.discover()
+    request.resolve_local_data(())
+    assert procedure.output[0].startswith("warning: these data are named after n1: /m/rabbit@n1\n")
+    procedure.is_interactive = True
+    monkeypatch.setattr(dialogue, "confirm", lambda _question, default: default)
+    with pytest.raises(SetupRefused, match="nothing was written"):
+        request.resolve_local_data(())
+
+
+@pytest.mark.parametrize(
+    ("shown", "is_user"),
+    [
+        ("Type=oneshot", False),
+        ("TriggeredBy=other.timer", False),
+        ("Transient=yes", False),
+        ("Type=simple", True),
+    ],
+)
+def test_job_that_stands_in_the_data_is_no_part_of_the_application_unless_it_writes(
+    monkeypatch, shown, is_user
+):
+    written = []
+    monkeypatch.setattr(inventory, "other_units", lambda _own: {"other.service": [7]})
+    monkeypatch.setattr(inventory, "link_of", lambda *_: "/srv/data")
+    monkeypatch.setattr(inventory, "written_files", lambda _pid: written)
+    monkeypatch.setattr(inventory, "stdout_of", lambda *_: shown)
+    assert bool(inventory.units_using(["/srv/data"], ())) is is_user
+    written.append(("/srv/data/rows", "1"))
+    assert inventory.units_using(["/srv/data"], ()) == {"other.service": "writes to /srv/data/rows"}
