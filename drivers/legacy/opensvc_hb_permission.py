@@ -2,21 +2,27 @@
 
 Agents 1.5 to 1.8 and 2.1 pass each action on a resource through `Resource.do_action`, whatever command, option
 or object has caused it. That method is patched to ask our daemon first. No answer means no.
+It asks for the resource's own service, and for each other service that has the same disk or address.
 Runs in the agent's processes, with Python 2.6, 2.7 or 3.
 """
 
 import collections
+import contextlib
+import json
 import os
+import socket
 import syslog
 import time
 
-from opensvc_hb_daemon import DAEMON, IDLE, NO_SUCH_SERVICE, UNDETERMINED, DaemonError
+from opensvc_hb_daemon import DAEMON, IDLE, NO_SUCH_SERVICE, SOCKET, UNDETERMINED, DaemonError
 from opensvc_hb_daemon import has_started_flag, is_halting, refusal, report_change
 
 CALLER = "OPENSVC_HB_CALLER"
 """Set to 1 in the commands of our daemon. A person who does so overrules a refusal."""
 SERVICE_TAG = "OPENSVC_HB_SERVICE"
 """Names the service that our daemon or its guardian starts or stops: see `node/ownership.py`."""
+RUNTIME = os.path.dirname(SOCKET)
+SLACK = "/proc/self/timerslack_ns"
 ANSWER_S = 10.0
 PROBED_WITHIN_S = 30
 """How long the daemon may take to probe a new service."""
@@ -28,14 +34,28 @@ NOTHING = "nothing"
 USE = "use"
 RELEASE = "release"
 DESTROY = "destroy"
+SEND = "send"  # this node's data replace those of other nodes
 RELEASING = "stop shutdown rollback boot scsirelease".split()
 NEUTRAL = """startstandby run presync postsync dns_update scsicheckreserv set_provisioned set_unprovisioned
     _pg_thaw""".split()
 OVERWRITING_SYNCS = ("sync_restore", "sync_revert", "syncrevert")
+SENDING_SYNCS = ("syncnodes", "syncdrp", "syncall", "syncfull", "syncfullsync", "syncupdate")
+RUNNING = ("STARTED", "STARTING", "FROZEN_START")
+# For each type of resource: the kind of holding (`node/ownership.py`), and the attributes that may name it.
+HOLDINGS = {
+    "fs": ("DEVICE", ("device",)),
+    "ip": ("ADDRESS", ("ipname", "ipName")),
+    "disk.vg": ("VOLUME_GROUP", ("name",)),
+    "disk.zpool": ("POOL", ("name",)),
+    "disk.md": ("ARRAY", ("uuid",)),
+    "disk.drbd": ("REPLICATED_DISK", ("res",)),
+    "disk.loop": ("LOOP_FILE", ("loopfile", "loopFile")),
+}
 
 # A heartbeat service that uses a resource. `name` is its name in the heartbeat. `is_direct` is False if the
 # resource belongs to another object, such as a volume. `is_disabled` is True if its [hb#N] is disabled.
 Owner = collections.namedtuple("Owner", "name svcname is_direct is_disabled")
+Claim = collections.namedtuple("Claim", "name svcname kind value")
 
 
 class Command(object):
@@ -72,17 +92,29 @@ def patch(resource_class, owners_of, error_class):
 
     def do_action(resource, action):
         effect = effect_of(resource, action)
-        owners = [] if effect == NOTHING or COMMAND.is_permitted else owners_of(resource.svc)
-        if not owners:
+        if effect == NOTHING or COMMAND.is_permitted:
             return resource.do_action_unasked(action)
+        owners = owners_of(resource.svc)
+        others = other_owners(resource, owners)
+        if not owners and not others:
+            return resource.do_action_unasked(action)
+        action_text = "%s %s" % (action, resource.rid)
         try:
-            check_owners(owners, effect, "%s %s" % (action, resource.rid), resource.svc.log)
+            if not is_ordered(owners + [owner for owner, _ in others]):
+                check_others(others, effect, action_text, resource.svc.log)
+                check_owners(owners, effect, action_text, resource.svc.log)
         except DaemonError as error:
+            if effect == SEND:  # no failure: a scheduler asks for this on each node, and other syncs follow
+                resource.svc.log.warning(refusal("%s is skipped" % action_text, error))
+                return None
             COMMAND.was_refused = True
             raise error_class(refusal("%s is refused" % action, error))
         COMMAND.is_permitted = True
         try:
-            return resource.do_action_unasked(action)
+            if not owners or not starts_program(resource, action):
+                return resource.do_action_unasked(action)
+            with tagged(owners[0].svcname, resource.rid):
+                return resource.do_action_unasked(action)
         finally:
             COMMAND.is_permitted = False
 
@@ -93,6 +125,10 @@ def patch(resource_class, owners_of, error_class):
 def effect_of(resource, action):
     if str(resource.rid).startswith(("hb#", "stonith#")) or getattr(resource.svc.options, "dry_run", False):
         return NOTHING
+    # The agent's own sync#i0 sends the service's files, which a person may edit on any node.
+    has_data = getattr(resource, "target", None) and resource.rid not in ("sync#i0", "sync#i1")
+    if has_data and action.replace("_", "") in SENDING_SYNCS:
+        return SEND
     if action in NEUTRAL or (action.startswith("sync") and action not in OVERWRITING_SYNCS):
         return NOTHING
     if action == "start" and may_run_everywhere(resource):
@@ -111,12 +147,112 @@ def may_run_everywhere(resource):
     return getattr(resource, "is_standby", False) or os.uname()[1].lower() in getattr(resource, "always_on", ())
 
 
+def starts_program(resource, action):
+    return action in ("start", "provision") and str(resource.rid).startswith(("app#", "container#")) and not (
+        may_run_everywhere(resource)
+    )
+
+
+@contextlib.contextmanager
+def tagged(svcname, rid):
+    """Tag the processes of a start with their resource: see `linux/tracking/process_tags.py`."""
+    tags = {SERVICE_TAG: svcname, "OPENSVC_HB_RESOURCE": rid, "OPENSVC_HB_ACTION": "start"}
+    tags["OPENSVC_HB_ROOT"] = os.path.dirname(os.path.dirname(RUNTIME))
+    number, token = tag_of(svcname, rid) or tag_of(svcname, "") or ("", "")
+    tags["OPENSVC_HB_START"] = token
+    inherited = dict((name, os.environ[name]) for name in tags if name in os.environ)
+    os.environ.update(tags)
+    inherited_number = swap_timer_slack(number)
+    try:
+        yield
+    finally:
+        swap_timer_slack(inherited_number)
+        for name in tags:
+            os.environ.pop(name, None)
+        os.environ.update(inherited)
+
+
+def tag_of(svcname, rid):
+    """Return the number and the token that the daemon has made for a resource; None if it has made none."""
+    try:
+        return os.readlink("%s/marks/=%s %s" % (RUNTIME, svcname, rid)).split()[:2]
+    except OSError:
+        return None
+
+
+def swap_timer_slack(number):
+    """Set this process's timer slack, unless `number` is empty; return the one that it had."""
+    try:
+        with open(SLACK) as file:
+            previous = file.read()
+        with open(SLACK, "w") as file:
+            file.write(number)
+    except (IOError, OSError):  # the tag in the environment remains
+        return ""
+    return previous
+
+
+def other_owners(resource, owners):
+    """Return each further heartbeat service that has this resource's disk or address, with the name of that."""
+    kind, attributes = HOLDINGS.get(getattr(resource, "type", ""), ("", ()))
+    own_names = [owner.svcname for owner in owners] + [svcname_of(resource.svc)]
+    claims = [claim for claim in read_claims() if claim.kind == kind and claim.svcname not in own_names]
+    if not claims:
+        return []
+    names = set()
+    for attribute in attributes:
+        names.update(real_names(kind, getattr(resource, attribute, None) or ""))
+    shared = [claim for claim in claims if names.intersection(real_names(kind, claim.value))]
+    return [(Owner(claim.name, claim.svcname, False, False), claim.value) for claim in shared]
+
+
+def svcname_of(service):
+    """Return our name for an object of agent 2.1, which may be in the heartbeat without an [hb#N]."""
+    name = getattr(service, "name", "")
+    namespace = getattr(service, "namespace", None)
+    return "%s@%s" % (name, namespace) if namespace and namespace != "root" else name
+
+
+def read_claims():
+    """Return the disks and addresses of the heartbeat's services; the list outlives the daemon."""
+    try:
+        with open(RUNTIME + "/hb.claims") as file:
+            return [Claim(*row) for row in json.load(file)]
+    except (IOError, OSError, ValueError):  # the daemon has not run since the boot
+        return []
+
+
+def real_names(kind, name):
+    """Return what a host name, a link or a tag such as LABEL=web stands for."""
+    if kind == "ADDRESS" and name:
+        try:
+            return [entry[4][0] for entry in socket.getaddrinfo(name, None)]
+        except (socket.error, UnicodeError):
+            return [name]
+    tag, _, value = name.partition("=")
+    if tag in ("UUID", "LABEL", "PARTUUID", "PARTLABEL"):
+        name = "/dev/disk/by-%s/%s" % (tag.lower(), value)
+    return [os.path.realpath(name) if name.startswith("/") else name]
+
+
+def is_ordered(owners):
+    """Tell whether our daemon acts on one of these services; an application inherits that for no other."""
+    return any(os.environ.get(SERVICE_TAG) in (owner.name, owner.svcname) for owner in owners)
+
+
+def check_others(others, effect, action_text, log):
+    """Raise DaemonError unless the disks and addresses of other services are free, also on this node."""
+    for owner, name in others:
+        try:
+            check_owners([owner], RELEASE if effect == RELEASE else DESTROY, action_text, log)
+        except DaemonError:
+            problem = "%s belongs to the service %s, which may use it" % (name, owner.name)
+            raise DaemonError("%s: correct this service's file, or first type hbmgr off %s" % (problem, owner.name))
+
+
 def check_owners(owners, effect, action_text, log):
-    """Raise DaemonError unless our daemon has ordered an action, or permits it, or a person overrules it."""
-    # An application inherits the environment of its start, which is no permission for other services.
+    """Raise DaemonError unless our daemon permits an action, or a person overrules it."""
     tag = os.environ.get(SERVICE_TAG)
-    if any(tag in (owner.name, owner.svcname) for owner in owners):
-        return
     for owner in owners:
         try:
             check(owner, effect)
@@ -127,7 +263,8 @@ def check_owners(owners, effect, action_text, log):
             log.warning(text)
             syslog.syslog(syslog.LOG_DAEMON | syslog.LOG_WARNING, "opensvc-hb: " + text)
             report_change(owner.name, overruled=action_text)
-        COMMAND.changed_names.add(owner.name)
+        if effect != SEND:
+            COMMAND.changed_names.add(owner.name)
 
 
 def check(owner, effect):
@@ -135,17 +272,34 @@ def check(owner, effect):
     if effect == RELEASE:
         check_release(owner)
         return
+    if effect == SEND:
+        check_send(owner)
+        return
     instance = probed_instance(owner.name)
     state = instance.get("state")
     if state == "STARTED" and effect == DESTROY:
         raise running_error(owner)
-    if state in ("STARTED", "STARTING", "FROZEN_START") and not owner.is_disabled:
+    if state in RUNNING and not owner.is_disabled:
         return
     nodes = [] if owner.is_disabled else rivals(instance)
     if nodes:
         problem = "%s runs or may start on %s" % (owner.name, " and ".join(nodes))
         raise DaemonError("%s: type the command where it runs, or first type hbmgr off %s" % (problem, owner.name))
     must_be_down_elsewhere(owner.name)
+
+
+def check_send(owner):
+    """Only the node that runs a service has its current data. While it is off, the agent decides."""
+    try:
+        instance = probed_instance(owner.name)
+    except DaemonError:
+        if has_started_flag(owner.svcname):
+            return
+        raise
+    nodes = instance.get("up_on") or ([] if owner.is_disabled else rivals(instance))
+    if nodes and instance.get("state") not in RUNNING:
+        problem = "%s does not run here, so the data on %s may be newer" % (owner.name, " and ".join(nodes))
+        raise DaemonError("%s: type the command where it runs" % problem)
 
 
 def check_release(owner):

@@ -76,7 +76,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                     timeouts_s.append(float(KEYWORD_BY_NAME[keyword].default))
                     first_error = first_error or str(error)
             declaration = Declaration(
-                str(_value(config, section, _NAME_KEYWORD) or config.svcname),
+                _hb_name(config, section),
                 config.svcname,
                 config.nodes,
                 timeouts_s[0],
@@ -88,6 +88,13 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
             )
             return with_relations(declaration, config)
     return None
+
+
+def _hb_name(config: ResolvedConfig, section: str) -> str:
+    """Return the name in the heartbeat; it ends with the service's namespace, if there is one."""
+    name = str(_value(config, section, _NAME_KEYWORD) or config.svcname)
+    _, at_sign, namespace = config.svcname.partition("@")
+    return name.removesuffix(at_sign + namespace) + at_sign + namespace
 
 
 def with_relations(service: Declaration, config: ResolvedConfig) -> Declaration:

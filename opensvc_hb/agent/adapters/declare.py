@@ -1,6 +1,6 @@
 """Which services of this node does the heartbeat drive, and what is wrong with their files?
 
-Called by `adapter`, for the daemon. Starts nothing.
+The same for every agent: the loader knows how that agent reads a file. Starts nothing.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from opensvc_hb.agent.adapters.declaration import (
     read_timeout_s,
     with_relations,
 )
-from opensvc_hb.agent.config.names import duplicate_files, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
@@ -42,7 +41,8 @@ from opensvc_hb.agent.service.service_conflicts import (
     make_claimant,
     may_conflict,
 )
-from opensvc_hb.errors import HbError
+from opensvc_hb.core.model.config import NO_MONITORING, Monitoring
+from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node import run_history
@@ -73,25 +73,23 @@ class _Declarer:
     def __init__(self, loader: Loader) -> None:
         self._loader = loader
         self._history = run_history.read(loader.root)
-        self._errors = located_errors(loader.node_configuration.errors)
+        self._errors = located_errors(loader.node_errors())
         self._declarations: dict[str, Declaration] = {}
         self._claimants: dict[str, Claimant] = {}
         self._built: dict[str, tuple[ResolvedConfig, Service]] = {}
         self._without_heartbeat: list[ResolvedConfig] = []
 
     def read_files(self) -> None:
-        root = self._loader.root
-        svcnames = list_services(root)
-        for svcname in svcnames:
-            self._errors += located_errors(duplicate_files(root, [svcname]), [svcname])
+        for svcname in self._loader.svcnames():
+            self._errors += located_errors(self._loader.name_errors(svcname), [svcname])
             try:
                 config = self._loader.read_config(svcname)
-                declaration = read_declaration(config)
+                declaration = self._read_declaration(config)
             except HbError as error:
                 self._errors.extend(raised_errors(error, svcname, [svcname]))
                 continue
             except DRIVER_ERRORS as error:  # a bad file must not hide the other services
-                path = str(service_file(root, svcname))
+                path = str(self._loader.path_of(svcname))
                 self._errors.append(
                     file_error(path, f"{path}: cannot be read: {format_fault(error)}", [svcname])
                 )
@@ -101,6 +99,16 @@ class _Declarer:
                 self._without_heartbeat.append(config)
             else:
                 self._add_service(config, declaration)
+
+    def _read_declaration(self, config: ResolvedConfig) -> Optional[Declaration]:
+        declaration = read_declaration(config)
+        if declaration is None:
+            return None
+        return replace(
+            declaration,
+            obstacle=self._loader.start_obstacle(config) or declaration.obstacle,
+            start_limit_s=declaration.start_limit_s + self._loader.start_allowance_s(config),
+        )
 
     def _add_service(self, config: ResolvedConfig, declaration: Declaration) -> None:
         svcname = config.svcname
@@ -128,7 +136,9 @@ class _Declarer:
         for svcname, (declaration, claims) in answers.items():
             self._declarations[svcname] = declaration
             claimant = self._claimants[svcname]
-            self._claimants[svcname] = claimant._replace(claims=(*claimant.claims, *claims))
+            self._claimants[svcname] = claimant._replace(
+                claims=tuple(dict.fromkeys((*claimant.claims, *claims)))
+            )
 
     def refuse_conflicts(self) -> None:
         """Find services that use the same address, disk or name, also those outside the heartbeat."""
@@ -138,7 +148,7 @@ class _Declarer:
             claims += claimant.claims
         for config in self._without_heartbeat:
             claimants += _rival(self._loader, config, claims, None, self._history)
-        for conflict in find_conflicts(claimants):
+        for conflict in _conflicts(self._loader, claimants):
             self._errors.append(file_error(conflict.svcname, conflict.text, conflict.refused))
             for svcname in conflict.refused:
                 declaration = self._declarations.get(svcname)
@@ -153,6 +163,22 @@ class _Declarer:
         )
 
 
+def _conflicts(loader: Loader, claimants: Sequence[Claimant]) -> Iterator[Conflict]:
+    have_run = {claimant.svcname for claimant in claimants if claimant.standing != NEVER_RAN}
+    for conflict in find_conflicts(claimants):
+        is_tolerated = loader.tolerates_nested_mounts and have_run.issuperset(conflict.refused)
+        if conflict.is_duplicate or not is_tolerated:
+            yield conflict
+
+
+def valid_monitoring(service: Optional[Service], query_managers: bool = False) -> Monitoring:
+    """Return what the daemon watches; nothing if a setting is invalid, which the loader reports."""
+    try:
+        return monitoring_of(service, query_managers)
+    except ConfigurationError:
+        return NO_MONITORING
+
+
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
     """Add the resources' holdings and monitoring to a declaration; `problems` collects their errors."""
     problems += [declaration.obstacle] if declaration.obstacle and not problems else []
@@ -161,7 +187,7 @@ def _with_resources(declaration: Declaration, service: Optional[Service], proble
     return replace(
         declaration,
         holds=file_holdings(service, errors=problems),
-        monitoring=monitoring_of(service),
+        monitoring=valid_monitoring(service),
         obstacle=start_error,
         required_checks=tuple(check.rid for check in checks if not check.optional),
         check_timeout_s=max((check.timeout_s for check in checks), default=0.0),
@@ -178,7 +204,7 @@ def _query_managers(
     parsed: Mapping[str, tuple[ResolvedConfig, Service]],
     limit_s: float,
 ) -> dict[str, tuple[Declaration, tuple[ExclusiveUse, ...]]]:
-    """Add what the managers report to the declarations, and return the claims on containers with each."""
+    """Add what the managers report to the declarations, and return the further claims with each."""
     app_belongings = [app for _, service in parsed.values() for app in belongings_of(service).values()]
     units = dict.fromkeys(unit for app in app_belongings for unit in app.units)
     unit_graph = UnitGraph(loader.run, units)
@@ -187,15 +213,21 @@ def _query_managers(
 
     def query_service(svcname: str) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
         declaration = decls[svcname]
-        (config, service) = parsed[svcname]
+        config, checked_service = parsed[svcname]
+        service = loader.completed(checked_service)
         if belongings_of(service):
             unit_graph.fetch(units)  # one query to systemd serves all services
         started_service = loader.started_version(svcname)  # may have since removed resources
         merged_service = service if started_service is None else with_removed(service, started_service)
-        from_file = declaration.holds if started_service is None else file_holdings(merged_service)
+        from_file = declaration.holds if merged_service is checked_service else file_holdings(merged_service)
         holds = all_holdings(from_file, belongings_of(merged_service).values())
-        full_decl = replace(declaration, holds=holds, monitoring=monitoring_of(service, query_managers=True))
-        return full_decl, tuple(container_claims(config.file, service))
+        full_decl = replace(
+            declaration, holds=holds, monitoring=valid_monitoring(service, query_managers=True)
+        )
+        claims = tuple(container_claims(config.file, service))
+        if service is not checked_service:
+            claims += make_claimant(config.file, svcname, service, None).claims
+        return full_decl, claims
 
     slow = {name: (replace(decls[name], holds=(*decls[name].holds, UNKNOWN_HOLDING)), ()) for name in parsed}
     return {**slow, **run_limited({name: functools.partial(query_service, name) for name in parsed}, limit_s)}
@@ -275,7 +307,7 @@ def find_conflict(
     run_records = run_history.read(loader.root)
     claimants = [_claimant_of(config, service, read_declaration(config), run_records)]
     all_claims = claimants[0].claims
-    for svcname in list_services(loader.root):
+    for svcname in loader.svcnames():
         if svcname == service.name:
             continue
         try:
@@ -284,20 +316,22 @@ def find_conflict(
         except HbError:
             continue  # a service with an unreadable file cannot be started
         claimants.extend(_rival(loader, config, all_claims, declaration, run_records))
-    return next((clash for clash in find_conflicts(claimants) if service.name in clash.refused), None)
+    return next((clash for clash in _conflicts(loader, claimants) if service.name in clash.refused), None)
 
 
 def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
     """Return the declaration of a service whose name and nodes are in the `services` file, not in its own."""
     config = loader.read_config(svcname)
     service = loader.check_file(config.svcname, config.file).service
+    if service is not None:
+        service = loader.completed(service)
     declaration = Declaration(
         name,
         svcname,
         nodes,
-        read_timeout_s(config, "start_timeout"),
+        read_timeout_s(config, "start_timeout") + loader.start_allowance_s(config),
         read_timeout_s(config, "stop_timeout"),
-        monitoring_of(service),
+        valid_monitoring(service),
         holds=all_holdings(file_holdings(service), belongings_of(service).values()),
         file=file_digest(config),
         file_at=file_mtime(config),

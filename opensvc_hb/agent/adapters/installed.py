@@ -1,8 +1,8 @@
 """The installed OpenSVC agent, for the heartbeat daemon's runner: starts, stops, tells the status.
 
-It calls the installed agent, and touches no resource itself. What a start or stop came to is read from the
-agent's refreshed status, never from an exit status. The daemon watches the monitored resources by that
-status, and restarts them with `--rid`; our driver keeps the agent from doing the same.
+It runs the agent's commands, and itself only stops what the agent has left. The daemon watches the monitored
+resources by the agent's refreshed status, and restarts them with `--rid`; our driver keeps the agent from
+doing the same.
 
 Runs in: the runner process and the workers it forks; commands.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 import sys
 from functools import partial
@@ -18,63 +19,67 @@ from pathlib import Path
 from typing import Any, Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters import installed_commands, installed_recovery
-from opensvc_hb.agent.adapters.installed_hangs import installed_rids_to_restart
-from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
-from opensvc_hb.agent.adapters.installed_services import QUERY_TIMEOUT_S, AgentGone, InstalledServices
-from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import read_setting
+from opensvc_hb.agent.adapters.agent import Agent
+from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_timeout_s
+from opensvc_hb.agent.adapters.declare import valid_monitoring
+from opensvc_hb.agent.adapters.installed_commands import QUERY_TIMEOUT_S
+from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.monitoring.checks import status_checks
-from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources
-from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, restart_until_up
+from opensvc_hb.agent.monitoring.background_status import complete_status
+from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
-from opensvc_hb.agent.service.prerequisites import Prerequisites
+from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.leftovers import probe_leftovers
+from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import ScriptExit, run_program
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import ProbeResult, health_of, still_up, summary
-from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
+from opensvc_hb.core.queries.health import ProbeResult
+from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
-from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
-from opensvc_hb.linux.tracking import former_holdings, started_flag
-from opensvc_hb.linux.tracking.ended_programs import script_wait_limit_s, unit_wait_limit_s
-from opensvc_hb.linux.tracking.process_tags import started_by
-from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
+from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
+from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
+from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.record import ERROR, Finding
+from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent, find_agent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import DEFAULT
+from opensvc_hb.parsing.ini import DEFAULT, read
 
-READY_TIMEOUT_S = 30.0  # how long a resource may take to be up after the start has finished
-STATUS_TIMEOUT_S = 8.0
-CONTAINER_STOP_S = 60.0  # time limit to stop the containers that a stop script left running
-_KINDS_TO_SAVE = (
+STOP_SHARE = 0.9  # the part of `stop_timeout` that programs have to end
+CLAIMS_FILE = "hb.claims"  # in the runtime directory; `opensvc_hb_permission.py` reads it
+_EXCLUSIVE_KINDS = (
     HoldingKind.ADDRESS,
     HoldingKind.MOUNT_POINT,
     HoldingKind.DEVICE,
     HoldingKind.VOLUME_GROUP,
     HoldingKind.POOL,
     HoldingKind.ARRAY,
+    HoldingKind.LOOP_FILE,
     HoldingKind.REPLICATED_DISK,
 )
-DOWN_EXIT_CODES = (1, 3)  # exit statuses of a start script's `status` that mean down
 
 RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptExit]  # like `run_program`
 
 
-class InstalledAdapter(InstalledServices):
-    """The installed agent of one node; `run` is for actions, `run_query` for status requests."""
+class AgentGone(HbError):
+    """The agent that drove this node's services is no longer installed."""
 
-    is_kept = False  # True would let the runner reuse its worker process after a start
+
+class InstalledAdapter(Agent):
+    """The installed agent of one node; `run` is for actions, `run_query` for status requests."""
 
     def __init__(
         self,
@@ -84,9 +89,52 @@ class InstalledAdapter(InstalledServices):
         run: RunProgram = run_program,
         run_query: Callable[..., CommandResult] = run_tool,
     ) -> None:
-        super().__init__(root, node, agent, run_query)
+        super().__init__(root)
+        self._node = node
+        self._agent = agent
+        self._run_query = run_query
         self._run = run
         self._error_lines: list[str] = []  # the error lines of the last action
+
+    def loader(self, is_thorough: bool = False) -> InstalledLoader:
+        return InstalledLoader(self._root, self._node, self._run_query, self._agent, is_thorough)
+
+    def declare(self, lookup_limit_s: float = LOOKUP_LIMIT_S) -> Declarations:
+        """On AgentGone the daemon keeps its known services.
+
+        It also keeps a service whose [hb#N] is disabled, because our driver asks where that service is up.
+        """
+        self._require_agent()
+        declarations = super().declare(lookup_limit_s)
+        errors = list(declarations.findings)
+        if self._agent.etc.resolve() != self._root.etc.resolve():
+            problem_text = f"has its services in {self._agent.etc}, where this daemon does not look"
+            subject = f"{self._agent.name} {problem_text}"
+            advice = f"make {self._root.etc} a link to it"
+            errors.append(Finding.of("configuration-error/service", ERROR, subject=subject, reason=advice))
+        return Declarations(declarations.services, tuple(errors))
+
+    def guard(self, declarations: Declarations) -> None:
+        """List the disks and addresses for our driver. A refused copy of a service owns nothing."""
+        history = run_history.read(self._root)
+        claims = []
+        for service in declarations.services:
+            if service.file and (service.name in history or not service.obstacle):
+                exclusive = [holding for holding in service.holds if holding.kind in _EXCLUSIVE_KINDS]
+                claims += [
+                    [service.name, service.svcname, holding.kind.name, holding.name] for holding in exclusive
+                ]
+        run_file.put(f"{self._root.run}/{CLAIMS_FILE}", json.dumps(claims).encode())
+
+    def _require_agent(self) -> None:
+        current_agent = find_agent(self._root.top)
+        if current_agent is None or not self._agent.command.exists():
+            problem = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
+        elif current_agent.library != self._agent.library:  # the agent was replaced by another version
+            problem = f"was replaced by {current_agent.name}: hbmgr agent install"
+        else:
+            return
+        raise AgentGone(f"{self._agent.name} {problem}")
 
     # -- start and stop ------------------------------------------------------------------
 
@@ -99,9 +147,11 @@ class InstalledAdapter(InstalledServices):
         _is_locked(self._agent.action_lock(svcname), waits=True)
         if not may_begin():
             return 1
-        started_flag.clear_started(self._root, svcname)
+        if not started_flag.is_started(self._root, svcname):  # after a repair, what ran before still runs
+            self._forget_start(svcname)
+            with contextlib.suppress(HbError):  # the agent reports a missing file
+                saved_config.save_config(self._root, svcname, self.loader().path_of(svcname))
         run_file.remove(self._urgent_stop_flag(svcname))
-        former_holdings.forget(str(self._root.run), [svcname])
         exit_code = self._act(svcname, "start")
         if exit_code == 0:
             started_flag.set_started(self._root, svcname)
@@ -114,34 +164,79 @@ class InstalledAdapter(InstalledServices):
         if at_once:
             with contextlib.suppress(OSError):  # best effort: self-fencing does not depend on this flag
                 run_file.add(self._urgent_stop_flag(svcname), b"")
-        with self._freeze_suspended(svcname):
-            exit_code = self._act(svcname, "stop") if grace_s is None else self._stop_within(grace_s, svcname)
-        log = ServiceLog(svcname)
+        began_at = boottime()
+        if at_once:
+            stop_by = began_at + GRACE_S
+        else:
+            stop_by = began_at + (self._stop_limit_s(svcname) if grace_s is None else grace_s)
+        stop_all = partial(self._stop_all, svcname, stop_by)
         try:
-            for app in self.app_belongings(svcname).values():
-                if not app.units:  # the unit's start script has already stopped the unit
-                    app.stop(boottime() + (GRACE_S if at_once else CONTAINER_STOP_S), log.warning)
+            with self._freeze_suspended(svcname):
+                exit_code = stop_all() if grace_s is None else self._stop_within(grace_s, stop_all, svcname)
         except HbError as error:
-            log.error(str(error))
-            return exit_code or 1
-        if exit_code != 0 or self._error_lines:  # OpenSVC 1.5 exits with 0 even if a stop script has failed
-            return exit_code or 1
+            self._log_error(svcname, error)
+            return 1
+        if exit_code != 0:
+            return exit_code
         started_flag.clear_started(self._root, svcname)
         run_file.remove(self._urgent_stop_flag(svcname))
         return 0
 
-    def _stop_within(self, grace_s: float, svcname: str, rid: str = "") -> int:
+    def _stop_limit_s(self, svcname: str) -> float:
+        timeout_s = float(KEYWORD_BY_NAME["stop_timeout"].default)
+        with contextlib.suppress(HbError):  # `declare` reports the error
+            timeout_s = read_timeout_s(self.loader().read_config(svcname), "stop_timeout")
+        return STOP_SHARE * timeout_s
+
+    def _stop_all(self, svcname: str, stop_by: float) -> int:
+        """Have the agent stop what is in the file, and stop the rest; raises HbError."""
+        loader = self.loader()
+        removed: list[ServiceResource] = []
+        with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
+            if loader.started_version(svcname) is not None:
+                removed = installed_recovery.removed_resources(loader.running(svcname))
+        installed_recovery.stop_removed_programs(removed, stop_by)
+        exit_code = self._stop_by_agent(svcname)
+        service = loader.service(svcname)
+        programs = installed_recovery.applications(service.enabled)
+        if exit_code != 0 and any(program.processes() for program in programs):
+            return exit_code  # a trigger may have refused the stop, and the programs need their storage
+        left = [*programs, *(member.resource for member in (*service.of_group("earlier"), *removed))]
+        if not installed_recovery.stop_each(left, stop_by):
+            return exit_code or 1
+        # A removed file system may have kept the agent from releasing what lies below it.
+        return self._stop_by_agent(svcname) if exit_code != 0 and removed else exit_code
+
+    def _stop_by_agent(self, svcname: str) -> int:
+        """Agent 1.5 exits with 0 even if a stop script has failed."""
+        return self._act(svcname, "stop") or int(bool(self._error_lines))
+
+    def _stop_within(self, grace_s: float, stop: Callable[[], int], svcname: str, rid: str = "") -> int:
         """Stop a service or a resource for a recovery."""
+        loader = self.loader()
 
         def find_processes() -> list[Process]:
-            service = self.loader(asks_agent=False).service(svcname)
-            use = self.look_up(svcname)
-            return installed_recovery.declared_processes(service, use, str(self._root.run), rid)
-
-        def stop() -> int:
-            return self._act(svcname, "stop", rid)
+            return installed_recovery.declared_processes(loader.running(svcname), rid)
 
         return installed_recovery.stop_within(grace_s, stop, find_processes, ServiceLog(svcname))
+
+    def _forget_start(self, svcname: str) -> None:
+        former_holdings.forget(str(self._root.run), [svcname])
+        saved_config.discard_config(self._root, svcname)
+
+    @contextlib.contextmanager
+    def _starting_programs(self, svcname: str, rid: str) -> Iterator[None]:
+        """Make a tag for each application, which our driver gives it; then note which have a process."""
+        runtime = str(self._root.run)
+        rids = []
+        with contextlib.suppress(HbError):  # the service's own tag remains
+            sections = read(self.loader().path_of(svcname), known=KEYS).sections
+            rids = [name for name in sections if name.startswith("app#") and rid in ("", name)]
+        for name in rids:
+            process_tags.set_tag(runtime, svcname, "start", name)
+        yield
+        for name in rids:
+            LaunchRecord(runtime, svcname, name).note_return(script_pid=0)
 
     def _urgent_stop_flag(self, svcname: str) -> str:
         """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
@@ -194,7 +289,8 @@ class InstalledAdapter(InstalledServices):
         output_path = self._root.run / f"{svcname}.{verb}.out"
         mount_lock = MountLock(str(self._root.run), svcname)
         no_probes = mount_lock.mounting() if verb == "start" else contextlib.nullcontext()
-        with no_probes, tagged(self._root, svcname, verb), _set_caller_env():
+        programs = self._starting_programs(svcname, rid) if verb == "start" else contextlib.nullcontext()
+        with no_probes, programs, tagged(self._root, svcname, verb), _set_caller_env():
             agent_exit = self._run(argv, output_path, on_line)
         if agent_exit.status != 0:
             log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
@@ -210,27 +306,21 @@ class InstalledAdapter(InstalledServices):
                 return 1
             if verb == "start":
                 return self._act(svcname, verb, rid)
-            grace_s = read_setting(self._read_config(svcname), DEFAULT, "recovery_stop_timeout")
-            return self._stop_within(grace_s, svcname, rid)
+            grace_s = read_setting(self.loader().read_config(svcname), DEFAULT, "recovery_stop_timeout")
+            return self._stop_within(grace_s, partial(self._act, svcname, verb, rid), svcname, rid)
 
         def is_up() -> bool:
             return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
 
-        try:
-            limit_s = partial(self._ready_within_s, svcname, rid)
-            return restart_until_up(rid, run_verb, is_up, limit_s, ServiceLog(svcname))
-        except HbError as error:
-            ServiceLog(svcname).error(str(error))
-            return 1
+        def run_action(service: Service) -> int:
+            member = next((member for member in service.members if member.rid == rid), None)
+            if member is None:
+                raise HbError(f"no resource {rid} in this service")
+            return restart_until_up(
+                rid, run_verb, is_up, partial(ready_within_s, member), ServiceLog(svcname)
+            )
 
-    def prepare(self, svcname: str) -> int:
-        """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
-        try:
-            argv = read_setting(self._read_config(svcname), DEFAULT, "pre_monitor_action")
-        except HbError as error:
-            ServiceLog(svcname).error(str(error))
-            return 1
-        return pre_monitor(argv, ServiceLog(svcname), svcname, self._run_query)
+        return self._with_service(svcname, run_action)
 
     def announce(self, svcname: str) -> int:
         """Do nothing: no agent can announce an address again."""
@@ -238,94 +328,25 @@ class InstalledAdapter(InstalledServices):
 
     # -- status --------------------------------------------------------------------------
 
-    def verify(self, svcname: str) -> ProbeResult:
-        """Wait for the agent's running action, then probe whether the service runs here.
-
-        Once the other resources are down, the agent skips a launcher that failed to stop, so we probe it.
-        """
+    def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
+        """Wait for the agent's running action first. Our driver reads the flag if the daemon is down."""
         _is_locked(self._agent.action_lock(svcname), waits=True)
-        has_started_flag = started_flag.is_started(self._root, svcname)
-        probe_result = self._probe(svcname, has_started_flag)
-        for app in self.app_belongings(svcname).values() if probe_result.avail is not Avail.DOWN else ():
-            app.adopt(svcname)
-        if probe_result.avail is Avail.UP:  # our hb driver reads this flag if the daemon is down
+        result = super().verify(svcname, after_stop)
+        if result.avail is Avail.UP:
             started_flag.set_started(self._root, svcname)
-        if probe_result.avail is Avail.DOWN and os.access(self._urgent_stop_flag(svcname), os.F_OK):
-            return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
-        if probe_result.avail is not Avail.DOWN or not has_started_flag:
-            return probe_result
-        try:
-            running_scripts = tuple(self._running_scripts(self._read_config(svcname)))
-        except HbError as error:
-            return ProbeResult(Avail.UNKNOWN, str(error))
-        if running_scripts:
-            return ProbeResult(Avail.MIXED, "; ".join(running_scripts))
-        started_flag.clear_started(self._root, svcname)
-        return probe_result
+        elif result.avail is Avail.DOWN:
+            if os.access(self._urgent_stop_flag(svcname), os.F_OK):
+                return ProbeResult(
+                    Avail.MIXED, "no stop through the agent has succeeded since the lease ended"
+                )
+            started_flag.clear_started(self._root, svcname)
+            self._forget_start(svcname)
+        return result
 
-    held = verify
-
-    def _running_scripts(self, config: ResolvedConfig) -> Iterator[str]:
-        """Return the start scripts whose status is up or unknown."""
-        for section in config.file.sections:
-            script = value_of(config, section, "script")
-            has_check = section.partition("#")[0] == "app" and value_of(config, section, "check")
-            path = self._root.etc / f"{config.svcname}.d" / script
-            if not has_check or not script or not path.exists():
-                continue
-            try:
-                exit_code = self._run_query([str(path), "status"], STATUS_TIMEOUT_S, {}).status
-            except ActionError as error:
-                yield f"{section} cannot tell whether it is up ({error})"
-                continue
-            if exit_code == 0:
-                yield f"{section} is up"
-            elif exit_code not in DOWN_EXIT_CODES:
-                yield f"{section} cannot tell whether it is up ({exit_code})"
-
-    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
-        """Return the result of a start, and which resources are not up yet."""
-        return self._probe(svcname, was_started or started_flag.is_started(self._root, svcname), was_started)
-
-    def _probe(self, svcname: str, has_started_flag: bool, awaits: bool = False) -> ProbeResult:
-        try:
-            status_doc = self._status(svcname)
-            external_use = self.look_up(svcname)
-        except HbError as error:
-            ServiceLog(svcname).error(str(error))
-            return ProbeResult(Avail.UNKNOWN, str(error))
-        status_doc = self._augment(svcname, status_doc, external_use)
-        status_doc.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
-        health = health_of(read_status(status_doc).probes, has_started_flag)
-        unready = health.down if awaits else ()
-        awaited = tuple((report.rid, self._ready_within_s(svcname, report.rid)) for report in unready)
-        # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
-        result = ProbeResult(health.avail)
-        if health.avail is Avail.DOWN:
-            result = external_use.probe_leftovers(self._root, svcname)
-        if result.avail is Avail.DOWN:
-            former_holdings.forget(str(self._root.run), [svcname])
-        up_text = (
-            f"{still_up(read_status(status_doc).probes)}; "
-            if health.avail is Avail.MIXED and not awaits
-            else ""
-        )
-        return ProbeResult(
-            result.avail, result.because or up_text + summary(health.failed), awaited, status_doc
-        )
-
-    def _ready_within_s(self, svcname: str, rid: str) -> float:
-        """Return how long after its start a resource that is down now is awaited."""
-        app = self.app_belongings(svcname).get(rid)
-        if app is not None and app.units:
-            unit = Unit(app.units[0], partial(self._run_query, environment={}))
-            return min(READY_TIMEOUT_S, unit_wait_limit_s(unit, app, svcname))
-        if app is None or started_by(str(self._root.run), svcname):  # the agent's processes name no resource
-            return READY_TIMEOUT_S
-        return min(READY_TIMEOUT_S, script_wait_limit_s(app, svcname, has_launched=False))
-
-    def gather(self, svcnames: Sequence[str]) -> None:
-        """Do nothing: each service needs its own call of the agent."""
+    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+        document = self._augment(service, self._status(service.name))
+        document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
+        return document
 
     def status(self, svcname: str) -> dict[str, Any]:
         """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
@@ -334,36 +355,47 @@ class InstalledAdapter(InstalledServices):
         status_doc = self._status(svcname)
         is_busy = is_busy or _is_locked(lock_path)
         status_doc.update(DaemonKeys(in_hand=is_busy))  # a resource in transition has not failed
-        loader = self.loader(asks_agent=False)
-        if not is_busy and not started_flag.is_started(self._root, svcname):
-            with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad file or driver
-                status_doc.update(
-                    DaemonKeys(lacks=Prerequisites(loader, loader.service(svcname)).first_obstacle())
-                )
-        elif not is_busy:
-            with contextlib.suppress(*DRIVER_ERRORS):
-                installed_recovery.add_causes(status_doc, loader.service(svcname))
-        with contextlib.suppress(HbError):  # `declare` reports an unreadable file
-            checks, _ = loader.checks(loader.read_config(svcname))
-            if checks:
-                status_doc.update(DaemonKeys(checks=status_checks(loader, svcname, checks)))
-        status_doc = self._augment(svcname, status_doc, self.look_up(svcname))
-        mark_hung_resources(status_doc, self._root, svcname, partial(self._rids_to_restart, svcname))
+        loader = self.loader()
+        service = loader.running(svcname)
+        is_started = started_flag.is_started(self._root, svcname)
+        if is_started and not is_busy:
+            if self._save_changed_file(service):
+                service = loader.running(svcname)
+            with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad driver
+                installed_recovery.add_causes(status_doc, service)
+        status_doc = self._augment(service, status_doc)
+        complete_status(status_doc, loader, service, is_idle=not is_busy and not is_started)
         return status_doc
 
-    def _rids_to_restart(self, svcname: str, server: Process) -> list[str]:
-        return installed_rids_to_restart(self._read_config(svcname), self.app_belongings(svcname), server)
+    def _save_changed_file(self, service: Service) -> bool:
+        """Save a running service's new file and return True, if nothing is left of its old sections."""
+        saved_path = saved_config.find(self._root, service.name)
+        if saved_path is not None and saved_config.has_same_content(saved_path, service.path):
+            return False
+        old_sections = (*service.of_group("earlier"), *installed_recovery.removed_resources(service))
+        if probe_leftovers(service._replace(members=old_sections), stop_failed=True).avail is not Avail.DOWN:
+            return False
+        try:
+            if file_digest(self.loader().read_config(service.name)) != file_digest(service.config):
+                return False
+        except HbError:  # a file that cannot be read must not replace the copy
+            return False
+        saved_config.save_config(self._root, service.name, service.path)
+        former_holdings.forget(str(self._root.run), [service.name])
+        return True
 
-    def _augment(self, svcname: str, status_doc: dict[str, Any], external_use: ExternalUse) -> dict[str, Any]:
-        """Add what the daemon watches, and note what a running service holds: its file may lose a section."""
-        with contextlib.suppress(HbError):  # `declare` reports an unreadable file
-            status_doc.update(
-                DaemonKeys(restarted=[app.rid for app in monitoring_of(self._read_config(svcname)).resources])
-            )
-        if started_flag.is_started(self._root, svcname):
-            saved_holdings = (holding for holding in external_use.holdings if holding.kind in _KINDS_TO_SAVE)
-            former_holdings.record(str(self._root.run), svcname, saved_holdings)
-        return external_use.extend_status(status_doc, self._root, svcname)
+    def _augment(self, service: Service, status_doc: dict[str, Any]) -> dict[str, Any]:
+        """Add what the daemon watches, and note the holdings: a volume's file or a host name may change."""
+        in_file = service._replace(members=tuple(member for member in service.members if not member.removed))
+        watched = valid_monitoring(in_file).resources
+        with contextlib.suppress(HbError):  # the status reports a silent manager
+            watched = valid_monitoring(in_file, query_managers=True).resources
+        status_doc.update(DaemonKeys(restarted=[resource.rid for resource in watched]))
+        use = ExternalUse.of_service(service)
+        if started_flag.is_started(self._root, service.name):
+            exclusive = (holding for holding in use.holdings if holding.kind in _EXCLUSIVE_KINDS)
+            former_holdings.record(str(self._root.run), service.name, exclusive)
+        return use.extend_status(status_doc, self._root, service.name)
 
     def _status(self, svcname: str) -> dict[str, Any]:
         self._require_agent()

@@ -17,6 +17,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
 
 CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
+QUERY_TIMEOUT_S = 50.0  # shorter than the runner's limit of 60 s, so that a hung agent is reported
 # By action: the seconds that the agent waits for the service's lock. We wait for the lock before a start.
 WAITLOCK_S = {"start": "5", "stop": "300"}
 _ERROR_LINE = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")

@@ -1,15 +1,24 @@
-"""Builds an installed agent's service from our drivers, so that it is checked and compared like our own.
+"""Reads an installed agent's file into a service, which is declared, checked and proven like our own.
 
-Such a service is only inspected: nothing starts or stops its resources. The agent validates the file, so a
-keyword that we do not know is ignored, and a section that we cannot read is `Unchecked`.
+The agent validates the file, so a keyword that we do not know is ignored, and a section that we cannot read
+is `Unchecked`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 from pathlib import Path
-from typing import Callable, Mapping, Optional
+from typing import Callable, Mapping, Optional, Sequence
 
+from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE, QUERY_TIMEOUT_S, eval_argv
+from opensvc_hb.agent.adapters.installed_config import (
+    AgentConfig,
+    file_errors,
+    monitoring_errors,
+    refuse_orchestrate,
+    unknown_service_reason,
+)
 from opensvc_hb.agent.adapters.installed_names import (
     AgentApplication,
     AgentContainer,
@@ -17,23 +26,50 @@ from opensvc_hb.agent.adapters.installed_names import (
     AgentVolume,
     Unchecked,
     UncheckedStorage,
+    address_driver,
 )
-from opensvc_hb.agent.adapters.installed_sections import DATA_DIR_KEYS, KeywordEvaluator, value_of, volume_of
-from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram, EarlierSections
+from opensvc_hb.agent.adapters.installed_sections import (
+    DATA_DIR_KEYS,
+    application_of,
+    command_of,
+    holds_here,
+    is_disabled,
+    is_set,
+    is_standby,
+    script_call,
+    section_holdings,
+    tags_of,
+    value_of,
+    volume_of,
+)
 from opensvc_hb.agent.config.foreign_keywords import missing_type_reason
-from opensvc_hb.agent.config.keywords import Keyword, Names, names_of
-from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError
-from opensvc_hb.agent.config.sections import KEYS, RESERVATION_KEYWORDS
-from opensvc_hb.agent.drivers import DriverFinder, NoDriver, group_of
+from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import (
+    KEYS,
+    KEYWORD_BY_NAME,
+    RESERVATION_KEYWORDS,
+    TRIGGER_KEYWORDS,
+    is_stated,
+)
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, group_of
 from opensvc_hb.agent.resource import CommandResult, Resource
 from opensvc_hb.agent.service.builder import ServiceBuilder
 from opensvc_hb.agent.service.declared_keywords import has_disks
-from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.foreign_resource import ForeignResource
+from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.loader import Loader, ValidationResult
 from opensvc_hb.agent.service.model import Check, Service, ServiceResource
+from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.tracking import former_holdings
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.ownership import UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, read
-from opensvc_hb.parsing.values import Parsed
 
 _STORAGE_GROUPS = ("disk", "fs", "volume")
 _STARTED_GROUPS = (*_STORAGE_GROUPS, "ip", "share", "container", "app")
@@ -47,47 +83,18 @@ _OWN_READINGS: Mapping[str, type[Resource]] = {
     "container.podman": AgentContainer,
     "fs.flag": AgentFlag,
 }
-_REFERENCE = re.compile(r"(?<![${])\{[\w#.\[\]-]+\}")
-
-
-class _AgentConfig(ResolvedConfig):
-    """A file whose references the agent resolves if we cannot. The agent calls its object `path`."""
-
-    def __init__(self, config: ResolvedConfig, path: str, evaluate: Optional[KeywordEvaluator]) -> None:
-        super().__init__(config.file, config.svcname, config.node, config.cluster_nodes)
-        self._path = path
-        self._evaluate = evaluate
-
-    def text(self, entry: Entry, keyword: Keyword) -> Parsed:
-        if entry.section.startswith("check#"):  # the daemon runs a check, so our own rules hold
-            return super().text(entry, keyword)
-        try:
-            parsed = super().text(entry, keyword)
-        except UnresolvedError:
-            return self._ask_agent(entry)
-        names_object = names_of(keyword) not in (None, Names.NOTHING) or keyword.name == "run_args"
-        if not names_object or not _REFERENCE.search(parsed.text):
-            return parsed
-        if names_of(keyword) is Names.PROGRAM and not _REFERENCE.search(parsed.text.split()[0]):
-            return parsed  # a program's arguments are not checked
-        return self._ask_agent(entry)
-
-    def _ask_agent(self, entry: Entry) -> Parsed:
-        text = "" if self._evaluate is None else self._evaluate(self._path, entry.section, entry.keyword)
-        if text.startswith("["):  # agent 2.1 prints a list as Python does
-            text = " ".join(re.findall("'([^']*)'", text))
-        if text in ("", "None") or _REFERENCE.search(text):
-            raise UnresolvedError("the installed agent does not tell this value")
-        return Parsed(text)
-
-    def _builtin_value(self, name: str) -> Optional[str]:
-        if name == "namespace":
-            return self.svcname.partition("@")[2] or "root"
-        return super()._builtin_value("svcname" if name == "name" else name)
+READY_TIMEOUT_S = 30.0  # without `ready_timeout`: how long a resource may take to be up after its start
+IP_PROBE_S = 4.0  # how long agents probe an address before they take it (measured: 3.1 s)
+# An installed agent's service counts as active until the agent has stopped it successfully.
+_AGENT_HOLDINGS = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
+# The keywords that say what a service holds. Only a thorough loader asks the agent for others.
+_HOLDING_KEYWORDS = ("nodes", "mnt", "dev", "ipname", "name", "vgname", "poolname", "uuid", "res")
 
 
 class _InspectionBuilder(ServiceBuilder):
     """Builds the resources that a start depends on, and the checks."""
+
+    uses_dns = False
 
     def build_checks(self) -> tuple[Check, ...]:
         """Return the checks that are valid and enabled."""
@@ -118,29 +125,68 @@ class _InspectionBuilder(ServiceBuilder):
             return []
         reservation = Unchecked(f"{member.rid}pr", {}, member.resource.context)
         reservation.keyword = keyword.name
-        return [member._replace(resource=reservation, set_name=reservation.type_name, triggers={})]
+        unwatched = member._replace(monitor=False, restarts_in_place=False, triggers={})
+        return [unwatched._replace(resource=reservation, set_name=reservation.type_name)]
 
     def _build_resource(self, section: str) -> Optional[ServiceResource]:
-        tags = value_of(self.config, section, "tags").split()
-        is_in_guest = "encap" in tags or self._is_set(section, "encap")
+        tags = tags_of(self.config, section)
+        is_in_guest = "encap" in tags or is_set(self.config, section, "encap")
         if _group_of(section) not in _STARTED_GROUPS or is_in_guest or "noaction" in tags:
             return None
+        try:
+            member = self._read_with_driver(section)
+        except DRIVER_ERRORS:  # a driver may raise anything; the section is then reported as unknown
+            member = self._unchecked(section, "")
+        if isinstance(member.resource, ForeignResource):
+            member.resource.holdings = section_holdings(self.config, section, self.uses_dns)
+        if isinstance(member.resource, AgentProgram) and member.resource.is_application:
+            self._read_program(member.resource)
+        return self._with_settings(member)
+
+    def _read_with_driver(self, section: str) -> ServiceResource:
         driver = self._driver_of(section)
         if driver is None:
             return self._unchecked(section, "")
         self.errors.clear()
-        member = self._make_resource(section, driver)
+        member = self._make_resource(section, address_driver(driver) if driver.group == "ip" else driver)
         if member is None:
             first_error = next(iter(self.errors.values()))
             return self._unchecked(section, first_error.where.partition("@")[0].partition(".")[2])
         if isinstance(member.resource, AgentApplication):
             member.resource.folder = Path(self.file.path).with_suffix(".d")
-        return member._replace(standby=member.standby or self._is_set(section, "standby"))
+        return member
 
-    def _is_set(self, section: str, switch: str) -> bool:
-        """Tell whether a switch holds here, by its own value or by its list of nodes, as in `disable_on`."""
-        nodes = value_of(self.config, section, f"{switch}_on").lower().split()
-        return value_of(self.config, section, switch).lower() not in FALSE_WORDS or self._lists_node(nodes)
+    def _read_program(self, program: AgentProgram) -> None:
+        section = program.rid
+        program.application = application_of(self.config, section)
+        if program.application is not None:
+            program.holdings = tuple(Holding(HoldingKind.UNIT, unit) for unit in program.application.units)
+        program.user = value_of(self.config, section, "user")
+        program.stop_command = command_of(self.config, section, "stop")
+        if is_set(self.config, section, "check"):
+            program.status_command = script_call(self.config, section, "status")
+        programs = [name for name in self.file.sections if name.startswith(("app#", "container#"))]
+        has_triggers = any(trigger.name in self.file.keywords for trigger in TRIGGER_KEYWORDS)
+        program.is_only_program = programs == [section] and not has_triggers
+
+    def _with_settings(self, member: ServiceResource) -> ServiceResource:
+        """Read the keywords that all sections share. The agent itself watches its standby resources."""
+        config = self.config
+        section = member.rid
+        standby = is_standby(config, section)
+        monitor = holds_here(config, section, "monitor") and not standby
+        restart_count = self._value_of(section, KEYWORD_BY_NAME["restart"]) or 0
+        has_limit = is_stated(config, section, "ready_timeout")
+        return member._replace(
+            disable=is_disabled(config, section),
+            optional=holds_here(config, section, "optional"),
+            standby=standby,
+            monitor=monitor,
+            restart_count_max=restart_count,
+            restarts_in_place=restart_count > 0 and not monitor and not standby,
+            ready_limit_s=member.ready_limit_s if has_limit else READY_TIMEOUT_S,
+            tags=tags_of(config, section),
+        )
 
     def _driver_of(self, section: str) -> Optional[type[Resource]]:
         """Return the driver that needs of a node what the agent's driver needs; None if we have none."""
@@ -148,6 +194,8 @@ class _InspectionBuilder(ServiceBuilder):
         type_name = value_of(self.config, section, "type").lower()
         if family == "volume":
             return AgentVolume
+        if family == "fs" and {"bind", "rbind"} & set(value_of(self.config, section, "mnt_opt").split(",")):
+            type_name = "bind"  # mount ignores the type then
         own_reading = _OWN_READINGS.get(f"{family}.{type_name}")
         if own_reading is AgentContainer and any(
             value_of(self.config, DEFAULT, key) for key in DATA_DIR_KEYS
@@ -165,7 +213,7 @@ class _InspectionBuilder(ServiceBuilder):
     def _has_foreign_disk(self) -> bool:
         """Tell whether a disk appears only by the agent's start; the service's other disks may lie on it."""
         for section in self.file.sections:
-            if _group_of(section) != "disk" or self._is_set(section, "disable"):
+            if _group_of(section) != "disk" or is_disabled(self.config, section):
                 continue
             family = section.partition("#")[0]
             type_name = value_of(self.config, section, "type").lower() if family == "disk" else family
@@ -178,19 +226,7 @@ class _InspectionBuilder(ServiceBuilder):
         context = self.make_context(section, self.nodes, self.drpnodes, self.default)
         resource = driver(section, {"mnt": value_of(self.config, section, "mnt")}, context)
         resource.keyword = keyword
-        return ServiceResource(
-            resource=resource,
-            set_name=driver.type_name,
-            subset="",
-            disable=self._is_set(section, "disable"),
-            optional=self._is_set(section, "optional"),
-            monitor=False,
-            standby=False,
-            restart_count_max=0,
-            ready_limit_s=0.0,
-            tags=(),
-            triggers={},
-        )
+        return ServiceResource(resource, driver.type_name)
 
 
 def _group_of(section: str) -> str:
@@ -198,69 +234,182 @@ def _group_of(section: str) -> str:
 
 
 class InstalledLoader(Loader):
-    """Loads an installed agent's services. Without `evaluate` the agent is not asked for values."""
+    """Loads an installed agent's services, for one call: it keeps each answer, because the agent is slow."""
 
     builder_class = _InspectionBuilder
     settings_section = "env"
+    tolerates_nested_mounts = True  # the agents allow them, and so did our earlier releases
 
     def __init__(
         self,
         root: Root,
         node: str,
         run: Callable[..., CommandResult],
-        read_file: Callable[[str], Configuration],
-        evaluate: Optional[KeywordEvaluator],
+        agent: InstalledAgent,
+        is_thorough: bool,
     ) -> None:
         super().__init__(root, node, run)
-        self._read_file = read_file
-        self._evaluate = evaluate
+        self._agent = agent
+        self._is_thorough = is_thorough
+        self._answers: dict[tuple[str, ...], str] = {}
 
     @property
     def finder(self) -> DriverFinder:
         return self._get_cached("finder", DriverFinder.for_inspection)
 
     def for_node(self, node: str) -> Loader:
-        return InstalledLoader(self.root, node, self.run, self._read_file, self._evaluate)
+        loader = InstalledLoader(self.root, node, self.run, self._agent, self._is_thorough)
+        loader._answers = self._answers
+        return loader
+
+    def log(self, svcname: str) -> ServiceLog:
+        return ServiceLog(svcname)  # the service's log file is the agent's
+
+    def svcnames(self) -> list[str]:
+        """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
+        files = self.root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.V2 else ()
+        pairs = [(path.stem, path.parents[1].name) for path in sorted(files)]
+        return [*super().svcnames(), *("@".join(pair) for pair in pairs if all(map(is_service_name, pair)))]
+
+    def path_of(self, svcname: str) -> Path:
+        return Path(f"{self.root.service_stem(svcname)}.conf") if "@" in svcname else super().path_of(svcname)
 
     def file(self, svcname: str) -> Configuration:
-        return self._read_file(svcname)
+        return self._read(svcname, self.path_of(svcname))
+
+    def _read(self, svcname: str, path: Path) -> Configuration:
+        """Read a service's file or its copy; the agent evaluates references and wildcards in `nodes`."""
+        file = read(path, known=KEYS)
+        sections = {name: dict(entries) for name, entries in file.sections.items()}
+        entry = file.lookup(DEFAULT, "nodes")
+        if entry is not None and set("{*$") & set(entry.value):
+            nodes = re.sub(r"[\[\],']", " ", self._evaluate(svcname, DEFAULT, "nodes")).split()
+            sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(nodes))
+        own_path = (
+            f"{self.root.service_stem(svcname)}{path.suffix}"  # scripts and volumes are found from there
+        )
+        return Configuration(own_path, sections, file.section_lines, file.notices)
+
+    def _evaluate(self, path: str, section: str, keyword: str) -> str:
+        """Return a value as the agent resolves it; "" if it is not asked, or does not tell."""
+        if not (self._is_thorough or keyword in _HOLDING_KEYWORDS or section.startswith("volume#")):
+            return ""
+        argv = tuple(eval_argv(self._agent, path, section, keyword))
+        if argv not in self._answers:
+            result = self.run(list(argv), QUERY_TIMEOUT_S, {CALLER_VARIABLE: "1"})
+            self._answers[argv] = result.stdout.strip() if result.status == 0 else ""
+        return self._answers[argv]
+
+    def read_config(self, svcname: str) -> ResolvedConfig:
+        return AgentConfig(super().read_config(svcname), self._agent.family, svcname, None)
+
+    def node_errors(self) -> list[ConfigurationError]:
+        return []  # node.conf is the agent's
+
+    def name_errors(self, svcname: str) -> list[ConfigurationError]:
+        return []  # `start_obstacle` reports a file that the agent does not read
+
+    def start_obstacle(self, config: ResolvedConfig) -> str:
+        refuse_orchestrate(self._agent, config)
+        return unknown_service_reason(self._agent, config)
+
+    def start_allowance_s(self, config: ResolvedConfig) -> float:
+        return IP_PROBE_S * sum(_group_of(section) == "ip" for section in config.file.sections)
+
+    def check_file(self, svcname: str, file: Optional[Configuration] = None) -> ValidationResult:
+        """Build a service without a question to the agent, and report what the heartbeat cannot obey."""
+        file = file or self.file(svcname)
+        builder = self._builder(svcname, file, svcname, asks=False)
+        builder.build_checks()
+        errors = [*file_errors(self._agent, builder.config), *builder.errors.values(), *builder.unknown]
+        service = self._assemble(svcname, file, asks=False)
+        return ValidationResult([*errors, *monitoring_errors(service)], [], service)
+
+    def completed(self, service: Service) -> Service:
+        return self._assemble(service.name, service.config.file, asks=True)
 
     def service(self, svcname: str, cluster: bool = False, force: bool = False) -> Service:
-        """Build a service together with the resources of its volumes; raises HbError."""
-        builder = self._builder(svcname, self.file(svcname), svcname)
+        """Build a service together with the resources of its volumes; raises HbError.
+
+        The agent may be able to read a file that we cannot, so only a thorough loader insists on the file.
+        """
+        try:
+            file = self.file(svcname)
+        except HbError:
+            if self._is_thorough:
+                raise
+            return self._without_file(svcname)
+        service = self._assemble(svcname, file, asks=True)
+        if self._is_thorough:
+            self._require_environment(service)
+        return service
+
+    def _without_file(self, svcname: str) -> Service:
+        saved_path = saved_config.find(self.root, svcname)
+        if saved_path is not None:
+            with contextlib.suppress(HbError):
+                return self._build_service(svcname, saved_path, cluster=False, force=False)
+        empty = Configuration(f"{self.root.service_stem(svcname)}.conf", {DEFAULT: {}}, {}, ())
+        return self._assemble(svcname, empty, asks=False, further=(UNKNOWN_HOLDING,))
+
+    def _build_service(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
+        return self._assemble(svcname, self._read(svcname, path), asks=True)
+
+    def _assemble(
+        self, svcname: str, file: Configuration, asks: bool, further: Sequence[Holding] = ()
+    ) -> Service:
+        builder = self._builder(svcname, file, svcname, asks)
         service = builder.assemble()
-        self._require_environment(service)
         members = list(service.members)
         for member in service.enabled:
-            if isinstance(member.resource, AgentVolume):
-                members += self._volume_members(builder.config, member.resource, member.optional)
-        return service._replace(members=tuple(members))
+            members += self._volume_members(builder.config, member, asks)
+        current = file_holdings(service._replace(members=tuple(members)))
+        former = [
+            holding for holding in former_holdings.read(str(self.root.run), svcname) if holding not in current
+        ]
+        context = builder.make_context("", builder.nodes, builder.drpnodes, builder.default)
+        earlier = EarlierSections("an earlier section", {}, context)
+        earlier.holdings = (*_AGENT_HOLDINGS, *further, *former)
+        earlier.known_rids = frozenset(member.rid for member in service.enabled)
+        return service._replace(members=(ServiceResource(earlier, earlier.type_name), *members))
 
-    def checks(self, config: ResolvedConfig) -> tuple[tuple[Check, ...], list[ConfigurationError]]:
-        """Return a service's checks, and the errors in their sections."""
-        builder = self._builder(config.svcname, config.file, config.svcname)
-        checks = builder.build_checks()
-        return checks, [*builder.errors.values(), *builder.unknown]
-
-    def _builder(self, svcname: str, file: Configuration, path: str) -> _InspectionBuilder:
+    def _builder(self, svcname: str, file: Configuration, path: str, asks: bool) -> _InspectionBuilder:
         builder = self._make_builder(svcname, file, self.node, cluster=False, force=False)
         assert isinstance(builder, _InspectionBuilder), "that is this loader's builder_class"
-        builder.config = _AgentConfig(builder.config, path, self._evaluate)
+        builder.config = AgentConfig(
+            builder.config, self._agent.family, path, self._evaluate if asks else None
+        )
+        builder.uses_dns = asks
         return builder
 
     def _volume_members(
-        self, config: ResolvedConfig, user: AgentVolume, is_optional: bool
+        self, config: ResolvedConfig, user: ServiceResource, asks: bool
     ) -> list[ServiceResource]:
-        """Return the resources of a volume, with IDs such as `volume#1/fs#1`."""
-        volume = volume_of(config, user.rid, user.options["name"] or "")
+        """Return the resources of a volume, with IDs such as `volume#1/fs#1`; only its user is watched."""
+        if not isinstance(user.resource, AgentVolume):
+            return []
+        volume = volume_of(config, user.rid, user.resource.options["name"] or "")
         try:
             file = read(volume.file, known=KEYS)
         except HbError as error:
-            user.problem = f"{volume.path} cannot be used on this node: {next(iter(error.each_line()))}"
+            user.resource.problem = (
+                f"{volume.path} cannot be used on this node: {next(iter(error.each_line()))}"
+            )
             return []
         _, at_sign, namespace = config.svcname.partition("@")
+        builder = self._builder(volume.name + at_sign + namespace, file, volume.path, asks)
+        # The parts belong to the service, and take its lock when they probe a device.
+        owner = self._builder(config.svcname, config.file, config.svcname, asks)
+        builder.make_context = owner.make_context
+        builder.resources = owner.resources
+        stays_up = user.standby or value_of(builder.config, DEFAULT, "topology") == "flex"
         members = []
-        for member in self._builder(volume.name + at_sign + namespace, file, volume.path).assemble().members:
+        for member in builder.assemble().members:
             member.resource.rid = f"{user.rid}/{member.rid}"
-            members.append(member._replace(optional=member.optional or is_optional))
+            unwatched = member._replace(monitor=False, restarts_in_place=False)
+            members.append(
+                unwatched._replace(
+                    optional=member.optional or user.optional, standby=member.standby or stays_up
+                )
+            )
         return members

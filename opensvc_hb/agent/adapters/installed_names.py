@@ -1,6 +1,6 @@
-"""What do those sections of an installed agent name that our drivers would misread, or cannot read?
+"""The resources for those sections of an installed agent that our drivers would misread, or cannot read.
 
-These resources are only asked for their findings, and never started. `installed_loader` chooses them.
+The agent starts and stops them. They tell what they name and hold, and `stop` ends what the agent has left.
 """
 
 from __future__ import annotations
@@ -9,37 +9,34 @@ import re
 from pathlib import Path
 from typing import Iterator
 
-from opensvc_hb.agent.adapters.installed_sections import units_of_script
-from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
+from opensvc_hb.agent.adapters.installed_sections import own_command, units_of_script
 from opensvc_hb.agent.config.keywords import Keyword, Names, command, scoped, words
 from opensvc_hb.agent.config.named import Named
-from opensvc_hb.agent.resource import Finding, Holding, HoldingKind, Occasion, Resource, Severity
+from opensvc_hb.agent.resource import Finding, Occasion, Resource, Severity
+from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.prerequisites import UNSEEN_STORAGE_TYPE
 from opensvc_hb.agent.service.presence import find_program
 from opensvc_hb.parsing.values import Kind
 
 _RUN_OPTIONS = {"--env-file": Names.FILE, "--device": Names.DEVICE}
+_address_drivers: dict[type[Resource], type[Resource]] = {}
 
 
 def _word(name: str, names: Names, *aliases: str) -> Keyword:
     return scoped(name, "", kind=Kind.WORD, names=names, aliases=aliases)
 
 
-def _call(text: str) -> tuple[str, ...]:
-    """Convert an application's verb, which is a command unless it is a position or a boolean."""
-    return () if text.isdigit() or text.lower() in ("true", "yes", "t", "y", *FALSE_WORDS) else command(text)
-
-
-class AgentApplication(Resource):
+class AgentApplication(AgentProgram):
     """An [app#N]. The agent looks for its programs in the service's folder, and then in PATH."""
 
     group = "app"
     type_name = "app"
     keywords = (
         scoped("script", "", command, kind=Kind.CALL, names=Names.PROGRAM),
-        scoped("start", "", _call, kind=Kind.CALL, names=Names.PROGRAM),
-        scoped("stop", "", _call, kind=Kind.CALL, names=Names.PROGRAM, is_needed=False),
-        scoped("check", "", _call, kind=Kind.CALL, names=Names.PROGRAM, is_needed=False),
+        scoped("start", "", own_command, kind=Kind.CALL, names=Names.PROGRAM),
+        scoped("stop", "", own_command, kind=Kind.CALL, names=Names.PROGRAM, is_needed=False),
+        scoped("check", "", own_command, kind=Kind.CALL, names=Names.PROGRAM, is_needed=False),
         _word("cwd", Names.DIRECTORY),
         _word("user", Names.USER),
         _word("group", Names.GROUP),
@@ -65,20 +62,15 @@ class AgentApplication(Resource):
         names = [keyword.name for keyword in self.keywords if keyword.names is Names.PROGRAM]
         return tuple((name, self._path_of(self.options[name][0])) for name in names if self.options[name])
 
-    def holds(self) -> tuple[Holding, ...]:
-        units: list[str] = []
-        for _, path in self.programs():
-            units += units_of_script(path)
-        return tuple(Holding(HoldingKind.UNIT, unit) for unit in dict.fromkeys(units))
 
-
-class AgentContainer(Resource):
+class AgentContainer(AgentProgram):
     """A container in the system's docker or podman."""
 
     group = "container"
     type_name = "container"
     keywords = (
         _word("image", Names.IMAGE, "run_image"),
+        scoped("name", "", kind=Kind.TEXT),
         scoped("devices", "", words, kind=Kind.WORDS, names=Names.DEVICE),
         scoped("run_args", "", kind=Kind.TEXT),
     )
@@ -98,14 +90,23 @@ class AgentContainer(Resource):
                 yield named._replace(name=named.name.partition(":")[0])
 
 
-class AgentFlag(Resource):
+def address_driver(driver: type[Resource]) -> type[Resource]:
+    """Return our driver of addresses, judged by the kernel: it has no record of the agent's start."""
+    if driver not in _address_drivers:
+        _address_drivers[driver] = type(
+            driver.__name__, (ForeignResource, driver), {"__module__": driver.__module__}
+        )
+    return _address_drivers[driver]
+
+
+class AgentFlag(ForeignResource):
     """An [fs#N] of the type `flag`, which needs nothing of a node."""
 
     group = "fs"
     type_name = "fs.flag"
 
 
-class AgentVolume(Resource):
+class AgentVolume(ForeignResource):
     """A [volume#N]. The resources in the volume's own file are checked beside it."""
 
     group = "volume"
@@ -118,7 +119,7 @@ class AgentVolume(Resource):
             yield Finding(self.problem, keyword="name")
 
 
-class Unchecked(Resource):
+class Unchecked(AgentProgram):
     """A section, or its `keyword`, that only the agent understands."""
 
     group = "unchecked"

@@ -1,26 +1,27 @@
-"""What does a recovery need that an installed agent lacks? The kernel's causes, and a short stop.
+"""What does an installed agent lack for a recovery or a stop? The kernel's causes, and an end of everything.
 
-An agent calls an address without a link up, and waits for a program as long as its stop script does.
+An agent calls an address without a link up, waits for a program as long as its stop script does, and leaves
+what that script or the service's file has forgotten.
 Runs in: a worker of the runner.
 """
 
 from __future__ import annotations
 
 import threading
-from typing import Any, Callable
+from typing import Any, Callable, Iterable, Sequence
 
+from opensvc_hb.agent.adapters.installed_programs import AgentProgram
 from opensvc_hb.agent.resource import UNREACHED, Cause, Resource
-from opensvc_hb.agent.service.foreign_holdings import ExternalUse
-from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.holdings import service_holdings
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.order import STOP_ORDER
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.process.terminate import end_after
-from opensvc_hb.linux.tracking.process_tags import started_by
 
 KILL_AGAIN_S = 5.0  # a stop command that begins after the first kill may hang too
 
@@ -33,7 +34,7 @@ def add_causes(status_document: dict[str, Any], service: Service) -> None:
         entry = status_document["resources"].get(
             member.rid.partition("/")[0]
         )  # a volume stands for its parts
-        if entry is None:
+        if entry is None or member.removed:
             continue
         _probe(member.resource)
         if member.resource.cause is not None:
@@ -53,23 +54,59 @@ def _probe(resource: Resource) -> None:
             resource.say(f"{UNREACHED}interface {name} {NO_LINK_TEXT}")
 
 
-def declared_processes(service: Service, use: ExternalUse, runtime: str, rid: str = "") -> list[Process]:
+def declared_processes(service: Service, rid: str = "") -> list[Process]:
     """Return the processes of all applications of a service, or of the one that `rid` names."""
-    chosen = {name: app for name, app in use.applications.items() if rid in ("", name)}
-    processes = []
-    for app in chosen.values():
-        if not app.unseen(lambda: use.holdings):  # only the application's own stop ends untracked work
-            processes += app.processes()
-    # Our tag does not name the resource. Only agent 2.1 does, in the environment.
-    marks = {f"OPENSVC_RID={name}".encode() for name in chosen}
-    scripts = {name for name, app in use.applications.items() if not app.units}
-    others = [member for member in service.of_group("app", "container") if member.rid not in use.applications]
-    has_triggers = any(member.triggers for member in service.members)
-    owns_all = bool(scripts) and scripts <= chosen.keys() and not others and not (rid and has_triggers)
-    for process in started_by(runtime, service.name):
-        if owns_all or not marks.isdisjoint(bytes_of(f"/proc/{process.pid}/environ").split(b"\0")):
-            processes.append(process)
+    holdings = service_holdings(service)
+    processes: list[Process] = []
+    for program in applications(service.enabled, rid):
+        belongings = program.belongings
+        # Only the application's own stop ends untracked work.
+        if belongings is not None and not belongings.unseen(lambda: holdings):
+            processes += belongings.processes()
+        processes += program.processes()
+        processes += program.private_processes()
     return processes
+
+
+def applications(members: Iterable[ServiceResource], rid: str = "") -> list[AgentProgram]:
+    """Return the applications that move with their service, or the one that `rid` names."""
+    resources = [member.resource for member in members if not member.standby and rid in ("", member.rid)]
+    return [
+        resource for resource in resources if isinstance(resource, AgentProgram) and resource.is_application
+    ]
+
+
+def removed_resources(service: Service) -> list[ServiceResource]:
+    """Return what was started, and is no longer in the file, in the order of a stop."""
+    removed = [member for member in reversed(service.enabled) if member.removed and not member.standby]
+    return sorted(
+        removed, key=lambda member: STOP_ORDER.index(member.group) if member.group in STOP_ORDER else 0
+    )
+
+
+def stop_removed_programs(removed: Sequence[ServiceResource], stop_by: float) -> None:
+    """Stop the applications and containers among these resources, while their storage is still there."""
+    programs = applications(removed)
+    for program in programs:
+        program.stop_by = stop_by
+        try:
+            program.call_stop()
+        except HbError as error:  # its processes are ended next, and the proof of the stop decides
+            program.context.warning(str(error))
+    stop_each([*programs, *(member.resource for member in removed if member.group == "container")], stop_by)
+
+
+def stop_each(resources: Iterable[Resource], stop_by: float) -> bool:
+    """Stop resources without the agent, and log each failure; tell whether all stops have succeeded."""
+    has_succeeded = True
+    for resource in resources:
+        resource.stop_by = stop_by
+        try:
+            resource.stop()
+        except (HbError, OSError) as error:
+            resource.context.error(str(error))
+            has_succeeded = False
+    return has_succeeded
 
 
 def stop_within(grace_s: float, stop: Callable[[], int], find: FindProcesses, log: ServiceLog) -> int:

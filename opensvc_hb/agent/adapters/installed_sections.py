@@ -1,21 +1,18 @@
-"""What does a service hold, by a file that an installed agent interprets?"""
+"""What do the sections of an installed agent's file say, also if no driver of ours can read them?"""
 
 from __future__ import annotations
 
-import contextlib
 import os
 import socket
 from pathlib import Path
-from typing import Callable, Iterator, NamedTuple, Optional
+from typing import Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.adapters.installed_commands import is_1_8
 from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
-from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.keywords import command, scoped
 from opensvc_hb.agent.config.names import list_services, service_file
-from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS, read_setting
-from opensvc_hb.agent.monitoring.settings import read_monitoring
-from opensvc_hb.core.model.config import Monitored, Monitoring
+from opensvc_hb.agent.config.resolve import ResolvedConfig, scopes_of
+from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
@@ -26,9 +23,7 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, read
 from opensvc_hb.parsing.values import Kind
 
-KeywordEvaluator = Callable[[str, str, str], str]  # asks the agent for a value: (service, section, keyword)
 DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
-_STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
 # For each type of disk: the kind of its holding, and the keywords that may name it.
 _DISK_HOLDINGS = {
     "vg": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
@@ -39,8 +34,6 @@ _DISK_HOLDINGS = {
     "drbd": (HoldingKind.REPLICATED_DISK, ("res",)),
 }
 HB_TYPE = "openha"
-# The families of sections that can be monitored, in start order.
-_SECTION_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
 
 
 class Volume(NamedTuple):
@@ -66,27 +59,56 @@ def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
                 yield str(ConfigurationError(str(path), entry.line, f"{section}.type", problem))
 
 
-def value_of(config: ResolvedConfig, section: str, keyword: str) -> str:
+def value_of(config: ResolvedConfig, section: str, keyword: str, kind: Kind = Kind.WORD) -> str:
     try:
-        return config.value(section, scoped(keyword, "", kind=Kind.WORD)) or ""
+        return config.value(section, scoped(keyword, "", kind=kind)) or ""
     except ValueError:
         return ""
 
 
-def holdings_of(
-    conf: ResolvedConfig, evaluator: Optional[KeywordEvaluator] = None, path: str = ""
-) -> Iterator[Holding]:
-    """Yield the mounts, devices, addresses, disks and containers that a stop of the service releases.
-
-    Without `evaluator` nobody is asked: references that we cannot resolve, and host names, are left out.
-    """
-    reader = _HoldingReader(conf, evaluator, path or conf.svcname)
-    for section in _sections_to_stop(conf):
-        yield from reader.of_section(section)
+def is_set(config: ResolvedConfig, section: str, keyword: str) -> bool:
+    return value_of(config, section, keyword).lower() not in FALSE_WORDS
 
 
-def section_holdings(config: ResolvedConfig, section: str) -> tuple[Holding, ...]:
-    return tuple(_HoldingReader(config, None, config.svcname).of_section(section))
+def _lists_node(config: ResolvedConfig, section: str, keyword: str) -> bool:
+    """Tell whether a list names this node, directly or by its class."""
+    nodes = value_of(config, section, keyword, Kind.WORDS).lower().split()
+    return not set(nodes).isdisjoint(scopes_of(config.node, config.nodes, config.drpnodes))
+
+
+def holds_here(config: ResolvedConfig, section: str, switch: str) -> bool:
+    """Tell whether `monitor` or `optional` holds here; a list such as `monitor_on` overrides the switch."""
+    if is_stated(config, section, f"{switch}_on"):
+        return _lists_node(config, section, f"{switch}_on")
+    return is_set(config, section, switch)
+
+
+def is_disabled(config: ResolvedConfig, section: str) -> bool:
+    if is_set(config, DEFAULT, "disable"):
+        return True
+    if _lists_node(config, section, "enable_on"):
+        return False
+    return is_set(config, section, "disable") or _lists_node(config, section, "disable_on")
+
+
+def is_standby(config: ResolvedConfig, section: str) -> bool:
+    if value_of(config, section, "standby"):
+        return is_set(config, section, "standby")
+    return _lists_node(config, section, "always_on")
+
+
+def tags_of(config: ResolvedConfig, section: str) -> tuple[str, ...]:
+    return tuple(value_of(config, section, "tags", Kind.WORDS).split())
+
+
+def holdings_of(config: ResolvedConfig) -> Iterator[Holding]:
+    """Yield the mounts, devices, addresses, disks and containers that a stop of the service releases."""
+    for section in _sections_to_stop(config):
+        yield from section_holdings(config, section)
+
+
+def section_holdings(config: ResolvedConfig, section: str, use_dns: bool = False) -> tuple[Holding, ...]:
+    return tuple(_HoldingReader(config, use_dns).of_section(section))
 
 
 def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume:
@@ -100,12 +122,11 @@ def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume
 
 
 class _HoldingReader:
-    """Reads the holdings of the sections of one service or volume, which the agent calls `path`."""
+    """Reads the holdings of the sections of one service or volume."""
 
-    def __init__(self, config: ResolvedConfig, evaluator: Optional[KeywordEvaluator], path: str) -> None:
+    def __init__(self, config: ResolvedConfig, use_dns: bool) -> None:
         self._config = config
-        self._evaluator = evaluator
-        self._path = path
+        self._use_dns = use_dns
 
     def of_section(self, section: str) -> Iterator[Holding]:
         family = section.partition("#")[0]
@@ -115,26 +136,19 @@ class _HoldingReader:
             yield from self._of_file_system(section, type_name)
         elif family == "ip":
             host = self._value(section, "ipname")
-            for address in _resolve_addresses(host, use_dns=self._evaluator is not None):
+            for address in _resolve_addresses(host, self._use_dns):
                 yield Holding(HoldingKind.ADDRESS, address)
         elif disk_type in _DISK_HOLDINGS:
             kind, keywords = _DISK_HOLDINGS[disk_type]
             for name in self._value(section, *keywords).split():
                 yield Holding(kind, name)
-        elif family == "volume" and self._evaluator is not None:
-            yield from self._of_volume(section)
         elif family == "container":
             yield from self._of_container(section, type_name)
 
     def _value(self, section: str, *keywords: str) -> str:
         """Return the value of the first of these keywords that has one."""
         for keyword in keywords:
-            entry = self._config.entry(section, scoped(keyword, ""))
-            if entry is None or not entry.value:
-                continue
             text = value_of(self._config, section, keyword)
-            if self._evaluator is not None and (not text or "{" in text):
-                text = self._evaluator(self._path, section, keyword)
             if text:
                 return text
         return ""
@@ -151,13 +165,6 @@ class _HoldingReader:
         }
         if is_device(device, type_name, value_of(config, section, "mnt_opt")) and device not in staying:
             yield Holding(HoldingKind.DEVICE, device)
-
-    def _of_volume(self, section: str) -> Iterator[Holding]:
-        volume = volume_of(self._config, section, self._value(section, "name"))
-        with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
-            config = ResolvedConfig(read(volume.file, known=KEYS), volume.name, self._config.node)
-            if value_of(config, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
-                yield from holdings_of(config, self._evaluator, volume.path)
 
     def _of_container(self, section: str, type_name: str) -> Iterator[Holding]:
         base_name, _, namespace = self._config.svcname.partition("@")
@@ -180,41 +187,49 @@ def is_device(dev: str, fs_type: str, mount_options: str) -> bool:
 
 def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]:
     """Yield the start scripts, and the units that links to `hbmgr` stand for, each with its rid."""
-    folder = Path(config.file.path).with_suffix(".d")
     for section in _sections_to_stop(config):
-        script = value_of(config, section, "script")
-        start = value_of(config, section, "start")
-        command: tuple[str, ...] = ()
-        if script:
-            command = (str(folder / script), "start")
-        elif "/" in start:
-            command = tuple(start.split())
-        if section.partition("#")[0] == "app" and command:
-            units = units_of_script(command[0])
-            yield section, Application(units, () if units else command, has_section=False)
+        application = application_of(config, section)
+        if application is not None:
+            yield section, application
 
 
-def monitoring_of(config: ResolvedConfig) -> Monitoring:
-    """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
-    monitored_resources = []
-    sections = [name for name in _sections_to_stop(config) if name.partition("#")[0] in _SECTION_FAMILIES]
-    for section in sorted(sections, key=lambda name: _SECTION_FAMILIES.index(name.partition("#")[0])):
-        monitor_scopes = {"nodes", config.node} & set(read_setting(config, section, "monitor_on"))
-        fails_over = bool(monitor_scopes or read_setting(config, section, "monitor"))
-        restart_count = read_setting(config, section, "restart")
-        if fails_over or restart_count:
-            monitored_resources.append(Monitored(section, restart_count, fails_over))
-    return read_monitoring(config, monitored_resources)
+def application_of(config: ResolvedConfig, section: str) -> Optional[Application]:
+    command = script_call(config, section, "start") or command_of(config, section, "start")
+    if section.partition("#")[0] != "app" or not command:
+        return None
+    units = units_of_script(command[0])
+    return Application(units, () if units else command, has_section=False)
+
+
+def script_call(config: ResolvedConfig, section: str, verb: str) -> tuple[str, ...]:
+    script = value_of(config, section, "script")
+    return (str(Path(config.file.path).with_suffix(".d") / script), verb) if script else ()
+
+
+def command_of(config: ResolvedConfig, section: str, verb: str) -> tuple[str, ...]:
+    """Return what the agent runs for `start` or `stop` of an application; () for nothing."""
+    text = value_of(config, section, verb, Kind.CALL)
+    if text.lower() in FALSE_WORDS and not text.isdigit():
+        return ()
+    try:
+        return own_command(text) or script_call(config, section, verb)
+    except ValueError:
+        return ()
+
+
+def own_command(text: str) -> tuple[str, ...]:
+    """Convert an application's verb, which is a command unless it is a position or a boolean."""
+    return () if text.isdigit() or text.lower() in ("true", "yes", "t", "y", *FALSE_WORDS) else command(text)
 
 
 def _sections_to_stop(config: ResolvedConfig) -> list[str]:
     return [section for section in config.file.sections if not _may_stay_up(config, section)]
 
 
-def _may_stay_up(conf: ResolvedConfig, section: str) -> bool:
-    values = (value_of(conf, scope, keyword) for scope in (section, DEFAULT) for keyword in _STANDBY_KEYWORDS)
-    is_set = any(value.lower() not in FALSE_WORDS for value in values)
-    return is_set or "noaction" in value_of(conf, section, "tags")
+def _may_stay_up(config: ResolvedConfig, section: str) -> bool:
+    return (
+        is_disabled(config, section) or is_standby(config, section) or "noaction" in tags_of(config, section)
+    )
 
 
 def units_of_script(path: str) -> tuple[str, ...]:

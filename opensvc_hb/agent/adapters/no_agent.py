@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Optional, Sequence
+from typing import Any, Callable, Optional
 
+from opensvc_hb.agent.adapters.agent import Agent
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
@@ -15,14 +18,19 @@ class NoAgentError(HbError):
     """A request needs an agent, but no usable agent exists."""
 
 
-class NoAgent:
+class NoAgent(Agent):
     """Stands in for a missing agent; if it `is_gone`, its services may still run and stay known."""
 
-    is_kept = False  # True would let the runner reuse its worker process after a start
+    drives_services = False
 
-    def __init__(self, reason: str, is_gone: bool) -> None:
+    def __init__(self, loader: Loader, reason: str, is_gone: bool) -> None:
+        super().__init__(loader.root)
+        self._loader = loader
         self._reason = reason
         self._is_agent_gone = is_gone
+
+    def loader(self, is_thorough: bool = False) -> Loader:
+        return self._loader.renewed()
 
     def declare(self, lookup_limit_s: float = 0.0) -> Declarations:
         """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
@@ -52,15 +60,14 @@ class NoAgent:
 
     prepare = announce = _refuse_action
 
-    def verify(self, svcname: str) -> ProbeResult:
+    def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._reason)
-
-    held = verify
 
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._reason)
 
-    def gather(self, svcnames: Sequence[str]) -> None: ...
+    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+        return self.status(service.name)
 
     def status(self, svcname: str) -> dict[str, Any]:
         raise NoAgentError(f"{svcname}: {self._reason}")

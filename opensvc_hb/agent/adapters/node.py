@@ -12,9 +12,10 @@ import time
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Mapping, Optional, Sequence, Union
+from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.adapters import script_services
+from opensvc_hb.agent.adapters.agent import Agent
 from opensvc_hb.agent.adapters.check_script import FENCE_S, check_script_of, find_check_script, run_check
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
@@ -31,7 +32,6 @@ from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     QUICK_LOOKUP_S,
     belongings_of,
-    file_holdings,
     run_limited,
 )
 from opensvc_hb.agent.service.loader import Loader
@@ -57,16 +57,13 @@ from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT,
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 
-# The agent that starts and stops the services that have a file.
-Agent = Union[EmbeddedAgent, InstalledAdapter, NoAgent]
-
 
 def select_agent(root: Root, node: str, loader: Loader) -> Agent:
     agent_choice = choose_agent(root)
     if agent_choice.active is not None:
         return InstalledAdapter(root, node, agent_choice.active)
     if agent_choice.driver is Driver.NONE:
-        return NoAgent(agent_choice.reason, agent_choice.is_gone)
+        return NoAgent(loader, agent_choice.reason, agent_choice.is_gone)
     return EmbeddedAgent(root, node, loader)
 
 
@@ -84,7 +81,7 @@ class NodeAdapter:
         """Return the declarations in the order of the services file; unlisted services come last."""
         lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_LIMIT_S
         errors = self._unusable_agent_errors()
-        if errors and not isinstance(self._agent, NoAgent):  # a new agent has replaced the one in use
+        if errors and self._agent.drives_services:  # a new agent has replaced the one in use
             raise NoAgentError("\n".join(error.line for error in errors))
         of_agent = self._agent.declare(lookup_s)
         ordered = self._join_services_file(of_agent)
@@ -118,7 +115,7 @@ class NodeAdapter:
                 errors += raised_errors(error, svcname, [svcname])
                 declaration = by_hb_name.get(line.name)
             if declaration is not None:
-                if declaration.file and check_script_of(line, isinstance(self._agent, EmbeddedAgent)):
+                if declaration.file and check_script_of(line, self._agent.leaves_fencing_to_daemon):
                     declaration = replace(declaration, start_limit_s=declaration.start_limit_s + FENCE_S)
                 ordered[line.name] = declaration
                 by_svcname[declaration.svcname] = declaration
@@ -134,21 +131,29 @@ class NodeAdapter:
         lookups = {}
         for name, service in by_name.items():
             if service.holds == (WHOLE_SCRIPT, UNKNOWN_HOLDING):
-                lookups[name] = partial(self.external_use, name)
+                lookups[name] = partial(self._script_use, name)
         for name, use in run_limited(lookups, limit_s).items():
             by_name[name] = replace(by_name[name], holds=use.holdings)
         return tuple(by_name.values())
 
-    def external_use(self, svcname: str) -> ExternalUse:
-        """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
+    def _script_use(self, svcname: str) -> ExternalUse:
+        """Return what belongs to a service of scripts alone; raises HbError."""
         line = find_script_service(self._root, svcname)
         if line is not None:
             return script_services.script_use(self._root, line.script)
-        if isinstance(self._agent, InstalledAdapter):
-            return self._agent.look_up(svcname)
         return ExternalUse((), {})
 
     def keep_units(self, declarations: Declarations) -> tuple[Finding, ...]:
+        """Keep systemd and the agent's own commands from using what the services hold; return the errors."""
+        errors = self._write_drop_ins(declarations)
+        try:
+            self._agent.guard(declarations)
+        except OSError as error:
+            subject = "the agent's other services may use the disks and addresses of the cluster"
+            errors += (Finding.of("configuration-error/service", ERROR, subject=subject, reason=error),)
+        return errors
+
+    def _write_drop_ins(self, declarations: Declarations) -> tuple[Finding, ...]:
         """Write the drop-ins that let only the cluster start the services' units; return any error."""
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
@@ -189,7 +194,7 @@ class NodeAdapter:
         line = find_script_service(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
-        may_fence = isinstance(self._agent, EmbeddedAgent)
+        may_fence = self._agent.leaves_fencing_to_daemon
         check_script = find_check_script(self._root, self._node, svcname, may_fence)
         if check_script:
             if not may_begin():
@@ -203,8 +208,8 @@ class NodeAdapter:
         return exit_status
 
     def prefetch(self, svcname: str) -> None:
-        """Do in advance what a start only reads; that is possible for services of the embedded agent."""
-        if isinstance(self._agent, EmbeddedAgent) and find_script_service(self._root, svcname) is None:
+        """Do in advance what a start only reads."""
+        if find_script_service(self._root, svcname) is None:
             self._agent.prefetch(svcname)
 
     def stop(
@@ -218,9 +223,9 @@ class NodeAdapter:
     def holdings(self, svcname: str) -> Sequence[Holding]:
         """Return at least a service's mount points and volume groups; none if its file has an error."""
         try:
-            if isinstance(self._agent, EmbeddedAgent):
-                return file_holdings(self._loader.renewed().running(svcname))
-            return self.external_use(svcname).holdings
+            if find_script_service(self._root, svcname) is None:
+                return self._agent.holdings(svcname)
+            return self._script_use(svcname).holdings
         except HbError:  # the stop action reports this error
             return ()
 
@@ -266,15 +271,13 @@ class NodeAdapter:
         status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
         resources = (ResourceStatus(script_services.SCRIPT_RID, "app", "app", "app", status, line.script),)
         svc_status = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
-        external_use = self.external_use(svcname)
+        external_use = self._script_use(svcname)
         return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
 
     def compare(self) -> dict[str, object]:
-        loader = self._agent.loader() if isinstance(self._agent, InstalledAdapter) else self._loader.renewed()
+        loader = self._agent.loader(is_thorough=True)
 
         def applications_of(svcname: str) -> Mapping[str, Belongings]:
-            if isinstance(self._agent, InstalledAdapter):
-                return self._agent.app_belongings(svcname)
             return belongings_of(loader.service(svcname))
 
         return run_comparisons(loader, applications_of, partial(round_document, loader))
@@ -282,7 +285,7 @@ class NodeAdapter:
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):
             return ProbeResult(Avail.UP, "its script has started it, and has not stopped it since")
-        return self.external_use(svcname).probe_leftovers(self._root, svcname)
+        return self._script_use(svcname).probe_leftovers(self._root, svcname)
 
     def _script_service(self, line: ServiceLine) -> ScriptService:
         return ScriptService(self._root, line, self._loader.log(line.name))

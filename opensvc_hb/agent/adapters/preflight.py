@@ -13,14 +13,11 @@ from typing import Iterable, Iterator, Optional
 
 from opensvc_hb.agent.adapters.comparison import probe, unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
-from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
-from opensvc_hb.agent.adapters.installed_services import installed_svcnames
 from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.adapters.script_services import find_script_service, script_use
 from opensvc_hb.agent.config.named import named_in
-from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
@@ -118,16 +115,14 @@ class _NodeChecker:
         self._occasion = occasion
         self._choice = choose_agent(loader.root)
         if self._choice.active is not None and not isinstance(loader, InstalledLoader):
-            self._loader = InstalledAdapter(
-                loader.root, loader.node, self._choice.active, run_query=loader.run
-            ).loader()
+            agent = self._choice.active
+            self._loader = InstalledLoader(loader.root, loader.node, loader.run, agent, is_thorough=True)
         self._settings_section = self._loader.settings_section
         all_lines = read_checked(services_path(loader.root))[0]
         self._lines = [line for line in all_lines if loader.node in line.nodes]
 
     def svcnames(self) -> list[str]:
-        agent = self._choice.active
-        with_file = list_services(self._root) if agent is None else installed_svcnames(self._root, agent)
+        with_file = self._loader.svcnames()
         with_script = [line.name for line in self._lines if find_script_service(self._root, line.name)]
         # A line that has the hb name of a file's service belongs to that service, and its script is unused.
         hb_names = {self._hb_name(svcname) for svcname in with_file} if with_script else set()
@@ -154,7 +149,7 @@ class _NodeChecker:
 
     def _of_our_driver(self) -> Iterator[Finding]:
         agent = self._choice.active
-        if agent is None or not any(map(self._hb_name, installed_svcnames(self._root, agent))):
+        if agent is None or not any(map(self._hb_name, self._loader.svcnames())):
             return
         for finding in driver_findings(agent, self._loader.run):
             yield check_finding(NODE_ITSELF, "agent.driver", finding.severity, finding.cause, finding.fix)
@@ -232,9 +227,7 @@ class _NodeChecker:
             return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
         if self._choice.active is not None and self._occasion.wants_dangers:
-            adapter = InstalledAdapter(self._root, self._loader.node, self._choice.active)
-            with contextlib.suppress(HbError):  # the status reports an agent that does not answer
-                findings += _undeclared_work(svcname, adapter.look_up(svcname))
+            findings += _undeclared_work(svcname, ExternalUse.of_service(service))
         return findings
 
 

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import contextlib
 import time
-from functools import partial
 from typing import Any
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
-from opensvc_hb.agent.monitoring.hung_resources import embedded_rids_to_restart, mark_hung_resources
+from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources
 from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
 from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Status
@@ -44,14 +43,20 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
         **DaemonKeys(in_hand=is_locked),
         **holdings_fields(service),
     }
-    if not is_locked and service_status.totals.avail not in (Status.UP, Status.WARN):
-        document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
-    elif not is_locked and is_started(root, svcname):
+    is_idle = not is_locked and service_status.totals.avail not in (Status.UP, Status.WARN)
+    if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
-    mark_hung_resources(document, root, svcname, partial(embedded_rids_to_restart, service))
-    if service.checks:
-        document.update(DaemonKeys(checks=status_checks(loader, svcname, service.checks)))
+    complete_status(document, loader, service, is_idle)
     return document
+
+
+def complete_status(document: dict[str, Any], loader: Loader, service: Service, is_idle: bool) -> None:
+    """Add what no agent's own status has: what a start would lack, the hangs, and the checks."""
+    if is_idle:
+        document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
+    mark_hung_resources(document, loader.root, service)
+    if service.checks:
+        document.update(DaemonKeys(checks=status_checks(loader, service.name, service.checks)))
 
 
 def holdings_fields(service: Service) -> DaemonKeys:

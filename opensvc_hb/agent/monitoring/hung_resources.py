@@ -7,7 +7,7 @@ Runs in: a worker of the daemon's runner.
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Callable, Mapping, Sequence
+from typing import Any, Mapping, Sequence
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
@@ -22,13 +22,11 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding
 from opensvc_hb.node.paths import Root
 
 
-def mark_hung_resources(
-    document: Mapping[str, Any], root: Root, svcname: str, rids_to_restart: Callable[[Process], Sequence[str]]
-) -> None:
-    """Change a status document; `rids_to_restart` returns the tagged resources that run a process."""
-    for hang in read_hangs(str(root.run), svcname):
+def mark_hung_resources(document: Mapping[str, Any], root: Root, service: Service) -> None:
+    """Change the status document of a service."""
+    for hang in read_hangs(str(root.run), service.name):
         try:
-            rids = rids_to_restart(hang.server)
+            rids = _rids_to_restart(service, hang.server)
         except HbError:
             continue  # the status reports a bad file or a silent manager, and the hang stays an alarm
         for rid in rids:
@@ -41,7 +39,7 @@ def mark_hung_resources(
                     document.get("unknown", []).remove(rid)
 
 
-def embedded_rids_to_restart(service: Service, server: Process) -> list[str]:
+def _rids_to_restart(service: Service, server: Process) -> list[str]:
     members = [member for member in service.enabled if RESTART_TAG in member.tags]
     return [member.rid for member in members if _is_run_by(server, member.resource)]
 
@@ -51,10 +49,10 @@ def _is_run_by(server: Process, resource: Resource) -> bool:
     if resource.group == "app" and server in started_by(context.runtime, context.svcname, resource.rid):
         return True
     declared = resource.belongings.holdings if resource.belongings is not None else ()
-    return is_part_of(server, (*resource.holds(), *declared)) or server in resource.private_processes()
+    return _is_part_of(server, (*resource.holds(), *declared)) or server in resource.private_processes()
 
 
-def is_part_of(server: Process, holdings: Sequence[Holding]) -> bool:
+def _is_part_of(server: Process, holdings: Sequence[Holding]) -> bool:
     """Tell whether one of these units or containers has a process; raises ActionError."""
     if any(server in processes_of(unit) for unit in units_of(holdings)):
         return True

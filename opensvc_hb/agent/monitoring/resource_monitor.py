@@ -14,8 +14,10 @@ from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
+from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import START_ORDER, group_order
@@ -53,7 +55,10 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     """Return the monitoring settings; with `query_managers`, also those of `auto_restart_resources`."""
     if service is None:
         return NO_MONITORING
-    resources = [Monitored(member.rid, member.restart_count_max) for member in monitored_resources(service)]
+    resources = [
+        Monitored(member.rid, member.restart_count_max, moves=member.monitor)
+        for member in monitored_resources(service)
+    ]
     if query_managers:
         for member in auto_restart_resources(service):
             resources.append(
@@ -64,20 +69,27 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
 
 def monitored_resources(service: Service) -> tuple[ServiceResource, ...]:
     start_order = group_order(START_ORDER, {resource.group for resource in service.members})
-    monitored_resources = [
-        member
-        for member in service.members
-        if member.monitor and not member.disable and member.group in start_order
-    ]
-    sorted_resources = sorted(monitored_resources, key=lambda resource: start_order.index(resource.group))
-    return tuple(resource for resource in sorted_resources if resource.group != "hb")
+    watched = [member for member in service.enabled if member.monitor or member.restarts_in_place]
+    in_order: list[ServiceResource] = []
+    for group in start_order:
+        if group != "hb":
+            in_order += [member for member in watched if _start_group(member) == group]
+    return tuple(in_order)
+
+
+def _start_group(member: ServiceResource) -> str:
+    """Return the group with which a resource starts; that of an installed agent goes by its section."""
+    if not isinstance(member.resource, ForeignResource):
+        return member.group
+    family = member.rid.partition("#")[0]
+    return "disk" if family == "volume" else group_of(family)
 
 
 def auto_restart_resources(service: Service) -> Iterator[ServiceResource]:
     """Yield the resources without `monitor` whose containers the cluster restarts; may ask systemd."""
     for member in service.of_group("container", "app"):
         belongings = member.resource.belongings
-        if member.monitor or member.disable or "noaction" in member.tags:
+        if member.monitor or member.restarts_in_place or member.disable or "noaction" in member.tags:
             continue
         has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
         if member.resource.type_name == "container.compose" or has_containers:

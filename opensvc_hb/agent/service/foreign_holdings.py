@@ -9,17 +9,16 @@ from __future__ import annotations
 import contextlib
 from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
-from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.service.holdings import all_holdings
+from opensvc_hb.agent.service.foreign_resource import still_active
+from opensvc_hb.agent.service.holdings import all_holdings, belongings_of, file_holdings
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ALARM_PREFIX, ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock, wait_for_release
 from opensvc_hb.linux.tracking.belongings import Belongings
-from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node.ownership import Holding, HoldingKind, comparable_names, names_of
+from opensvc_hb.node.ownership import Holding, comparable_names
 from opensvc_hb.node.paths import Root
 
 
@@ -32,6 +31,10 @@ class ExternalUse(NamedTuple):
     @classmethod
     def lookup(cls, declared: Sequence[Holding], app_belongings: Mapping[str, Belongings]) -> ExternalUse:
         return cls(all_holdings(declared, app_belongings.values()), app_belongings)
+
+    @classmethod
+    def of_service(cls, service: Service) -> ExternalUse:
+        return cls.lookup(file_holdings(service), belongings_of(service))
 
     def dangers(self) -> Iterator[tuple[str, str]]:
         """Yield each alarm with its rid."""
@@ -54,22 +57,12 @@ class ExternalUse(NamedTuple):
 
     def probe_leftovers(self, root: Root, svcname: str) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""
-        dangerous = [holding for holding in self.holdings if holding.kind.endangers]
-        risky = [holding for holding in dangerous if holding.kind is not HoldingKind.PULLED_UNIT]
         try:
-            active_names = [str(holding) for holding in NodeHoldings().still_held(risky)]
+            active_names = still_active(self.holdings, str(root.run), svcname)
             for app in self.applications.values():
                 active_names += app.held()
-            active_names = active_names or wait_for_release(lambda: self._device_uses(root, svcname))
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
         if not active_names:
             return ProbeResult(Avail.DOWN)
         return ProbeResult(Avail.MIXED, f"still here: {', '.join(active_names)}")
-
-    def _device_uses(self, root: Root, svcname: str) -> list[str]:
-        probe = DeviceProbe(MountLock(str(root.run), svcname).is_claimed)
-        uses: list[str] = []
-        for dev in names_of(self.holdings, HoldingKind.DEVICE):
-            uses += probe.uses_by_name(dev, run)
-        return uses

@@ -11,6 +11,7 @@ from typing import Callable, Iterable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, call_site_driver, format_fault, is_builtin
 from opensvc_hb.agent.resource import Resource
+from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
@@ -59,6 +60,8 @@ def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
     overrides_holds = type(member.resource).holds is not Resource.holds
     has_command = member.group == "app" and member.resource.options.get("start") is not None
     if "noaction" in member.tags or member.group in ("hb", "sync"):
+        return ()
+    if isinstance(member.resource, ForeignResource):  # one holding stands for all the work of its agent
         return ()
     if member.group == "share" or not (overrides_holds or has_command or is_builtin(member.resource)):
         return (Holding(HoldingKind.UNSEEN, member.rid),)

@@ -12,7 +12,7 @@ from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, TypeV
 
 from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.config.file_cache import FileCache
-from opensvc_hb.agent.config.names import cluster_nodes, service_file
+from opensvc_hb.agent.config.names import cluster_nodes, duplicate_files, list_services, service_file
 from opensvc_hb.agent.config.node_config import NodeConfiguration, read_node_configuration
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
@@ -40,9 +40,11 @@ class ValidationResult(NamedTuple):
 
 
 class Loader:
-    """Loads services of one root for one node."""
+    """Loads services of one root for one node. A subclass reads the files of another agent."""
 
     builder_class = ServiceBuilder
+    # True if a service that has run goes on although its mount point lies in that of another service
+    tolerates_nested_mounts = False
     settings_section = "DEFAULT"  # the section that has `accept_differences`, `config_paths` and `node_paths`
 
     def __init__(
@@ -111,9 +113,35 @@ class Loader:
     def log(self, svcname: str) -> ServiceLog:
         return ServiceLog(svcname, self.root.log, self.write_log)
 
+    def svcnames(self) -> list[str]:
+        return list(list_services(self.root))
+
+    def path_of(self, svcname: str) -> Path:
+        return service_file(self.root, svcname)
+
+    def node_errors(self) -> list[ConfigurationError]:
+        """Return the errors that concern all services."""
+        return list(self.node_configuration.errors)
+
+    def name_errors(self, svcname: str) -> list[ConfigurationError]:
+        """Return an error for each further file of a service."""
+        return list(duplicate_files(self.root, [svcname]))
+
+    def start_obstacle(self, config: ResolvedConfig) -> str:
+        """Return why the agent cannot start a valid service; raises HbError if the heartbeat must not."""
+        return ""
+
+    def start_allowance_s(self, config: ResolvedConfig) -> float:
+        """Return the time that the agent itself needs for a start, in addition to `start_timeout`."""
+        return 0.0
+
+    def completed(self, service: Service) -> Service:
+        """Return a service of `check_file` with the values that take time to find out."""
+        return service
+
     def file(self, svcname: str) -> Configuration:
         """Parse a service's file; raises NoSuchServiceError, ConfigurationError, ConfigurationErrors."""
-        return read(service_file(self.root, svcname), known=KEYS)
+        return read(self.path_of(svcname), known=KEYS)
 
     def read_config(self, svcname: str) -> ResolvedConfig:
         """Return a service's file as resolved for this node; raises the same errors as `file`."""
@@ -121,7 +149,7 @@ class Loader:
 
     def service(self, svcname: str, cluster: bool = False, force: bool = False) -> Service:
         """Build a service, and pass the options `cluster` and `force` to its resources."""
-        service = self._build_service(svcname, service_file(self.root, svcname), cluster, force)
+        service = self._build_service(svcname, self.path_of(svcname), cluster, force)
         prkey_error = self.node_configuration.key_error
         if prkey_error is not None and service.reservations:
             raise prkey_error
@@ -153,7 +181,7 @@ class Loader:
     def started_version(self, svcname: str) -> Optional[Service]:
         """Build a service as it was started here, if its file has changed since."""
         saved_path = saved_config.find(self.root, svcname) if is_started(self.root, svcname) else None
-        if saved_path is None or saved_config.has_same_content(saved_path, service_file(self.root, svcname)):
+        if saved_path is None or saved_config.has_same_content(saved_path, self.path_of(svcname)):
             return None
         try:
             return self._build_service(svcname, saved_path, cluster=True, force=False)
@@ -187,7 +215,7 @@ class Loader:
 
     def check_file(self, svcname: str, file: Optional[Configuration] = None) -> ValidationResult:
         """Validate a service's file for each of its nodes, and keep the service; `file` saves a read."""
-        path = service_file(self.root, svcname)
+        path = self.path_of(svcname)
         return self._check_safely(svcname, path, lambda: read(path, known=KEYS) if file is None else file)
 
     def check_text(self, svcname: str, path: Path, file_text: str) -> ValidationResult:

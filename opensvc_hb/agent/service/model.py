@@ -43,6 +43,7 @@ class ServiceResource(NamedTuple):
     with_alarms: bool = True  # False if a probe need not search for the dangers that a status reports
     # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
     triggers: Mapping[str, tuple[str, ...]] = MappingProxyType({})
+    restarts_in_place: bool = False  # True if it is restarted without `monitor`, and never moves its service
 
     @property
     def rid(self) -> str:

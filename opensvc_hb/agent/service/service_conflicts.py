@@ -12,6 +12,7 @@ from __future__ import annotations
 from pathlib import PurePath
 from typing import Iterator, NamedTuple, Optional, Sequence
 
+from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.resource_conflicts import Locator, unique_values
 from opensvc_hb.node.ownership import HoldingKind, identity_of
@@ -25,6 +26,17 @@ _MANAGED_ROLES = {
     HoldingKind.CONTAINER: ("the container", "name"),
     HoldingKind.PROJECT: ("the compose project", "project"),
     HoldingKind.MACHINE: ("the virtual machine", "name"),
+}
+# The same for the holdings of a section that only an installed agent can read.
+_FOREIGN_ROLES = {
+    HoldingKind.MOUNT_POINT: (MOUNT_ROLE, "mnt"),
+    HoldingKind.DEVICE: ("the device", "dev"),
+    HoldingKind.ADDRESS: ("the address", "ipname"),
+    HoldingKind.UNIT: ("the unit", "script"),
+    HoldingKind.ARRAY: ("the array", "uuid"),
+    HoldingKind.VOLUME_GROUP: ("the volume group", "name"),
+    HoldingKind.POOL: ("the pool", "name"),
+    HoldingKind.REPLICATED_DISK: ("the replicated disk", "res"),
 }
 
 
@@ -84,12 +96,23 @@ def make_claimant(
     for role, keyword, member, value in unique_values(service.enabled):
         if not member.standby:
             claims.append(ExclusiveUse(role, value, locator.describe(member.rid, keyword)))
+    claims += [claim for claim in _foreign_claims(service, locator) if claim not in claims]
     for member in service.of_group("app"):
         script = str(member.resource.options.get("script") or "")
         if script.startswith("/") and not member.disable:  # a relative path is in the service's own directory
             claims.append(ExclusiveUse(SCRIPT_ROLE, script, locator.describe(member.rid, "script")))
     starts_at_boot = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or starts_at_boot, standing)
+
+
+def _foreign_claims(service: Service, locator: Locator) -> Iterator[ExclusiveUse]:
+    for member in service.enabled:
+        if member.standby or not isinstance(member.resource, ForeignResource):
+            continue
+        for holding in member.resource.holdings:
+            if holding.kind in _FOREIGN_ROLES:
+                role, keyword = _FOREIGN_ROLES[holding.kind]
+                yield ExclusiveUse(role, holding.name, locator.describe(member.rid, keyword))
 
 
 def container_claims(config_file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
@@ -103,7 +126,7 @@ def container_claims(config_file: Configuration, service: Service) -> Iterator[E
             if holding.kind in _MANAGED_ROLES:
                 role, keyword = _MANAGED_ROLES[holding.kind]
                 if belongings is not None:
-                    keyword = "containers" if holding in member.resource.options["containers"] else "unit"
+                    keyword = "containers" if holding in belongings.application.containers else "unit"
                 location = Locator(config_file, service).describe(member.rid, keyword)
                 yield ExclusiveUse(role, identity_of(holding).name, location)
 

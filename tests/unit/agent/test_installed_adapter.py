@@ -16,10 +16,10 @@ from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_commands
 from opensvc_hb.agent.adapters.comparison import NodeComparison
-from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed import AgentGone, InstalledAdapter
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
+from opensvc_hb.agent.adapters.installed_loader import IP_PROBE_S
 from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
-from opensvc_hb.agent.adapters.installed_services import IP_PROBE_S, AgentGone
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.resource import CommandResult
@@ -33,6 +33,7 @@ from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.linux.locks import try_lock
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node import run_history
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -65,6 +66,7 @@ class Site:
         self.exit_status = 0
         self.complaint = ""
         self.says = {}
+        self.script_verbs = []
         self.frozen_while_called = None
         self.adapter = InstalledAdapter(self.root, "n1", self.agent, self._run, self._ask)
         (self.agent.var).mkdir(parents=True, exist_ok=True)
@@ -87,8 +89,9 @@ class Site:
         say(self.complaint)
         return ScriptExit(self.exit_status)
 
-    def _ask(self, argv, timeout_s, environment):
+    def _ask(self, argv, timeout_s, environment=None):
         if argv[0] in self.says:
+            self.script_verbs.append(argv[1])
             return CommandResult(tuple(argv), self.says[argv[0]], "", "")
         resources = {rid: {"status": word, "log": ""} for rid, word in self.status.items()}
         return CommandResult(tuple(argv), 0, "OK\n" + json.dumps({"web": {"resources": resources}}), "")
@@ -140,13 +143,13 @@ def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_pat
     site.write()
     (declared,) = NodeAdapter(site.root, "n1").declare().services
     assert (declared.name, declared.nodes, declared.start_limit_s) == ("web", ("n1", "n2"), 600 + IP_PROBE_S)
-    assert declared.holds == (
+    assert set(declared.holds) == {
         Holding(HoldingKind.LAUNCHER, ""),
         Holding(HoldingKind.UNSEEN, "the installed agent"),
         Holding(HoldingKind.ADDRESS, "192.0.2.10"),
         Holding(HoldingKind.MOUNT_POINT, "/srv/web"),
         Holding(HoldingKind.VOLUME_GROUP, "data"),
-    )
+    }
     assert declared.monitoring.resources == (), "the agent watches them itself"
 
 
@@ -296,7 +299,7 @@ def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, mo
     assert site.adapter.stop("web") == 0
     expected = (Avail.MIXED, True) if is_left else (Avail.DOWN, False)
     for look in (site.adapter.examine("web", was_started=False), site.adapter.held("web")):
-        assert (look.avail, look.because == "still here: mount point /srv/web") == expected
+        assert (look.avail, look.because == "fs#1 holds mount point /srv/web") == expected
     mounted.remove("/srv/web")
     assert site.adapter.held("web").avail is Avail.DOWN
 
@@ -330,7 +333,7 @@ def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
     (folder / "db.conf").write_text(
         "[DEFAULT]\nnodes = n1 n2\n[fs#1]\ntype = xfs\ndev = /dev/a\nmnt = /nowhere\n"
     )
-    assert round_findings(site.adapter.loader(), "web@test") == []
+    assert round_findings(site.adapter.loader(is_thorough=True), "web@test") == []
 
 
 def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(tmp_path):
@@ -342,14 +345,14 @@ def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(
 
     adapter = InstalledAdapter(site.root, "n1", site.agent, run_query=evaluate)
     (site.root.etc / "web.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[volume#1]\nname = {name}-data\n")
-    (finding,) = round_findings(adapter.loader(), "web")
+    (finding,) = round_findings(adapter.loader(is_thorough=True), "web")
     assert finding.prevents
     assert "vol/web-data cannot be used on this node" in finding.cause
     (site.root.etc / "vol").mkdir()
     (site.root.etc / "vol/web-data.conf").write_text(
         f"[fs#1]\ntype = ext4\ndev = /dev/{{fqdn}}\nmnt = {tmp_path}/data\n"
     )
-    (finding,) = round_findings(adapter.loader(), "web")
+    (finding,) = round_findings(adapter.loader(is_thorough=True), "web")
     assert "volume#1/fs#1.dev: device /dev/sdzz does not exist" in finding.cause
 
 
@@ -361,7 +364,7 @@ def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
     folder = site.root.etc / "namespaces/test/svc"
     folder.mkdir(parents=True)
     (folder / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n[app#1]\nscript = {script}\n")
-    comparison = NodeComparison(site.adapter.loader(), "web@test", (), b"key")
+    comparison = NodeComparison(site.adapter.loader(is_thorough=True), "web@test", (), b"key")
     description = comparison.describe()
     script.write_text("two")
     (finding,) = comparison.compare("n2", description)
@@ -457,7 +460,7 @@ def _monitored(tmp_path):
     site = Site(tmp_path, "2.1")
     site.write()
     path = site.root.etc / "web.conf"
-    path.write_text(path.read_text().replace("[ip#1]\n", "[ip#1]\nmonitor = true\n"))
+    path.write_text(path.read_text().replace("[ip#1]\n", "[app#1]\n[ip#1]\nmonitor = true\n"))
     site.status = {"ip#1": "up"}
     return site
 
@@ -481,7 +484,7 @@ def test_service_found_already_running_gets_started_flag(tmp_path):
 @pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])
 def test_failed_resource_is_restarted_through_installed_agent(tmp_path, monkeypatch, rid, verbs):
     """Only a program stops first. The agent's status decides on the result."""
-    monkeypatch.setattr("opensvc_hb.agent.adapters.installed.READY_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("opensvc_hb.agent.adapters.installed_loader.READY_TIMEOUT_S", 0.0)
     site = _monitored(tmp_path)
     site.status = {rid: "up"}
     assert site.adapter.restart("web", rid, "1/1") == 0
@@ -507,5 +510,96 @@ def test_disks_of_installed_agent_need_the_proof_of_the_kernel(tmp_path, section
     """A directory, a share and a device that stays mounted have no such proof."""
     site = Site(tmp_path, "2.1")
     (site.root.etc / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n{section}\n")
-    names = map(str, site.adapter.look_up("web").holdings)
+    names = map(str, site.adapter.holdings("web"))
     assert [name for name in names if name.startswith(("device", "pool", "replicated"))] == expected
+
+
+def _write(site, name, sections, default=""):
+    text = f"[DEFAULT]\nnodes = n1 n2\ndrpnodes = n3\n{default}\n[hb#0]\ntype = openha\n{sections}\n"
+    (site.root.etc / f"{name}.conf").write_text(text)
+    (site.root.etc / name).touch()
+
+
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+@pytest.mark.parametrize(
+    ("default", "line", "moves_with"),
+    [
+        ("", "always_on = drpnodes", "1.8 2.1"),
+        ("", "always_on = n2 n3", "1.8 2.1"),
+        ("", "always_on = nodes", ""),
+        ("", "disable_on = drpnodes", "1.8 2.1"),
+        ("", "disable_on = nodes", "2.1"),
+        ("", "disable = true\nenable_on = n1", "1.8"),
+        ("", "standby = true", "1.8"),
+        ("", "standby = false\nalways_on = nodes", "2.1"),
+        ("", "disable = true\ndisable@flex_primary = false", "1.8 2.1"),
+        ("tags@n1 = noaction", "tags = data", "2.1"),
+    ],
+)
+def test_resource_is_held_and_watched_where_its_agent_moves_it(tmp_path, version, default, line, moves_with):
+    site = Site(tmp_path, version)
+    _write(site, "web", f"[fs#1]\ntype = xfs\ndev = /dev/sdzz\nmnt = /a\nmonitor = true\n{line}", default)
+    (service,) = site.adapter.declare().services
+    assert bool(service.monitoring.resources) is (version in moves_with)
+    assert (Holding(HoldingKind.DEVICE, "/dev/sdzz") in service.holds) is (version in moves_with)
+
+
+def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_prevents_no_start(tmp_path):
+    site = Site(tmp_path, "2.1")
+    sections = "[container#1]\ntype = lxc\nrestart = 2\n[volume#1]\nmonitor = true"
+    _write(site, "web", sections)
+    watched = site.adapter.declare().services[0].monitoring.resources
+    assert [(each.rid, each.moves) for each in watched] == [("volume#1", True), ("container#1", False)]
+    _write(site, "web", sections, "monitor_action = dance")
+    declared = site.adapter.declare()
+    assert declared.services[0].obstacle == ""
+    assert declared.errors[0].endswith("no resource of web is watched")
+
+
+@pytest.mark.parametrize(
+    ("section", "role"),
+    [
+        ("[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/{svcname}", "the device"),
+        ("[ip#1]\nipname = 192.0.2.10\nipdev = eth0", "the address"),
+        ("[disk#1]\ntype = drbd\nres = r0", "the replicated disk"),
+        ("[volume#1]\nname = data", "the volume group"),
+    ],
+)
+def test_copy_of_a_service_is_not_started_and_owns_nothing(tmp_path, section, role):
+    site = Site(tmp_path, "2.1")
+    (site.root.etc / "vol").mkdir()
+    (site.root.etc / "vol/data.conf").write_text("[disk#1]\ntype = vg\nname = data\n")
+    _write(site, "web", section)
+    _write(site, "blog", section)
+    run_history.record_runs(site.root, {"web"})
+    declared = site.adapter.declare()
+    blog, web = declared.services
+    assert f"is {role} of web, too" in blog.obstacle
+    assert web.obstacle == ""
+    site.adapter.guard(declared)
+    assert {row[0] for row in json.loads((site.root.run / "hb.claims").read_text())} == {"web"}
+
+
+def test_services_that_have_run_with_one_script_and_nested_mounts_still_start(tmp_path):
+    site = Site(tmp_path, "1.8")
+    for name, place in (("web", "/a"), ("blog", "/a/b")):
+        _write(
+            site, name, f"[fs#1]\ntype = xfs\ndev = /dev/{name}\nmnt = {place}\n[app#1]\nscript = /opt/run"
+        )
+    run_history.record_runs(site.root, {"web", "blog"})
+    assert site.adapter.declare().errors == ()
+
+
+@pytest.mark.parametrize(("check_status", "verbs"), [(0, ["status", "stop"]), (1, ["status"])])
+def test_deleted_application_is_stopped_unless_a_status_has_seen_it_down(tmp_path, check_status, verbs):
+    """It may have become another service's since."""
+    site = Site(tmp_path, "2.1")
+    script = tmp_path / "side"
+    script.touch()
+    site.says[str(script)] = check_status
+    _write(site, "web", f"[app#2]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1")
+    assert site.adapter.start("web") == 0
+    _write(site, "web", "")
+    site.adapter.status("web")
+    assert site.adapter.stop("web") == 0
+    assert site.script_verbs == verbs

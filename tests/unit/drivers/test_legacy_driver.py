@@ -603,7 +603,10 @@ class Resource(object):
 if "drbd" in words:
     Resource.stopstandby = None
 owner = permission.Owner("web", "web", "volume" not in words, "disabled" in words)
-permission.patch(Resource, lambda service: [owner], LookupError)
+if action == "sync_nodes":
+    Resource.rid, Resource.target = words[0], ["nodes"]
+Resource.type, Resource.device = "fs", "/dev/sdzy" if "own_disk" in words else "/dev/./sdzz"
+permission.patch(Resource, lambda service: [] if "copy" in words else [owner], LookupError)
 try:
     Resource().do_action(action)
 except LookupError:
@@ -617,6 +620,15 @@ except LookupError:
     [
         ("STOPPED STARTED", "of_a_later_release", "refused"),
         ("STOPPED STARTED", "sync_restore", "refused"),
+        ("STOPPED STARTED", "sync_nodes sync#1", ""),
+        ("STOPPED STARTED", "sync_nodes sync#i0", "done"),
+        ("STARTED STOPPED", "sync_nodes sync#1", "done"),
+        ("DOWN UNKNOWN", "sync_nodes sync#1", ""),
+        ("DOWN UNKNOWN", "sync_nodes sync#1 marked", "done"),
+        ("STOPPED STARTED", "start copy", "refused"),
+        ("STARTED STOPPED", "stop copy", "refused"),
+        ("FROZEN_STOP FROZEN_STOP", "start copy", "done"),
+        ("DOWN UNKNOWN", "start copy own_disk", "done"),
         ("STOPPED STARTED", "start standby", "done"),
         ("STOPPED STARTED", "start standby drbd", "refused"),
         ("STOPPED STARTED", "unprovision standby", "refused"),
@@ -650,6 +662,7 @@ def test_action_on_a_resource_needs_the_daemons_permission(tmp_path, python, sta
         daemon.state, daemon.peer = state.split()
     if "marked" in typed:
         (tmp_path / "web.started").write_text("this boot\n")
+    (tmp_path / "hb.claims").write_text('[["web", "web", "DEVICE", "/dev/sdzz"]]')
     argv = [python, "-B", "-c", ASKING, *typed.split()]
     assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment, text=True) == result
 

@@ -6,10 +6,8 @@ import contextlib
 from typing import Iterator, Sequence
 
 from opensvc_hb.agent.adapters.comparison import NodeComparison
-from opensvc_hb.agent.adapters.installed import InstalledAdapter
-from opensvc_hb.agent.adapters.installed_services import installed_svcnames
+from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.config.named import Named, named_in
-from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, KEYWORD_BY_NAME
 from opensvc_hb.agent.resource import Names
 from opensvc_hb.agent.service.declared_keywords import CHECK_SECTION
@@ -49,11 +47,9 @@ class Services:
     """The services that have a file on this node, whichever agent runs them."""
 
     def __init__(self, root: Root, node: str, draft: str = "") -> None:
-        agent = choose_agent(root).active
-        self._adapter = None if agent is None else InstalledAdapter(root, node, agent)
-        self.is_embedded = agent is None
-        self.names: Sequence[str] = list_services(root) if agent is None else installed_svcnames(root, agent)
-        self._file_loader = Loader(root, node) if self._adapter is None else self._adapter.loader()
+        self.is_embedded = choose_agent(root).active is None
+        self._file_loader = select_agent(root, node, Loader(root, node)).loader(is_thorough=True)
+        self.names: Sequence[str] = self._file_loader.svcnames()
         self.loader = _DraftLoader(root, node, draft) if draft else self._file_loader
 
     def accepted(self, svcname: str, node: str) -> tuple[str, ...]:
@@ -76,9 +72,7 @@ class Services:
         """Return what the service uses here, as far as its file says the same for `node`."""
         here = self.loader.service(svcname)
         there = self.loader.for_node(node).service(svcname)
-        holdings = (
-            service_holdings(here) if self._adapter is None else self._adapter.look_up(svcname).holdings
-        )
+        holdings = service_holdings(here)
         named_here = set(_named_facts(here))
         named_there = set(_named_facts(there))
         only_here = _names(here, named_here) - _names(there, named_there)

@@ -1,0 +1,212 @@
+"""What the daemon's runner asks of an agent, and the answers that are the same for every agent.
+
+Agents differ in two things: how a file is read (`loader`), and how an action is run (the other abstract
+methods). The declaration of a service, the judgement of its start and the proof of its stop are here.
+
+Each call reads again what has changed on disk. Errors of a service's file are log lines and an exit status:
+the daemon must learn that its start failed, whatever the reason.
+
+Runs in: the runner process and the workers it forks, each of which takes one call after another.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import time
+from dataclasses import replace
+from typing import Any, Callable, Optional, Sequence
+
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
+from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
+from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, file_holdings, protect
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
+from opensvc_hb.agent.status.leftovers import probe_leftovers
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, still_up, summary
+from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.ownership import Holding
+from opensvc_hb.node.paths import Root
+
+# The time limit of each of a verify's three probes (scripts, other resources, leftovers), within its 60 s.
+VERIFY_PROBE_LIMIT_S = 18.0
+
+
+class Agent(abc.ABC):
+    """Starts and stops the services that have a file, on one node."""
+
+    drives_services = True
+    leaves_fencing_to_daemon = False  # True if the daemon runs a [stonith#N], in place of the check script
+    # True if `Resource.held` sees all that the agent starts, so that a stop is proven without a status.
+    proves_all_resources = False
+
+    def __init__(self, root: Root) -> None:
+        self._root = root
+        self.is_kept = False  # True if the last start left this worker process reusable
+
+    # -- how a file is read --------------------------------------------------------------
+
+    @abc.abstractmethod
+    def loader(self, is_thorough: bool = False) -> Loader:
+        """Return a loader for one call; one that `is_thorough` also finds values that only checks need."""
+
+    # -- how an action is run ------------------------------------------------------------
+
+    @abc.abstractmethod
+    def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int: ...
+
+    @abc.abstractmethod
+    def stop(
+        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+    ) -> int: ...
+
+    @abc.abstractmethod
+    def restart(
+        self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
+    ) -> int: ...
+
+    @abc.abstractmethod
+    def announce(self, svcname: str) -> int: ...
+
+    @abc.abstractmethod
+    def status(self, svcname: str) -> dict[str, Any]:
+        """Return the status document for the daemon's monitor; raises HbError."""
+
+    @abc.abstractmethod
+    def _status_to_verify(self, service: Service) -> dict[str, Any]:
+        """Return a fresh status document of a service whose state is unknown; raises HbError."""
+
+    def _status_after_start(self, service: Service, began_at: float) -> dict[str, Any]:
+        """Return a fresh status document that the daemon may keep; raises HbError."""
+        return self._status_to_verify(service)
+
+    def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
+        """Do in advance what a start only reads."""
+
+    def gather(self, svcnames: Sequence[str]) -> None:  # noqa: B027  # optional
+        """Prepare the statuses of several services."""
+
+    def guard(self, declarations: Declarations) -> None:  # noqa: B027  # optional
+        """Tell the agent's own commands what belongs to the heartbeat's services; raises OSError."""
+
+    # -- the same for every agent --------------------------------------------------------
+
+    def declare(self, lookup_limit_s: float = LOOKUP_LIMIT_S) -> Declarations:
+        return declare(self.loader(), lookup_limit_s)
+
+    def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+        return declare_as(self.loader(), svcname, name, nodes)
+
+    def holdings(self, svcname: str) -> Sequence[Holding]:
+        """Return what the sections of a service hold; raises HbError."""
+        return file_holdings(self.loader().running(svcname))
+
+    def prepare(self, svcname: str) -> int:
+        """Run `pre_monitor_action`."""
+        loader = self.loader()
+
+        def run_action(service: Service) -> int:
+            return pre_monitor(
+                service.defaults["pre_monitor_action"], loader.log(svcname), svcname, loader.run
+            )
+
+        return self._with_service(svcname, run_action)
+
+    def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
+        """Probe whether the service runs here, or any part of it is still active."""
+        loader = self.loader()
+        try:
+            service = loader.running(svcname, was_stopped=after_stop)
+            document = self._status_to_verify(service)
+        except HbError as error:
+            return self._unknown(svcname, error)
+        is_started = started_flag.is_started(self._root, svcname)
+        probes = read_status(document).probes
+        health = health_of(probes, is_started)
+        result = replace(self._judge(service, health, is_started, VERIFY_PROBE_LIMIT_S), document=document)
+        if result.avail is Avail.DOWN:
+            return result
+        if health.avail is Avail.MIXED:
+            # Name the resources that are down only if the service is expected to be up.
+            down_text = f"; {result.because}" if is_started and not after_stop else ""
+            result = replace(result, because=still_up(probes) + down_text)
+        with contextlib.suppress(HbError):  # a service without a readable file is no copy
+            if not is_started and not after_stop and is_duplicate(loader, service):
+                return ProbeResult(
+                    Avail.DOWN, "what is up here is another service's, of which this one is a copy"
+                )
+        for app in belongings_of(service).values():
+            app.adopt(svcname)
+        if not is_started and not after_stop and result.avail is Avail.UP:
+            protect(service)  # no start has done that for an adopted service
+        return result
+
+    def held(self, svcname: str) -> ProbeResult:
+        """Probe, after a stop, whether any part of the service is still active here."""
+        return self.verify(svcname, after_stop=True)
+
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
+        """Probe whether a service is up after a start, and which resources are not up yet.
+
+        If `was_started`, a service without a usable status counts as started even if its flag is missing.
+        """
+        began_at = time.time()
+        try:
+            service = self.loader().service(svcname)
+            for member in service.members:
+                member.resource.was_just_started = was_started
+            document = self._status_after_start(service, began_at)
+        except HbError as error:
+            return self._unknown(svcname, error)
+        if service.checks:
+            document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
+        is_started = was_started or started_flag.is_started(self._root, svcname)
+        health = health_of(read_status(document).probes, is_started)
+        result = replace(self._judge(service, health, is_started, STATUS_LIMIT_S), document=document)
+        return _with_awaited(result, service, health) if was_started and health.down else result
+
+    def _judge(self, service: Service, health: Health, was_started: bool, limit_s: float) -> ProbeResult:
+        """Convert a service's health to a probe result. "Down" is no proof: the leftovers decide."""
+        stays_unknown = health.avail is Avail.UNKNOWN and (was_started or not self.proves_all_resources)
+        if health.avail in (Avail.UP, Avail.MIXED) or stays_unknown:
+            return ProbeResult(health.avail, summary(health.failed))
+        return probe_leftovers(service, limit_s, stop_failed=was_started)
+
+    def _with_service(self, svcname: str, run_action: Callable[[Service], int]) -> int:
+        """Call a function for a service; if it or the loading raises an HbError, log that and return 1."""
+        try:
+            return run_action(self.loader().service(svcname, cluster=True))
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+
+    def _unknown(self, svcname: str, error: HbError) -> ProbeResult:
+        self._log_error(svcname, error)
+        return ProbeResult(Avail.UNKNOWN, str(error).partition("\n")[0])
+
+    def _log_error(self, svcname: str, error: HbError) -> None:
+        log = self.loader().log(svcname)
+        for line in str(error).splitlines():
+            log.error(line)
+
+
+def _with_awaited(result: ProbeResult, service: Service, health: Health) -> ProbeResult:
+    """Add how long each resource that is down after a start is awaited."""
+    members = {member.rid: member for member in service.members}
+    because = summary(health.down)
+    awaits = []
+    for report in health.down:
+        member = members.get(report.rid)  # an installed agent may report a resource that has no section
+        limit_s = READY_LIMIT_S if member is None else ready_within_s(member)
+        awaits.append((report.rid, limit_s))
+        if member is not None and limit_s < member.ready_limit_s:
+            because += f"; the program of {report.rid} has ended"
+    # A down resource counts as down, even if it is unknown whether parts of it are still active.
+    avail = Avail.MIXED if result.avail is Avail.UNKNOWN else result.avail
+    return replace(result, avail=avail, because=because, awaits=tuple(awaits))

@@ -1,0 +1,149 @@
+"""Which line of a file holds on this node for an installed agent, and which lines does it get wrong?"""
+
+from __future__ import annotations
+
+import functools
+import re
+from pathlib import Path
+from typing import Callable, Iterator, Optional
+
+from opensvc_hb.agent.adapters.installed_commands import config_suffix, is_1_5
+from opensvc_hb.agent.config.keywords import Keyword, Names, names_of
+from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError, scopes_of
+from opensvc_hb.agent.config.sections import read_setting
+from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.parsing.ini import DEFAULT, Entry
+from opensvc_hb.parsing.values import Parsed
+
+KeywordEvaluator = Callable[[str, str, str], str]  # asks the agent for a value: (service, section, keyword)
+OLD_DISK_SECTIONS = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
+# The keywords that an agent ignores. `monitor_on` holds with every agent, as our daemon does the watching.
+_IGNORED = {Family.V1: ("standby",), Family.V2: ("disable_on", "enable_on", "optional_on")}
+_NEVER_SCOPED = ("always_on", "disable_on", "monitor_on", "optional_on")
+_REFERENCE = re.compile(r"(?<![${])\{[\w#.\[\]-]+\}")
+
+
+class AgentConfig(ResolvedConfig):
+    """A file whose references the agent resolves if we cannot. The agent calls its object `path`."""
+
+    def __init__(
+        self, config: ResolvedConfig, family: Family, path: str, evaluate: Optional[KeywordEvaluator]
+    ) -> None:
+        super().__init__(config.file, config.svcname, config.node, config.cluster_nodes)
+        self._path = path
+        self._evaluate = evaluate
+        self._family = family
+
+    @functools.cached_property
+    def scopes(self) -> tuple[str, ...]:
+        """The agents know two more classes, each of which is by default the first node of its list."""
+        scopes = scopes_of(self.node, self.nodes, self.drpnodes, self.encapnodes)
+        for name, nodes in (("flex_primary", self.nodes), ("drp_flex_primary", self.drpnodes)):
+            if self.node in (self._node_list(name) or nodes[:1]):
+                scopes += (name,)
+        return scopes
+
+    def entry(self, section: str, keyword: Keyword) -> Optional[Entry]:
+        if section.startswith(("check#", "hb#")):  # these are the daemon's, so our own rules hold
+            return super().entry(section, keyword)
+        if keyword.name in _IGNORED[self._family]:
+            return None
+        if keyword.name in _NEVER_SCOPED:
+            return self.file.lookup(section, keyword.name)
+        if self._family is Family.V2 and keyword.scopable:  # any line of a section beats [DEFAULT] there
+            for key in (*(f"{keyword.name}@{scope}" for scope in self.scopes), keyword.name):
+                own_entry = self.file.own(section, key)
+                if own_entry is not None:
+                    return own_entry
+        return super().entry(section, keyword)
+
+    def text(self, entry: Entry, keyword: Keyword) -> Parsed:
+        if entry.section.startswith("check#"):  # the daemon runs a check, so our own rules hold
+            return super().text(entry, keyword)
+        try:
+            parsed = super().text(entry, keyword)
+        except UnresolvedError:
+            return self._ask_agent(entry)
+        names_object = names_of(keyword) not in (None, Names.NOTHING) or keyword.name == "run_args"
+        if not names_object or not _REFERENCE.search(parsed.text):
+            return parsed
+        if names_of(keyword) is Names.PROGRAM and not _REFERENCE.search(parsed.text.split()[0]):
+            return parsed  # a program's arguments are not checked
+        return self._ask_agent(entry)
+
+    def _ask_agent(self, entry: Entry) -> Parsed:
+        text = "" if self._evaluate is None else self._evaluate(self._path, entry.section, entry.keyword)
+        if text.startswith("["):  # agent 2.1 prints a list as Python does
+            text = " ".join(re.findall("'([^']*)'", text))
+        if text in ("", "None") or _REFERENCE.search(text):
+            raise UnresolvedError("the installed agent does not tell this value")
+        return Parsed(text)
+
+    def _builtin_value(self, name: str) -> Optional[str]:
+        if name == "namespace":
+            return self.svcname.partition("@")[2] or "root"
+        return super()._builtin_value("svcname" if name == "name" else name)
+
+
+def unknown_service_reason(agent: InstalledAgent, config: ResolvedConfig) -> str:
+    """Return why the agent does not know a service whose file we can read; "" if it knows it."""
+    path = Path(config.file.path)
+    suffix = config_suffix(agent)
+    link_path = path.with_name(config.svcname)
+    if path.suffix != suffix:
+        problem_text = f"reads {config.svcname}{suffix} alone: mv {path} {link_path}{suffix}"
+    elif agent.family is Family.V1 and not link_path.exists():
+        problem_text = f"knows a service by its link alone: ln -s {agent.command} {link_path}"
+    else:
+        return ""
+    return str(ConfigurationError(str(path), 0, "", f"{agent.name} {problem_text}"))
+
+
+def refuse_orchestrate(agent: InstalledAgent, config: ResolvedConfig) -> None:
+    config_file = config.file
+    entry = config_file.lookup(DEFAULT, "orchestrate")
+    if agent.family is Family.V2 and entry is not None and entry.value.strip().lower() != "no":
+        reason = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
+        raise ConfigurationError(config_file.path, entry.line, f"{DEFAULT}.orchestrate", reason)
+
+
+def _autostart_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
+    """Report that agent 1.5 starts a service at boot in spite of the heartbeat."""
+    entry = config.file.lookup(DEFAULT, "autostart_node")
+    if entry is None or not entry.value.strip() or not is_1_5(agent):
+        return
+    problem = f"{agent.name} starts it at boot, though another node may have it: remove this line"
+    yield ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem)
+
+
+def _skip_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
+    """Report disk sections in the older syntax, which agent 2.1 ignores at a start."""
+    for section, line in config.file.section_lines.items():
+        family, _, section_index = section.partition("#")
+        kind = OLD_DISK_SECTIONS.get(family)
+        if agent.family is Family.V2 and kind:
+            problem = f"{agent.name} ignores it: write [disk#{section_index}] and type = {kind}"
+            yield ConfigurationError(config.file.path, line, section, problem)
+
+
+def file_errors(agent: InstalledAgent, config: ResolvedConfig) -> list[ConfigurationError]:
+    return [*_autostart_errors(agent, config), *_skip_errors(agent, config)]
+
+
+def monitoring_errors(service: Service) -> Iterator[ConfigurationError]:
+    """Report the invalid settings of the monitor; they do not keep the agent from starting the service."""
+    for member in service.enabled:
+        try:
+            if member.rid in service.config.file.sections:
+                read_setting(service.config, member.rid, "monitor")
+                read_setting(service.config, member.rid, "restart")
+        except ConfigurationError as error:
+            yield error
+    try:
+        monitoring_of(service)
+    except ConfigurationError as error:
+        problem = f"{error.what}; no resource of {service.name} is watched"
+        yield ConfigurationError(error.path, error.line, error.where, problem)
