@@ -35,7 +35,7 @@ DAILY: Groups = {
             "add", "add.command", "write the file of a new service on all nodes; asks for what no option says"
         ),
         Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
-        Entry("sync", "add.sync", "give the other nodes the files and images that the running node has"),
+        Entry("sync", "add.sync", "give the other nodes the running node's files and images"),
         Entry("retry", "commands.services", "try again what failed to start or stop, after its repair"),
         Entry("remove", "add.remove", "stop a service on all nodes and remove its file; its data stay"),
     ],

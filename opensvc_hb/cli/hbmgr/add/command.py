@@ -21,6 +21,7 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import app_check, data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
+from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
@@ -99,6 +100,7 @@ class AddCommand:
         self._request = AddRequest(options, clients, procedure)
         self._plan = AddPlan()
         self._transfer = Transfer(procedure, clients)
+        self._first_sync = FirstSync(self._svc, options.sync, procedure, clients)
         self._mounted: list[str] = []  # the directories on which the operator has mounted the disk
         self._plan_file = state_file(root, self._svc, "plan")
         procedure.result.update(said=procedure.output, file="")
@@ -117,19 +119,27 @@ class AddCommand:
         # Start even if the service runs elsewhere: a node that gets the file late has the service frozen.
         if will_start and (not nodes_running(self._root, self._svc) or steps):
             steps.append(Step(f"start {self._svc}", self._start, is_final=True))
+        if steps or is_resumed:
+            steps += self._first_sync.steps()
         if not steps:
             self._delete_plan()
             self._run.report(f"{self._svc} exists on all nodes: nothing to do")
             return ExitCode.DONE
         self._run.show_plan(steps)
         if self._options.dry_run or (needs_consent and not dialogue.confirm("Do this?")):
-            self._run.report("nothing was written")
+            self._run.report(self._nothing_written)
             return ExitCode.DONE
         if self._plan.restarts and not will_start:
             raise SetupRefused("an application is stopped only with --start: nothing was written")
         self._run_steps(steps)
+        if will_start:
+            self._report_differences()
         self._report_result(will_start)
         return ExitCode.DONE
+
+    @property
+    def _nothing_written(self) -> str:
+        return "nothing else was written" if self._run.changed else "nothing was written"
 
     def _check_names(self) -> None:
         known = list_services(self._root)
@@ -286,9 +296,17 @@ class AddCommand:
                 self._run.report(line)
         if is_final_check and not errors:
             errors += query_node(self._clients[self._node], "probe", self._message, Judgement).errors
+        if errors and not (is_final_check or judgements[self._node].errors) and self._supply_missing():
+            return self._validate_nodes(is_final_check)
         if errors:
-            raise SetupRefused("\n".join([*errors, "nothing was written"]))
+            raise SetupRefused("\n".join([*errors, self._nothing_written]))
         return restarts
+
+    def _supply_missing(self) -> bool:
+        """Offer once to send the scripts, units and images for which another node refuses the file."""
+        if self._options.dry_run or self._run.changed or self._request.own_facts.dialect:
+            return False
+        return self._first_sync.supply_missing(self._plan.text)
 
     def _survey_disk(self) -> tuple[DataDisk, DiskSurvey]:
         """Look into the disk, unless a node uses it: a second mount would damage its file system."""
@@ -401,6 +419,8 @@ class AddCommand:
         self._run.report(str(query(self._root, start_request, COMMAND_LIMIT_S).get("text", "")))
         if not self._request.own_facts.dialect:  # installed agents sync by themselves
             _sync_to_peers(self._svc)
+
+    def _report_differences(self) -> None:
         node_comparison = compare_nodes(self._root)
         for name, _node, text in (*node_comparison.get("errors", ()), *node_comparison["warnings"]):
             if name == self._svc:
@@ -448,6 +468,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
     )
     add_flag(parser, "--start", "start it, too")
+    add_flag(parser, "--sync", "give the other nodes its settings and images, without a question")
     add_flag(parser, "--dry-run", "show the file and the steps; write nothing")
 
 

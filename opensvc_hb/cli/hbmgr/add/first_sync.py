@@ -7,7 +7,7 @@ from typing import Mapping
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Action, Change
 
 
@@ -51,7 +51,7 @@ class FirstSync:
     def _deliver(self, run: SyncRun) -> bool:
         run.show_plan()
         question = f"Do this on {' and '.join(self._others)}? Each old file is kept there."
-        is_agreed = bool(run.changes) and (self._has_consent or dialogue.confirm(question))
+        is_agreed = bool(run.changes) and (self._has_consent or self._confirm(question, default=True))
         if is_agreed:
             run.drop(self._is_declined)
             self._procedure.changed = True
@@ -67,10 +67,16 @@ class FirstSync:
             return False
         reasons = doubts(change, delivery.node)
         question = f"On {delivery.node}, {change_text(change)}, although {reasons}?"
-        if self._procedure.is_interactive and dialogue.confirm(question, default=False):
+        if self._confirm(question, default=False):
             return False
         self._procedure.report(f"warning: {change.name} stays, because {reasons}")
         return True
+
+    def _confirm(self, question: str, default: bool) -> bool:
+        try:
+            return self._procedure.is_interactive and dialogue.confirm(question, default)
+        except SetupRefused:  # the input has ended
+            return False
 
     def _report_left(self, run: SyncRun) -> None:
         for line in run.left:
