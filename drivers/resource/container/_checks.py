@@ -2,35 +2,19 @@
 
 from __future__ import annotations
 
-import re
-import socket
-from dataclasses import dataclass
-from typing import Iterator, Optional, Sequence
+from typing import Iterator, Optional
 
 from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext, Severity
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.managers.package_manager import install_command
 
 from .._findings import findings_of
 from ._container_spec import ContainerSpec
 from ._daemon import PrivateDaemon, program_path
 
-HELP_LIMIT_S = 20.0
 ENGINE_DOWN = Finding("docker daemon of this node is not running", "systemctl enable --now docker")
-_ANY_ADDRESS = ("", "0.0.0.0", "::")  # noqa: S104  # the wildcard addresses of a listener
-_PORT_MAPPING = re.compile(
-    r"(?:(?P<ip>\[[^]]*\]|[0-9.]*):)?(?P<first>\d+)(?:-(?P<last>\d+))?:\d+(?:-\d+)?(?:/(?P<protocol>\w+))?"
-)
-
-
-@dataclass(frozen=True)
-class Port:
-    """A port of this node that a container publishes; "" for every address."""
-
-    address: str
-    number: int
-    protocol: str = "tcp"
 
 
 def daemon_findings(
@@ -46,7 +30,7 @@ def daemon_findings(
     if obstacle is not None:
         yield obstacle
         return
-    refusal = _argument_error(context, daemon)
+    refusal = argument_error(daemon.program, daemon.settings.arguments, context.run)
     if refusal:
         yield Finding(refusal)
         return
@@ -90,61 +74,3 @@ def container_findings(
     address = daemon.option("--ip") if daemon is not None else ""
     busy_ports = port_conflicts(tuple(published_ports(spec.options.args, address)))
     yield from findings_of(Severity.ERROR, busy_ports, "run_args")
-
-
-def published_ports(args: Sequence[str], default_address: str) -> Iterator[Port]:
-    """Yield the ports that `docker run` options publish; those without an address get `default_address`."""
-    for arg in args:
-        match = _PORT_MAPPING.fullmatch(arg[len("--publish=") :]) if arg.startswith("--publish=") else None
-        if match is not None:
-            first_port = int(match["first"])
-            address = (match["ip"] or "").strip("[]") or default_address
-            for port_number in range(first_port, int(match["last"] or first_port) + 1):
-                yield Port(address, port_number, match["protocol"] or "tcp")
-
-
-def port_conflicts(ports: Sequence[Port]) -> Iterator[str]:
-    if not ports:
-        return
-    import psutil
-
-    listeners = [
-        (
-            connection.laddr[0],
-            connection.laddr[1],
-            "tcp" if connection.type == socket.SOCK_STREAM else "udp",
-            connection.pid,
-        )
-        for connection in psutil.net_connections("inet")
-        if connection.laddr and not connection.raddr and connection.status in ("LISTEN", "NONE")
-    ]
-    for port in ports:
-        for address, number, protocol, pid in listeners:
-            ips_overlap = address == port.address or address in _ANY_ADDRESS or port.address in _ANY_ADDRESS
-            if (number, protocol) == (port.number, port.protocol) and ips_overlap:
-                yield f"port {number}/{protocol} is taken by {_process_name(pid)}: end it, or publish another"
-                break
-
-
-def _process_name(pid: Optional[int]) -> str:
-    import psutil
-
-    try:
-        return f"{psutil.Process(pid).name()} (process {pid})" if pid else "a process that cannot be seen"
-    except psutil.Error:
-        return f"process {pid}"
-
-
-def _argument_error(context: ResourceContext, daemon: PrivateDaemon) -> str:
-    """Return dockerd's objection to `docker_daemon_args`, or ""; with --help it starts nothing."""
-    arguments = daemon.settings.arguments
-    if not arguments:
-        return ""
-    try:
-        help_result = context.run([daemon.program, *arguments, "--help"], HELP_LIMIT_S)
-    except ActionError as error:
-        return str(error)
-    if help_result.status == 0:
-        return ""
-    reason = " ".join((help_result.stderr or help_result.stdout).split()).partition(" See ")[0]
-    return f"docker_daemon_args are refused by {daemon.program}: {reason.replace('Status: ', '', 1)}"

@@ -26,7 +26,14 @@ class _Address(Protocol):
 
     def prove_free(self) -> Optional[str]: ...
 
-    def clear_up(self) -> None: ...
+
+def probe_ahead(load_service: Callable[[], Service]) -> None:
+    """Probe now, so that the proof for a start within the next seconds takes no time."""
+    with contextlib.suppress(*DRIVER_ERRORS), contextlib.ExitStack() as afterwards:  # the start probes again
+        for member in load_service().enabled:
+            if isinstance(member.resource, _Address):
+                afterwards.callback(member.resource.clear_up)
+                member.resource.ask_ahead()
 
 
 @contextlib.contextmanager

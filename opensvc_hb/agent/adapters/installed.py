@@ -18,12 +18,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Callable, Iterator, Optional, Sequence
 
-from opensvc_hb.agent.adapters import installed_commands, installed_recovery
+from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery
 from opensvc_hb.agent.adapters.agent import Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_timeout_s
 from opensvc_hb.agent.adapters.declare import valid_monitoring
 from opensvc_hb.agent.adapters.installed_commands import QUERY_TIMEOUT_S
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_needs import pings_addresses
 from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
@@ -145,8 +146,19 @@ class InstalledAdapter(Agent):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
             return 1
         _is_locked(self._agent.action_lock(svcname), waits=True)
-        if not may_begin():
-            return 1
+        with self._address_proof(svcname):
+            return self._start_now(svcname) if may_begin() else 1
+
+    def prefetch(self, svcname: str) -> None:
+        if pings_addresses(self._agent):
+            address_proof.probe_ahead(partial(self.loader().service, svcname))
+
+    def _address_proof(self, svcname: str, rid: str = "") -> contextlib.AbstractContextManager[None]:
+        if not pings_addresses(self._agent):
+            return contextlib.nullcontext()
+        return address_proof.proof_in_environment(partial(self.loader().service, svcname), rid)
+
+    def _start_now(self, svcname: str) -> int:
         if not started_flag.is_started(self._root, svcname):  # after a repair, what ran before still runs
             self._forget_start(svcname)
             with contextlib.suppress(HbError):  # the agent reports a missing file
@@ -305,7 +317,8 @@ class InstalledAdapter(Agent):
             if self._agent.is_frozen(svcname) or not may_begin():
                 return 1
             if verb == "start":
-                return self._act(svcname, verb, rid)
+                with self._address_proof(svcname, rid):
+                    return self._act(svcname, verb, rid) if may_begin() else 1
             grace_s = read_setting(self.loader().read_config(svcname), DEFAULT, "recovery_stop_timeout")
             return self._stop_within(grace_s, partial(self._act, svcname, verb, rid), svcname, rid)
 

@@ -19,6 +19,7 @@ from opensvc_hb.agent.adapters.installed_config import (
     refuse_orchestrate,
     unknown_service_reason,
 )
+from opensvc_hb.agent.adapters.installed_engine import OwnEngineContainer, engine_settings, has_own_engine
 from opensvc_hb.agent.adapters.installed_names import (
     AgentApplication,
     AgentContainer,
@@ -30,7 +31,6 @@ from opensvc_hb.agent.adapters.installed_names import (
 )
 from opensvc_hb.agent.adapters.installed_programs import AgentProgram, EarlierSections
 from opensvc_hb.agent.adapters.installed_sections import (
-    DATA_DIR_KEYS,
     application_of,
     command_of,
     holds_here,
@@ -154,6 +154,8 @@ class _InspectionBuilder(ServiceBuilder):
             return self._unchecked(section, first_error.where.partition("@")[0].partition(".")[2])
         if isinstance(member.resource, AgentApplication):
             member.resource.folder = Path(self.file.path).with_suffix(".d")
+        if isinstance(member.resource, OwnEngineContainer):
+            member.resource.engine = engine_settings(self.config)
         return member
 
     def _read_program(self, program: AgentProgram) -> None:
@@ -197,10 +199,8 @@ class _InspectionBuilder(ServiceBuilder):
         if family == "fs" and {"bind", "rbind"} & set(value_of(self.config, section, "mnt_opt").split(",")):
             type_name = "bind"  # mount ignores the type then
         own_reading = _OWN_READINGS.get(f"{family}.{type_name}")
-        if own_reading is AgentContainer and any(
-            value_of(self.config, DEFAULT, key) for key in DATA_DIR_KEYS
-        ):
-            return None  # the service's own engine does not run on a spare node
+        if own_reading is AgentContainer and has_own_engine(self.config):
+            return OwnEngineContainer if type_name == "docker" else None
         if own_reading is not None:
             return own_reading
         if missing_type_reason(family, type_name) or (

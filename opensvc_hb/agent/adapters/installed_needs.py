@@ -52,9 +52,14 @@ def tool_findings(agent: InstalledAgent, service: Service, top: Path) -> Iterato
         yield from _address_tool_findings(agent)
 
 
+def pings_addresses(agent: InstalledAgent) -> bool:
+    """Tell whether the agent has the only module for addresses whose calls we know."""
+    return (agent.library / _ADDRESS_DRIVERS[agent.family]).exists()
+
+
 def _address_tool_findings(agent: InstalledAgent) -> Iterator[Finding]:
-    if not (agent.library / _ADDRESS_DRIVERS[agent.family]).exists():
-        return  # we know only what that module calls
+    if not pings_addresses(agent):
+        return
     fixes = {"ping": install_command("iputils-ping", "iputils")}
     if agent.family is Family.V1:
         fixes["ifconfig"] = install_command("net-tools")

@@ -1,5 +1,6 @@
 """The installed agent behind the runner's interface, with its commands faked."""
 
+import contextlib
 import json
 import shutil
 import subprocess
@@ -603,3 +604,21 @@ def test_deleted_application_is_stopped_unless_a_status_has_seen_it_down(tmp_pat
     site.adapter.status("web")
     assert site.adapter.stop("web") == 0
     assert site.script_verbs == verbs
+
+
+def test_addresses_are_probed_before_the_last_permission_and_the_proof_lasts_for_the_start(
+    tmp_path, monkeypatch
+):
+    site = Site(tmp_path, "1.8")
+    site.write()
+    (site.agent.library / "resIpLinux.py").touch()
+
+    @contextlib.contextmanager
+    def proof(_load_service, _rid):
+        site.calls.append(["probe"])
+        yield
+        site.calls.append(["forget"])
+
+    monkeypatch.setattr("opensvc_hb.agent.adapters.address_proof.proof_in_environment", proof)
+    assert site.adapter.start("web", lambda: site.calls == [["probe"]]) == 0
+    assert [call[-1] for call in site.calls] == ["probe", "start", "forget"]

@@ -12,6 +12,7 @@ from driver_loader import checked, module
 from fake_engine import SilentEngine, image_id, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.linux.containers.start_obstacles import Port, published_ports
 from opensvc_hb.linux.process.table import Process
 
 
@@ -262,17 +263,16 @@ def test_published_port_used_by_other_process_gives_warning(top):
 
 def test_published_ports_are_parsed_as_docker_does():
     """With an address, a range, a protocol; a port without a number on the node is anybody's."""
-    checks = module("container._checks")
     words = [
         "--publish=80",
         "--publish=8000-8001:80-81/udp",
         "--publish=[::1]:53:53",
         "--publish=1.2.3.4::80",
     ]
-    assert list(checks.published_ports(words, "192.0.2.1")) == [
-        checks.Port("192.0.2.1", 8000, "udp"),
-        checks.Port("192.0.2.1", 8001, "udp"),
-        checks.Port("::1", 53),
+    assert list(published_ports(words, "192.0.2.1")) == [
+        Port("192.0.2.1", 8000, "udp"),
+        Port("192.0.2.1", 8001, "udp"),
+        Port("::1", 53),
     ]
 
 
