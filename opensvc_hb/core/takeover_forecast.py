@@ -208,7 +208,7 @@ class _Takeover:
         name = instance.service
         node = self._node
         service = self._state.config.services[name]
-        by_rule = f"rule {rule.id} on {node}: {rule.sentence}"
+        by_rule = f"on {node}: {rule.sentence}"
         if rule.id in _PASSING_RULE_IDS:
             return unknown(by_rule)
         frozen_by = instance.freeze.who if instance.freeze is not None else ""

@@ -180,7 +180,11 @@ class Components:
             shorten,
             lacks_guardian=lambda: bool(self.guardian.problem),
         )
-        self._interfaces = InterfaceWatch(lambda: self.board.loaded.holdings, self._on_interface_changed)
+        self._interfaces = InterfaceWatch(
+            lambda: self.board.loaded.holdings,
+            self._on_interface_changed,
+            lambda: {link.device for link in self.board.loaded.files.links},
+        )
         self._strays = StrayWatch(
             lambda: self.board.state,
             lambda: self.board.loaded.holdings,
@@ -519,6 +523,7 @@ class Components:
             disks=self._reservations.problems,
             resources=self._status_cache.alarms(),
             strays=self._strays.found,
+            unplugged=self._interfaces.unplugged,
             stalled_ports=self._hangs.stalls,
             has_crashed=self._has_crashed,
             peer_versions=self._journal_exchange.peer_versions,

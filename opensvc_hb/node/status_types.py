@@ -147,6 +147,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     findings: list[FindingStatus]  # the findings of all nodes
     alarms: list[AlarmStatus]  # the alarms of this node
     notes: list[str]
+    remarks: list[str]  # the `notes` that are no findings; a daemon of 0.4.0 omits the key
     guards: list[str]  # the subset of `notes` that describes the fencing methods
     takeovers: int
     standby: dict[str, Order]  # the standby order of each node in standby; these have no `word` key

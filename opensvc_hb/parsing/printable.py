@@ -9,10 +9,9 @@ Pure.
 from __future__ import annotations
 
 import re
-from typing import Any, Sequence
+from typing import Any
 
 DEFAULT_MAX_CHARS = 300  # the default length limit of a quoted value or a reason
-_FILE_LINE_PREFIX = re.compile(r"(?P<file>/\S+?):\d+: ")
 _HARMFUL_CHARS = re.compile(
     "[\\x00-\\x08\\x0b-\\x1f\\x7f-\\x9f\\u061c\\u200b\\u200e\\u200f\\u2028\\u2029\\u202a-\\u202e\\u2060-\\u2069\\ufeff"
     "\\ud800-\\udfff]"
@@ -48,21 +47,3 @@ def escape_document(json_value: Any) -> Any:
     if isinstance(json_value, (list, tuple)):
         return [escape_document(item) for item in json_value]
     return json_value
-
-
-def limit_per_file(lines: Sequence[str], lines_per_file: int = 1) -> list[str]:
-    """Return at most `lines_per_file` error lines per file, with a count of the lines left out."""
-    last_index_by_file: dict[str, int] = {}
-    count_by_file: dict[str, int] = {}
-    kept_lines: list[str] = []
-    for line in lines:
-        file_match = _FILE_LINE_PREFIX.match(line)
-        file_key = file_match["file"] if file_match is not None else line
-        count_by_file[file_key] = count_by_file.get(file_key, 0) + 1
-        if count_by_file[file_key] <= lines_per_file:
-            last_index_by_file[file_key] = len(kept_lines)
-            kept_lines.append(line)
-    for file_key, index in last_index_by_file.items():
-        if count_by_file[file_key] > lines_per_file:
-            kept_lines[index] += f" (and {count_by_file[file_key] - lines_per_file} more in this file)"
-    return kept_lines

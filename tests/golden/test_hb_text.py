@@ -9,21 +9,18 @@ import pytest
 from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
-from opensvc_hb.cli.hbmgr.asking import wrap_text
-from opensvc_hb.cli.hbmgr.check.command import CheckFindings
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
-from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
-from opensvc_hb.cli.hbmgr.text import duration_text, events_text, links_text, services_lines, status_text
+from opensvc_hb.cli.hbmgr.text import duration_text, events_text, links_text, services_lines
 from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, Start
-from opensvc_hb.daemon.advice.failure_forecast import forecast
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import instance_document, status_document
 from opensvc_hb.daemon.journal.writer import JournalRecord
@@ -146,10 +143,12 @@ def test_status_page_shows_count_and_reason_of_rejected_heartbeats_on_silent_lin
     document = page(world, NODES[0])
     link = next(one for one in document["links"] if one["role"] == "listener")
     link["rejected"] = {"unknown key": 12}
-    lines = status_text(document).splitlines()
+    lines = status_text(document, shows_all=True).splitlines()
     assert lines.count("        beats arrive and are rejected: 12 (unknown key)") == 1
     link["rejected"] = {RejectReason.NAME_QUERY.value: 10}
-    assert "rejected" not in status_text(document), "it has booted once, and is dead: nothing arrives"
+    assert "rejected" not in status_text(document, shows_all=True), (
+        "it has booted once, and is dead: nothing arrives"
+    )
 
 
 def test_status_page_shows_who_froze_a_service_and_why(world, check):
@@ -174,7 +173,7 @@ def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world,
         (Lease(None), "lease  none yet: no other node has answered"),
         (
             Lease(1.0, 0.5, "it ran", is_expired=True),
-            "lease  run out: nothing renews it before what ran here",
+            "lease  expired: it is renewed only after the services here",
         ),
         (Lease(9e9, 0.5, "n2 answered"), ", last renewed: n2 answered\n"),
     ],
@@ -303,7 +302,7 @@ def test_live_status_view_is_cut_to_terminal_height(world, check):
     for rows in (40, 24, 12, 5, 1):
         assert len(live_lines(document, rows)) <= rows
     check("status-watch.txt", "\n".join(live_lines(document, 12)) + "\n")
-    assert live_lines(document, 5)[-1].endswith(" more lines: hbmgr status")
+    assert live_lines(document, 5)[-1].endswith(" more lines: hbmgr status --all")
 
 
 def test_guard_test_command_prints_each_split_brain_protection_check_with_its_remedy(check):
@@ -339,37 +338,6 @@ def test_guard_test_command_prints_each_split_brain_protection_check_with_its_re
     check("guard-test.txt", "\n".join(line for one in found for line in result_lines(*one)) + "\n")
 
 
-MISSING = "/etc/opensvc/registry.opensvc.com.env:6: app#1.script: /srv/registry is not executable"
-REFUSED = "/etc/opensvc/shop.env:9: fs#1.dev: is missing"
-
-
-@pytest.mark.parametrize(
-    ("name", "errors", "obstacles", "is_all"),
-    [
-        ("check.txt", (), (), False),
-        ("check-all.txt", (), (), True),
-        ("check-to-mend.txt", (REFUSED,), (MISSING, "busybox: deb2.opensvc.com does not know it"), False),
-    ],
-)
-def test_check_command_prints_overall_result_before_the_services(name, errors, obstacles, is_all, check):
-    """Then a line for each service; one whose file or state must be mended says so, by whichever name."""
-    pair = config(NODES[0])
-    notes = ("fence_ipmilan was never tried with --off: hbmgr fence test deb2.opensvc.com --off",)
-    names = {service.name: service.svcname for service in pair.services.values()}
-    summary = f"{NODES[0]} with 4 links and 2 services"
-    found = CheckFindings(
-        errors,
-        notes,
-        summary,
-        obstacles,
-        forecast(pair),
-        names,
-        verdict={"level": "well", "text": "all is well"},
-    )
-    lines = [*verdict_lines(found), *errors, *obstacles, *detail_lines(found, "hbmgr check", is_all)]
-    check(name, wrap_text("\n".join(lines)) + "\n")
-
-
 def test_help_groups_commands_by_purpose(check):
     """At 80 columns."""
     parser = make_parser()
@@ -392,13 +360,13 @@ def test_status_of_large_cluster_shows_active_and_next_node_of_each_service():
         "services",
         "shop      node2 STARTED, node3 STOPPED, node4 STOPPED, node5 STOPPED,",
         "          node6 STOPPED, node1 STOPPED",
-        "    S4 the peer is alive and has it",
+        "    the peer is alive and has it",
         "    next: node4, node5, node6, node1; not node3: it is frozen on node3",
         "web       node1 STARTED, node2 STOPPED",
-        "    S4 the peer is alive and has it",
+        "    the peer is alive and has it",
     ]
     services = {"shop": service("node2", names[:5])}
-    assert services_lines({"node": "node1", "services": services}, details="none") == [
+    assert services_lines({"node": "node1", "services": services}, with_details=False) == [
         "services  node1         node2         node3         node4         node5",
         "shop      STOPPED       STARTED       STOPPED       STOPPED       STOPPED",
     ]

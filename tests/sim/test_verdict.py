@@ -8,10 +8,10 @@ import pytest
 from links_builders import make_beat
 from verdict_builders import evidence_of
 
-from opensvc_hb.cli.hbmgr.check.command import fails_check
+from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.monitoring import _health_of
-from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.core.takeover_forecast import READY, Readiness, forecast_takeovers
@@ -21,6 +21,7 @@ from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, decode_report
+from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.paths import Root
 from opensvc_hb.sim.invariants import verdict as invariant
@@ -105,7 +106,7 @@ def test_verdict_agrees_with_the_power_cut_that_follows(settings, order, protect
         assert status["findings"] == cluster.status()["findings"]
         assert green_outputs(status) == {is_protected}
         assert words in " ".join(status_text(status).split())
-        assert any(map(fails_check, status["findings"])) is (protection == "unprotected")
+        assert any(map(fails_check, map(decode_status, status["findings"]))) is (protection == "unprotected")
     [active_node] = cluster.world.nodes_running("app")
     cluster.do(f"kill {active_node}", run_s=8)
     assert bool(cluster.world.nodes_running("app")) is is_protected

@@ -24,7 +24,7 @@ def wait_for_alarm(cluster, text):
     """Return when deb1 says why it did what it did."""
     deb1 = cluster.deb1
     wait(
-        lambda: text in deb1.run("hbmgr status --all").out,
+        lambda: text in " ".join(deb1.run("hbmgr status --all").out.split()),
         STATE_LIMIT_S,
         f"deb1 says: {text}",
         cluster.bed.report,
@@ -63,7 +63,7 @@ def test_suspended_machine_stops_service_on_learning_that_peer_took_over(bed, te
     tell("the service is back on deb1")
     be_taken_over_from(cluster)
     wait(lambda: deb1.run(f"test -e /proc/{pid}").status == 1, STATE_LIMIT_S, "deb1 ends it", bed.report)
-    wait_for_alarm(cluster, "so what ran here was ended")
+    wait_for_alarm(cluster, "so the services here were stopped")
     assert deb1.boots == 2
     assert cluster.states(deb2, WEB)[deb2.name] == "STARTED"
     tell("deb1 has ended it, and deb2 has it")

@@ -160,6 +160,11 @@ def add_repeated(parser: argparse.ArgumentParser, option: str, metavar: str, hel
     add_value(parser, option, metavar, help_text, action="append", default=[])
 
 
+def add_more_services(parser: argparse.ArgumentParser) -> None:
+    """Accept `SVC SVC` like `SVC,SVC`."""
+    parser.add_argument("more_services", nargs="*", default=[], help=argparse.SUPPRESS)
+
+
 def add_reason(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--reason", default="", help="why, for the journal and the next colleague")
 

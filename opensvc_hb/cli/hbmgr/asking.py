@@ -143,7 +143,7 @@ def service_names(options: argparse.Namespace) -> list[str]:
     from opensvc_hb.cli.svcmgr_options import split_names
 
     try:
-        return list(split_names(options.services))
+        return list(split_names(",".join([options.services, *getattr(options, "more_services", ())])))
     except ValueError as error:
         needs_service_name = "all" in options and options.command != "status"
         hint = "--all means all" if needs_service_name else "without a name all are shown"

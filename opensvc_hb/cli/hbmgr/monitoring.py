@@ -15,7 +15,6 @@ from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
 from opensvc_hb.daemon.notifications.queue import LIMIT_S
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.findings import (
-    LEVELS,
     WELL,
     HealthScope,
     finding_lines,
@@ -52,8 +51,7 @@ def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _health_of(status: NodeStatus) -> tuple[str, list[str]]:
     verdict = verdict_of(status)
-    findings = sorted(findings_of(status), key=lambda finding: LEVELS.index(finding["severity"]))
-    reasons = finding_lines(status, findings)
+    reasons = finding_lines(status, findings_of(status))
     # A monitoring system shows only the first line in its overview, so that line also has the worst reason.
     first_line = ": ".join([verdict["text"], *reasons[:1]])
     return _plugin_state(status), [first_line, *reasons[1:]]

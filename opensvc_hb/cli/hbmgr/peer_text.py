@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 LIVENESS_TEXTS: Mapping[str, str] = {
     "one-way": "heard, but does not hear this node",
     "unproven": "not heard yet",
-    "waiting": "waited for, and not heard since this daemon started",
-    "left": "gone cleanly",
-    "not understood": "heard, but its beats cannot be read here",
+    "waiting": "not heard since this daemon started",
+    "left": "shut down cleanly",
+    "not understood": "heard, but its heartbeats cannot be read here",
     "not listened to": "not heard, but this node could not listen",
-    "unknown": "silent on every path",
+    "unknown": "silent on every link",
 }
 _LIVENESS_CHANGE = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
 

@@ -6,30 +6,25 @@ import os
 import sys
 import textwrap
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Literal, Optional, Sequence
+from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
-from opensvc_hb.node.finding.encoding import decode_status
-from opensvc_hb.node.findings import (
-    WELL,
-    findings_of,
-    group_findings,
-    is_alarm,
-    verdict_of,
-)
+from opensvc_hb.node.finding.entries import Entry
+from opensvc_hb.node.findings import WELL, entries_of, verdict_of
 from opensvc_hb.parsing.printable import escape_document
 
 if TYPE_CHECKING:  # importing this at run time would slow down `hbmgr status`
     from opensvc_hb.core.model.journal_entry import JournalRecord
 
-Verbosity = Literal["all", "unusual", "none"]
 MAX_COLS = 80
 # The label of a booting node's first message. The daemon counts it as rejected, but it is harmless.
 NAME_QUERY = "call of a machine just switched on"
 
+_COMMAND_INDENT = " " * 10
+_EFFECT_LABEL = "      effect: "
 _OWNING_STATES = frozenset({"STARTED", "FROZEN_START", "STARTING", "START_READY"})
 
 _RED = "\033[31m"
@@ -50,88 +45,35 @@ _STATE_COLOURS = {
 }
 
 
-def status_text(
-    document: st.NodeStatus,
-    colours: bool = False,
-    zone: Optional[tzinfo] = None,
-    shows_all: bool = False,
-    upgrade_note: str = "",
-) -> str:
-    """Return the status page; it is short if there is no alarm, and all nodes and links are up."""
-    document = escape_document(document)
-    lines = verdict_lines(document, colours)
-    if upgrade_note:
-        if verdict_of(document)["level"] == WELL:
-            lines = [_colourize("no alarm, but the upgrade is not finished", _YELLOW, colours)]
-        lines += wrap_lines("note  ", 6, upgrade_note)
-    alarms = alarm_lines(document, colours)
-    lines += [*alarms, *note_lines(document)]
-    links = document["links"]
-    peers = document["peers"]
-    all_hear_us = all(peer["hears_us"] for peer in peers.values())
-    links_up = all_hear_us and all(link["status"] == "UP" for link in links)
-    if shows_all or alarms or not links_up:
-        lines += ["", *node_lines(document)]
-        lines += ["", "links", *links_lines(document, colours), "", *services_lines(document, colours, zone)]
-    else:
-        nodes = ", ".join([f"{document['node']} (here)", *peers])
-        lines += ["", *services_lines(document, colours, zone, details="unusual"), ""]
-        lines += wrap_lines("", 4, f"nodes up: {nodes}; links up: {len(links)}; more: --all")
-    for note in remarks(document):
-        if shows_all or note not in document.get("guards", ()):
-            lines += ["", *wrap_lines("note  ", 6, note)]
-    return "\n".join(lines) + "\n"
-
-
 def verdict_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     verdict = verdict_of(document)
     colour = {WELL: _GREEN, "error": _RED}.get(verdict["level"], _YELLOW)
     return [_colourize(line, colour, colours) for line in wrap_lines("", 0, verdict["text"])]
 
 
-def grouped_notes(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
-    """Return the findings that are no alarms, except a doubt that the note about its service quotes."""
-    notes = [finding for finding in findings_of(document) if not is_alarm(finding)]
-    conclusions = {note["service"]: note["text"] for note in notes if not note["node"]}
-    shown = [
-        note for note in notes if not (note["node"] and note["text"] in conclusions.get(note["service"], ""))
-    ]
-    return _grouped(document, shown)
-
-
-def note_lines(document: st.NodeStatus) -> list[str]:
-    return _group_lines("note  ", grouped_notes(document), colours=False)
-
-
-def remarks(document: st.NodeStatus) -> list[str]:
-    """Return the status's `notes` that are no findings. They describe settings."""
-    finding_texts = set()
-    for finding in findings_of(document):
-        finding_texts.add(f"{finding['service']}: {decode_status(finding).cause}")
-    return [note for note in document["notes"] if note not in finding_texts]
-
-
-def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
-    return _group_lines(_colourize("ALARM ", _RED, colours), grouped_alarms(document), colours)
-
-
-def _group_lines(label: str, groups: Sequence[tuple[str, list[str]]], colours: bool) -> list[str]:
-    """Return findings after a label; each command has its own line, to be copied."""
-    lines: list[str] = []
-    for text, fix_commands in groups:
-        lines += wrap_lines(label, 6, text)
-        lines += [f"          {_colourize(command, _BOLD, colours)}" for command in fix_commands]
+def findings_lines(document: st.NodeStatus, colours: bool = False, in_detail: bool = False) -> list[str]:
+    lines = []
+    for entry in entries_of(document, in_detail):
+        lines += entry_lines(entry, colours)
     return lines
 
 
-def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
-    """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
-    return _grouped(document, [finding for finding in findings_of(document) if is_alarm(finding)])
+def entry_lines(entry: Entry, colours: bool = False) -> list[str]:
+    label = _colourize("ALARM ", _RED, colours) if entry.is_alarm else "note  "
+    return [*wrap_lines(label, 6, entry.text), *remedy_and_effect_lines(entry, colours)]
 
 
-def _grouped(document: st.NodeStatus, findings: Sequence[st.FindingStatus]) -> list[tuple[str, list[str]]]:
-    groups = group_findings(findings, document["services"])
-    return [(group.text_for(document["node"]), group.commands) for group in groups]
+def remedy_and_effect_lines(entry: Entry, colours: bool = False) -> list[str]:
+    """Return the lines below an entry's cause. A command is never wrapped, so that it can be pasted."""
+    lines = []
+    for remedy in entry.remedies:
+        fits = len(f"{_COMMAND_INDENT}{remedy}") <= MAX_COLS
+        texts = [str(remedy)] if fits else [remedy.comment, remedy.line]
+        lines += [_COMMAND_INDENT + _colourize(text, _BOLD, colours) for text in texts if text]
+    for number, effect in enumerate(entry.effects):
+        label = " " * len(_EFFECT_LABEL) if number else _EFFECT_LABEL
+        lines += wrap_lines(label, len(label), effect)
+    return lines
 
 
 def node_lines(document: st.NodeStatus) -> list[str]:
@@ -182,7 +124,7 @@ def _node_line(document: st.NodeStatus) -> str:
 
 def _lease_text(lease: st.LeaseStatus) -> str:
     if lease["broken"]:
-        return "run out: nothing renews it before what ran here has ended"
+        return "expired: it is renewed only after the services here have stopped"
     if lease["left_s"] is None:
         return "none yet: no other node has answered, and our slot is not written"
     text = f"valid for another {duration_text(lease['left_s'])}"
@@ -198,9 +140,9 @@ def _peer_text(name: str, peer: st.PeerStatus) -> str:
     if peer["waiting_for_s"] is not None:
         text += f", waiting for it for another {duration_text(peer['waiting_for_s'])}"
     if peer["runs_openha"]:
-        text += ", runs the C program"
+        text += ", runs OpenHA"
     if peer["confirmed_dead"]:
-        text += ", known to be dead (powered off, or an operator's word)"
+        text += ", known to be dead (powered off, or confirmed by an operator)"
     return text
 
 
@@ -235,7 +177,7 @@ def _rejected_text(link: st.LinkStatus) -> str:
 
 
 def services_lines(
-    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, details: Verbosity = "all"
+    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, with_details: bool = True
 ) -> list[str]:
     """Return the table of services, with details below each service."""
     all_nodes: set[str] = set()
@@ -255,8 +197,8 @@ def services_lines(
             lines += _state_list(head, service)
         else:
             lines.append(f"{head}{_state_columns(service, width_by_node, colours)}".rstrip())
-        if details != "none":
-            for text in detail_texts(document["node"], service, zone, details == "all"):
+        if with_details:
+            for text in detail_texts(document["node"], service, zone):
                 lines += wrap_lines("    ", 4, text)
     return lines
 
@@ -295,12 +237,17 @@ def _successors_text(service: st.ServiceStatus) -> str:
 
 
 def detail_texts(
-    node: str, service: st.ServiceStatus, zone: Optional[tzinfo] = None, shows_all: bool = True
+    node: str,
+    service: st.ServiceStatus,
+    zone: Optional[tzinfo] = None,
+    shows_all: bool = True,
+    has_alarm: bool = False,  # True if an alarm on the same screen explains its state
 ) -> list[str]:
     """Return the details of a service; unless `shows_all`, only those that an ordinary service lacks."""
     own_instance = service["instances"][node]
-    rules = (service["rule"] if shows_all or not st.runs_on(service) else None, service.get("placement"))
-    details = [f"{rule['id']} {rule['sentence']}".strip() for rule in rules if rule]
+    needs_reason = shows_all or not (st.runs_on(service) or has_alarm)
+    rules = (service["rule"] if needs_reason else None, service.get("placement"))
+    details = [rule["sentence"] for rule in rules if rule]
     origin = own_instance.get("origin")
     if shows_all and origin:
         details.insert(0, _origin_text(origin, zone))
@@ -313,9 +260,9 @@ def detail_texts(
     if freeze_order and not _is_same_order(target, freeze_order):
         details.append(f"frozen{order_origin_text(freeze_order, zone)}")
     details += [
-        f"{resource['rid']} {resource['answer']}: {resource['rule']['id']} {resource['rule']['sentence']}"
+        f"{resource['rid']} {resource['answer']}: {resource['rule']['sentence']}"
         for resource in service.get("monitored", ())
-        if resource["rule"]["id"] != RESOURCE_UP_RULE
+        if resource["rule"]["id"] != RESOURCE_UP_RULE and not has_alarm
     ]
     relations = service.get("relations", ())
     details += [relation["text"] for relation in relations if shows_all or not relation["holds"]]
@@ -328,13 +275,13 @@ def detail_texts(
 
 
 def _origin_text(origin: st.Origin, time_zone: Optional[tzinfo]) -> str:
-    """Return since when a service runs here: `here since ..., taken over from n1: it was silent (U12)`."""
+    """Return since when a service runs here: `here since ..., taken over from n1: it was silent`."""
     text = f"here since {local_text(origin['since'], time_zone)}"
     if not origin["source"]:
         return text
     if not origin["is_lost"]:
         return f"{text}, came from {origin['source']}"
-    return f"{text}, taken over from {origin['source']}: {origin['why']} ({origin['rule']})"
+    return f"{text}, taken over from {origin['source']}: {origin['why']}"
 
 
 def order_origin_text(order: st.Order, time_zone: Optional[tzinfo]) -> str:
@@ -355,7 +302,7 @@ def _action_text(action: st.ActionStatus) -> str:
     if not action.get("awaits"):
         return text
     time_left_text = duration_text(action["awaits_for_s"])
-    return f"{text}: it has ended well, and {action['awaits']} has another {time_left_text} to be up"
+    return f"{text}: its script has succeeded, and {action['awaits']} has another {time_left_text} to be up"
 
 
 def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:

@@ -373,7 +373,7 @@ def _handle_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         request_start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
     else:
         blocker = obstacle(turn.config.services[instance.service], instance) if rule.when.obstructed else ""
-        reason = f"not started: {rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
+        reason = f"not started: {rule.sentence}{f': {blocker}' if blocker else ''}"
         _reply_error(turn, event, ExitCode.REFUSED, reason)
 
 

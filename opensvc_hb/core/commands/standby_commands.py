@@ -123,12 +123,25 @@ def _refusal_text(stuck: Mapping[str, str]) -> str:
     return f"{text}; and {len(reasons)} more" if reasons else text
 
 
+def _departures_text(turn: Turn, stuck: Mapping[str, str]) -> str:
+    """Name the services that have left since the order, because they do not come back by themselves."""
+    ordered_at = turn.state.standby_at
+    if not ordered_at:
+        return ""  # an earlier daemon got the order
+    names = []
+    for name, instance in turn.instances.items():
+        has_left = instance.state in (State.STOPPING, State.STOPPED) and instance.since >= ordered_at
+        if has_left and name not in stuck:
+            names.append(name)
+    return f"; already moved away: {one_line(', '.join(names))}" if names else ""
+
+
 def _evacuate(turn: Turn, order: StandbyOrder) -> None:
     """Call the standby off if a service would run nowhere, or complete it once all services have left."""
     move_problems = {name: _move_problem(turn, instance) for name, instance in turn.instances.items()}
     stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
-        why = _refusal_text(stuck)
+        why = _refusal_text(stuck) + _departures_text(turn, stuck)
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
         return
     running = [name for name in stuck if turn.instances[name].state in UP]

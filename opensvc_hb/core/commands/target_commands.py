@@ -240,7 +240,7 @@ def _reply_if_blocked(
     if rule.verdict is not Verdict.HOLD or is_transient:
         return None
     start_blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
-    reason = f"{rule.sentence} (rule {rule.id})"
+    reason = rule.sentence
     if start_blocker:
         reason += f": {start_blocker}"
     return ExitCode.REFUSED, f"target on, but not started yet: {reason}"

@@ -39,7 +39,9 @@ class StandbyOrder(NamedTuple):
     def text(self) -> str:
         """The order as text: `standby of n2 by root on n1: new kernel`."""
         order_name = "end of the standby" if self.stage is Stage.ONLINE else "standby"
-        suffix = f"{' was refused' if self.stage is Stage.REFUSED else ''}{self.reason and ': '}{self.reason}"
+        suffix = (
+            f"{' was called off' if self.stage is Stage.REFUSED else ''}{self.reason and ': '}{self.reason}"
+        )
         return f"{order_name} of {self.node} by {self.who} on {self.given_on}{suffix}"
 
 

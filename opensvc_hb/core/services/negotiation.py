@@ -318,7 +318,7 @@ def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:
         return instance
     has_unused_consent = instance.next_start.takeover_requested and not instance.pending
     if has_unused_consent or claim.awaits_start(instance):
-        return claim.refuse_start_order(turn, instance, f"{rule.sentence} (rule {rule.id})")
+        return claim.refuse_start_order(turn, instance, rule.sentence)
     return instance
 
 

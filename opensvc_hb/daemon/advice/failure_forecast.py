@@ -175,7 +175,7 @@ class _Model:
             fate = Fate(FailureOutcome.MOVES, round(self._timeout_s), overlaps_on_resume=True)
             return Case(failure, fate, "one node has fewer lines in monitor, so others do not hear it")
         fate = Fate(FailureOutcome.TWICE, round(self._timeout_s))
-        return Case(failure, fate, "EVERY SERVICE RUNS TWICE until a path is back")
+        return Case(failure, fate, "EVERY SERVICE RUNS TWICE until a link is back")
 
     def _silence_case(self, failure: Failure, silent_after_s: float = 0.0) -> Case:
         """Return the forecast if one node falls silent and the other node is healthy."""

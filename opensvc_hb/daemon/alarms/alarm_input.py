@@ -73,6 +73,8 @@ class DaemonProblems:
     strays: Mapping[str, StrayHoldings] = field(default_factory=dict)  # by service name
     stalled_ports: Sequence[Stall] = ()  # the ports of services that accept no waiting client
     workers: Sequence[WorkerHealth] = ()  # the daemon's threads
+    # for each interface without a link, the svcnames that have an address on it
+    unplugged: Mapping[str, Sequence[str]] = field(default_factory=dict)
     peer_versions: Mapping[str, str] = field(default_factory=dict)  # by node; "" if the peer reports none
     conf_services: frozenset[str] = frozenset()  # the services whose file is `SVC.conf`, and not `SVC.env`
 

@@ -199,7 +199,7 @@ def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) 
             if any(line.name == service.name and line.nodes == service.nodes for line in files.service_lines):
                 keyword = "/etc/opensvc/hb/services"
             problem = f"{keyword}: {', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes"
-            notes.append(service_error(service.svcname, f"{problem}: the heartbeat does not care for it"))
+            notes.append(service_error(service.svcname, f"{problem}: the service is unmanaged"))
     for line in files.service_lines:
         if not set(line.nodes) & set(files.nodes):
             problem = f"{', '.join(line.nodes)} not in /etc/opensvc/hb/nodes: nobody runs it"

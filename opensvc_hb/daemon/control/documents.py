@@ -54,7 +54,7 @@ _SHOWN_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Livene
 _CAUSE_CHARS_MAX = 160  # a longer cause is cut below [hb#N]
 _PROTECTION_LABELS = {
     Protection.TWICE: "see hbmgr status",
-    Protection.DOWN: "see hbmgr status",
+    Protection.DOWN: "not seen running",
     Protection.UNPROTECTED: "unprotected",
     Protection.CHOSEN: "unprotected",
     Protection.UNKNOWN: "not known to be protected",
@@ -77,6 +77,7 @@ def status_document(
     peers = {node: _peer_document(state, peer, problems, now) for node, peer in state.peers.items()}
     version_notes = _version_notes(state.config.node, peers)
     wait_notes = announced_wait_notes(state)
+    setting_notes = [*permanent_warnings(state.config), *(note.text for note in wait_notes)]
     guard_notes = safety_notes(state.config) if has_protection(state.config) else []
     return {
         "schema": STATUS_SCHEMA,
@@ -107,12 +108,9 @@ def status_document(
         "health_warns_of": evidence.health_warns_of.value,
         "findings": [encode_status(finding) for finding in verdict.findings],
         "alarms": [encode_alarm(alarm) for alarm in verdict.own_alarms],
-        "notes": [
-            *version_notes,
-            *(f"{doubt.service}: {doubt.cause}" for doubt in doubts),  # released programs read them here
-            *permanent_warnings(state.config),
-            *(note.text for note in wait_notes),
-        ],
+        # Released programs read the doubts among the notes.
+        "notes": [*version_notes, *(f"{doubt.service}: {doubt.cause}" for doubt in doubts), *setting_notes],
+        "remarks": [*version_notes, *setting_notes],
         "guards": [*guard_notes, *(note.text for note in wait_notes if not note.is_hint)],
         "takeovers": problems.takeovers,
         "standby": {
@@ -419,11 +417,11 @@ def _protection_warnings(verdict: Optional[ServiceVerdict]) -> list[str]:
     if verdict is None:
         return ["not known to be protected: the daemon has no verdict yet"]
     label = _PROTECTION_LABELS.get(verdict.protection)
-    if label is None:
+    if label is None or verdict.finding is None:
         return []
-    if len(verdict.cause) > _CAUSE_CHARS_MAX:
-        return [f"{label}: {textwrap.shorten(verdict.cause, _CAUSE_CHARS_MAX)}: see hbmgr status"]
-    return [f"{label}: {verdict.cause} {verdict.fix}".rstrip()]
+    if len(verdict.finding.cause) > _CAUSE_CHARS_MAX:
+        return [f"{label}: {textwrap.shorten(verdict.finding.cause, _CAUSE_CHARS_MAX)}: see hbmgr status"]
+    return [f"{label}: {verdict.finding.line}"]
 
 
 def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:

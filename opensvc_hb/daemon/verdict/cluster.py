@@ -15,6 +15,7 @@ from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not_ready, unknown
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.daemon.verdict.cables import tied_to_cable
 from opensvc_hb.daemon.verdict.protection import ServiceJudge, why_no_report
 from opensvc_hb.daemon.verdict.records import (
     Evidence,
@@ -23,26 +24,10 @@ from opensvc_hb.daemon.verdict.records import (
     ServiceReport,
     ServiceVerdict,
 )
-from opensvc_hb.node.finding.edge import fix_of_line
-from opensvc_hb.node.finding.encoding import encode_status
+from opensvc_hb.node.finding.headline import headline, services_text
 from opensvc_hb.node.finding.record import Finding, Severity, command
-from opensvc_hb.node.findings import WELL, group_findings
+from opensvc_hb.node.findings import WELL
 
-# The ID and the severity of the finding about a service that is not protected.
-_PROTECTION_FINDINGS = {
-    Protection.TWICE: ("service-twice", Severity.ERROR),
-    Protection.DOWN: ("service-down", Severity.ERROR),
-    Protection.UNPROTECTED: ("not-protected", Severity.WARNING),
-    Protection.UNKNOWN: ("protection-unknown", Severity.UNKNOWN),
-    Protection.CHOSEN: ("unprotected-by-choice", Severity.CHOSEN),
-}
-_COUNT_TEXTS = {
-    Protection.TWICE: "running twice",
-    Protection.DOWN: "not seen running",
-    Protection.UNPROTECTED: "not protected",
-    Protection.UNKNOWN: "not known to be protected",
-    Protection.CHOSEN: "not protected by choice",
-}
 _QUIET_COUNT_TEXTS = {Protection.OFF: "off", Protection.ACCEPTED: "accepted as unprotected"}
 # The alarms that repeat what a peer's heartbeat says, each with the peer's own alarms that say it better.
 _ORIGINALS = {
@@ -79,6 +64,7 @@ def judge_cluster(inputs: AlarmInput, evidence: Evidence) -> ClusterVerdict:
 
     found = [finding for report in reports.values() for finding in report.findings]
     found = _with_checks(found, list(_check_findings(state, services, evidence)))
+    found = [tied_to_cable(finding, state.config, reports) for finding in found]
     own_alarms = [each for each in found if each.node == state.config.node or each.id == "nodes-differ"]
     findings = [*_without_repetitions(found), *_service_findings(verdicts), *_node_findings(state, reports)]
     severities = {finding.severity for finding in findings}
@@ -120,7 +106,7 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
                 "needs-repair", Severity.WARNING, "", name, fix=fix, variant="unknown-accepted", node=node
             )
         )
-    return NodeReport(findings, services)
+    return NodeReport(findings, services, inputs.problems.unplugged)
 
 
 def _unknown_accepted_names(state: NodeState, evidence: Evidence) -> list[str]:
@@ -167,9 +153,8 @@ def _without_repetitions(findings: Sequence[Finding]) -> Iterator[Finding]:
 
 def _service_findings(verdicts: Mapping[str, ServiceVerdict]) -> Iterator[Finding]:
     for name, verdict in verdicts.items():
-        if verdict.protection in _PROTECTION_FINDINGS:
-            finding_id, severity = _PROTECTION_FINDINGS[verdict.protection]
-            yield Finding(finding_id, severity, name, fix=fix_of_line(verdict.fix), quoted=verdict.cause)
+        if verdict.finding is not None:
+            yield verdict.finding._replace(service=name)
 
 
 def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Iterator[Finding]:
@@ -201,26 +186,8 @@ def _node_findings(state: NodeState, reports: Mapping[str, NodeReport]) -> Itera
 
 
 def _first_line(findings: Sequence[Finding], verdicts: Mapping[str, ServiceVerdict]) -> str:
+    if findings:
+        return headline(findings)
     counts = Counter(verdict.protection for verdict in verdicts.values())
-    if not findings:
-        return "; ".join(["all is well", *_count_texts(counts, _QUIET_COUNT_TEXTS)])
-    parts = _count_texts(counts, _COUNT_TEXTS)
-    alarm_count = len(
-        group_findings([encode_status(finding) for finding in findings if finding.is_alarm], verdicts)
-    )
-    if alarm_count:
-        return "; ".join(["1 alarm" if alarm_count == 1 else f"{alarm_count} alarms", *parts])
-    if parts:
-        return f"no alarm, but {'; '.join(parts)}"
-    if any(finding.severity is Severity.UNKNOWN for finding in findings):
-        return "no alarm, but not all is known to be well"
-    return "no alarm, but a node is in standby"
-
-
-def _count_texts(counts: Mapping[Protection, int], texts: Mapping[Protection, str]) -> list[str]:
-    parts = []
-    for protection, text in texts.items():
-        count = counts[protection]
-        if count:
-            parts.append(f"1 service is {text}" if count == 1 else f"{count} services are {text}")
-    return parts
+    quiet = [services_text(counts[kind], text) for kind, text in _QUIET_COUNT_TEXTS.items() if counts[kind]]
+    return "; ".join(["all is well", *quiet])

@@ -7,7 +7,7 @@ start needs, and it does not differ from the running node. Without one of them t
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.states import PERMISSIVE, TRANSITIONAL, UP, State
@@ -23,8 +23,18 @@ from opensvc_hb.daemon.verdict.records import (
     ServiceReport,
     ServiceVerdict,
 )
-from opensvc_hb.node.finding.record import Finding, Severity
+from opensvc_hb.node.finding.causes import SPARES
+from opensvc_hb.node.finding.edge import fix_of_line
+from opensvc_hb.node.finding.record import Finding, Fix, Severity, command
 
+# The ID and the severity of the finding about a service that is not protected.
+_PROTECTION_FINDINGS = {
+    Protection.TWICE: ("service-twice", Severity.ERROR),
+    Protection.DOWN: ("service-down", Severity.ERROR),
+    Protection.UNPROTECTED: ("not-protected", Severity.WARNING),
+    Protection.UNKNOWN: ("protection-unknown", Severity.UNKNOWN),
+    Protection.CHOSEN: ("unprotected-by-choice", Severity.CHOSEN),
+}
 _ACCEPTABLE = (Protection.UNPROTECTED, Protection.UNKNOWN, Protection.CHOSEN)
 
 
@@ -42,11 +52,11 @@ class ServiceJudge:
         if not active_nodes:
             return self._not_running(name, service, states)
         if len(active_nodes) > 1:
-            return ServiceVerdict(Protection.TWICE, f"it runs twice, on {' and '.join(active_nodes)}")
+            return _concluded(Protection.TWICE, "", nodes=" and ".join(active_nodes))
         verdict = self._running(name, service, active_nodes[0], states[active_nodes[0]])
         versions = [report.services[name] for report in self.reports.values() if name in report.services]
         if verdict.protection in _ACCEPTABLE and any(version.is_accepted for version in versions):
-            return replace(verdict, protection=Protection.ACCEPTED)
+            return replace(verdict, protection=Protection.ACCEPTED, finding=None)
         return verdict
 
     def _not_running(self, name: str, service: ServiceReport, states: Mapping[str, State]) -> ServiceVerdict:
@@ -54,25 +64,23 @@ class ServiceJudge:
             return ServiceVerdict(Protection.OFF)
         for node, state in states.items():
             if state in TRANSITIONAL:
-                return ServiceVerdict(Protection.UNKNOWN, f"it is {state.name} on {node}")
+                return _concluded(Protection.UNKNOWN, "changing", state=state.name, active=node)
         unknown_nodes = [node for node in service.nodes if states.get(node, State.UNKNOWN) is State.UNKNOWN]
         if service.target is TargetState.HELD and unknown_nodes:
-            cause = f"it is held, and its state on {' and '.join(unknown_nodes)} is not known"
-            return ServiceVerdict(Protection.CHOSEN, cause)
+            return _concluded(Protection.CHOSEN, "held-unseen", nodes=" and ".join(unknown_nodes))
         if service.target is TargetState.HELD:
-            return ServiceVerdict(
-                Protection.CHOSEN, "it is held while stopped; to start it:", f"hbmgr on {name}"
-            )
+            return _concluded(Protection.CHOSEN, "held-stopped", command("hbmgr", "on", name))
         if unknown_nodes:
-            is_early = any(self._is_about_to_report(name, node) for node in service.nodes)
-            protection = Protection.UNKNOWN if is_early else Protection.DOWN
-            return ServiceVerdict(protection, "it runs on no node whose state is known")
+            if any(self._is_about_to_report(name, node) for node in service.nodes):
+                return _concluded(Protection.UNKNOWN, "unseen")
+            gone_nodes = {node for node, peer in self.state.peers.items() if peer.is_gone}
+            variant = "" if gone_nodes.issuperset(unknown_nodes) else "unseen"
+            return _concluded(Protection.DOWN, variant, command("hbmgr", "status", name))
         if service.target is None and set(states.values()) == {State.FROZEN_STOP}:
-            cause = "it runs on no node, because it is frozen on all; to start it:"
-            return ServiceVerdict(Protection.CHOSEN, cause, f"hbmgr on {name}")
+            return _concluded(Protection.CHOSEN, "frozen-everywhere", command("hbmgr", "on", name))
         if self._is_between_nodes(name, states):
-            return ServiceVerdict(Protection.UNKNOWN, "it waits for its start")
-        return ServiceVerdict(Protection.DOWN, "it runs nowhere")
+            return _concluded(Protection.UNKNOWN, "waiting")
+        return _concluded(Protection.DOWN, "", command("hbmgr", "status", name))
 
     def _is_between_nodes(self, name: str, states: Mapping[str, State]) -> bool:
         """Tell whether a stopped service only waits for its turn; a wait that lasts raises an alarm."""
@@ -96,17 +104,15 @@ class ServiceJudge:
     def _running(self, name: str, service: ServiceReport, active_node: str, state: State) -> ServiceVerdict:
         answers = {node: self._answer(name, service, node) for node in service.nodes if node != active_node}
         if not answers:
-            advice = f"to accept that, add {name} to accept_unprotected in hb.conf"
-            return ServiceVerdict(Protection.CHOSEN, f"its file names only {active_node}; {advice}")
+            return _concluded(Protection.CHOSEN, "one-node", active=active_node)
         if service.target is TargetState.HELD:
-            cause = "it is held (maintenance mode), so no node would take it over; to end that:"
             held = dict.fromkeys(answers, chosen("it is held", f"hbmgr on {name}"))
-            return ServiceVerdict(Protection.CHOSEN, cause, f"hbmgr on {name}", held)
+            return replace(_concluded(Protection.CHOSEN, "held", command("hbmgr", "on", name)), answers=held)
         if state is State.FROZEN_START and not self.state.config.policies.takeover_frozen:
             cause = f"it is frozen on {active_node} (maintenance mode), so no node would take it over"
-            frozen = dict.fromkeys(answers, chosen(cause))
-            fix = f"hbmgr unfreeze {name}"
-            return ServiceVerdict(Protection.CHOSEN, f"{cause}; on {active_node}:", fix, frozen)
+            fix = command("hbmgr", "unfreeze", name, node=active_node)
+            verdict = _concluded(Protection.CHOSEN, "frozen", fix, active=active_node)
+            return replace(verdict, answers=dict.fromkeys(answers, chosen(cause)))
         return _verdict_of_answers(answers)
 
     def _answer(self, name: str, service: ServiceReport, node: str) -> Answer:
@@ -181,7 +187,8 @@ def why_no_report(state: NodeState, node: str) -> str:
 def _answers_of(node: str, findings: Sequence[Finding]) -> Iterator[Answer]:
     for finding in findings:
         cause = finding.cause.removesuffix(":")
-        cause = cause if f"{node} " in cause else f"on {node}: {cause}"
+        if finding.subject != node:  # a difference names its node
+            cause = f"on {node}: {cause}"
         if finding.severity is Severity.ERROR:
             yield not_ready(cause, finding.command)
         elif finding.severity is Severity.UNKNOWN:
@@ -192,16 +199,22 @@ def _verdict_of_answers(answers: Mapping[str, Answer]) -> ServiceVerdict:
     readinesses = {answer.readiness for answer in answers.values()}
     if Readiness.READY in readinesses:
         return ServiceVerdict(Protection.PROTECTED, answers=answers)
-    cause = "no node could take it over"
     if Readiness.UNKNOWN in readinesses:
         protection = Protection.UNKNOWN
-        cause = "no node is known to be ready"
     elif all(answer.is_chosen for answer in answers.values()):
         protection = Protection.CHOSEN
     else:
         protection = Protection.UNPROTECTED
-    cause += ": " + "; ".join(answer.cause for answer in answers.values())
-    for node, answer in answers.items():
-        if answer.fix:
-            return ServiceVerdict(protection, f"{cause}; on {node}:", answer.fix, answers)
-    return ServiceVerdict(protection, cause, answers=answers)
+    facts = {"reasons": "; ".join(answer.cause for answer in answers.values()), SPARES: " ".join(answers)}
+    fixes = (fix_of_line(answer.fix, node) for node, answer in answers.items())
+    fix = next(filter(None, fixes), None)
+    return replace(
+        _concluded(protection, "", fix, fix_node=fix.node if fix else "", **facts), answers=answers
+    )
+
+
+def _concluded(
+    protection: Protection, variant: str, fix: Optional[Fix] = None, /, **facts: str
+) -> ServiceVerdict:
+    finding_id, severity = _PROTECTION_FINDINGS[protection]
+    return ServiceVerdict(protection, Finding(finding_id, severity, facts=facts, fix=fix, variant=variant))

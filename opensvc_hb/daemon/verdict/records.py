@@ -30,6 +30,8 @@ class NodeReport:
 
     findings: Sequence[Finding]
     services: Mapping[str, ServiceReport]
+    # For each used interface without a link, the svcnames that have an address on it.
+    unplugged: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -64,8 +66,7 @@ class ServiceVerdict:
     """A service's protection, with its reason and the answer of each spare node."""
 
     protection: Protection
-    cause: str = ""
-    fix: str = ""
+    finding: Optional[Finding] = None  # why the service is not protected, unless that is accepted
     answers: Mapping[str, Answer] = field(default_factory=dict)
 
 
@@ -78,7 +79,7 @@ def encode_report(report: NodeReport) -> dict[str, Any]:
             "answer": {**vars(service.answer), "readiness": service.answer.readiness.value},
         }
     findings = [encode_reported(finding) for finding in report.findings]
-    return {"findings": findings, "services": services}
+    return {"findings": findings, "services": services, "unplugged": dict(report.unplugged)}
 
 
 def decode_report(node: str, document: Any) -> Optional[NodeReport]:
@@ -86,9 +87,10 @@ def decode_report(node: str, document: Any) -> Optional[NodeReport]:
     try:
         findings = [decode_reported(fields, node) for fields in document["findings"]]
         services = {name: _decode_service(fields) for name, fields in document["services"].items()}
+        unplugged = {name: list(map(str, users)) for name, users in document.get("unplugged", {}).items()}
     except (LookupError, TypeError, ValueError, AttributeError):
         return None
-    return NodeReport(findings, services)
+    return NodeReport(findings, services, unplugged)
 
 
 def _decode_service(fields: Any) -> ServiceReport:

@@ -18,7 +18,8 @@ from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.network import netlink
-from opensvc_hb.linux.network.uplinks import with_upper_interfaces
+from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.network.uplinks import has_uplink, with_upper_interfaces
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
 HoldingsByService = Mapping[str, Sequence[Holding]]
@@ -58,8 +59,15 @@ class InterfaceWatch(Worker):
     """The thread; it calls `on_change` with the svcnames of the services whose interface has changed."""
 
     def __init__(
-        self, holdings: Callable[[], HoldingsByService], on_change: Callable[[list[str]], None]
+        self,
+        holdings: Callable[[], HoldingsByService],
+        on_change: Callable[[list[str]], None],
+        link_devices: Callable[[], AbstractSet[str]] = frozenset,
     ) -> None:
+        # For each used interface without a link, the svcnames with an address on it. Any thread reads it.
+        self.unplugged: Mapping[str, Sequence[str]] = {}
+        self._has_looked = False
+        self._link_devices = link_devices
         self._holdings = holdings
         self._on_change = on_change
         self._events: Optional[socket.socket] = None
@@ -72,9 +80,25 @@ class InterfaceWatch(Worker):
         super().start()
 
     def work(self) -> None:
-        svcnames = services_on(self._changed_interfaces(), self._holdings())
+        changed = self._changed_interfaces()
+        svcnames = services_on(changed, self._holdings())
         if svcnames:
             self._on_change(svcnames)
+        # Each start of a container changes interfaces that are of no interest.
+        is_of_interest = changed is None or not changed.isdisjoint({*self._link_devices(), *self.unplugged})
+        if svcnames or is_of_interest or not self._has_looked:
+            self.unplugged = self._find_unplugged()
+            self._has_looked = True
+
+    def _find_unplugged(self) -> dict[str, list[str]]:
+        unplugged = {}
+        for interface in read_network().interfaces:
+            if has_uplink(interface):
+                continue
+            svcnames = services_on({interface.name}, self._holdings())
+            if svcnames or interface.name in self._link_devices():
+                unplugged[interface.name] = svcnames
+        return unplugged
 
     def discard(self) -> None:
         self.finish()  # the retry then checks all services, with a new socket

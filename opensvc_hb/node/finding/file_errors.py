@@ -54,14 +54,19 @@ def distinct_errors(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     return tuple(distinct.values())
 
 
-def first_of_each_file(findings: Sequence[Finding]) -> list[Finding]:
-    """Of the errors in a file's lines keep the first, with the number of the others."""
-    counts = Counter(finding.facts["file"] for finding in findings if finding.facts.get("line"))
+def first_of_each_file(findings: Sequence[Finding], limit: int = 1) -> list[Finding]:
+    """Of the errors in a file's lines keep the first `limit`; the last one has the number of the others."""
+    totals = Counter(finding.facts["file"] for finding in findings if finding.facts.get("line"))
+    seen: Counter[str] = Counter()
     kept = []
     for finding in findings:
         if not finding.facts.get("line"):
             kept.append(finding)
-        elif finding.facts["file"] in counts:
-            more = counts.pop(finding.facts["file"]) - 1
-            kept.append(finding._replace(quoted="").with_facts(more=str(more or "")))
+            continue
+        path = finding.facts["file"]
+        seen[path] += 1
+        if seen[path] < limit:
+            kept.append(finding)
+        elif seen[path] == limit:
+            kept.append(finding._replace(quoted="").with_facts(more=str(totals[path] - limit or "")))
     return kept

@@ -19,13 +19,13 @@ _RULE_CASES = {
     "/force": _RULE + "; to start it anyway:",
     "/stop-one": _RULE + "; stop one of them, here:",
     "/let-stop": _RULE + "; to let it stop:",
-    "/at-once": _RULE + "; at once:",
+    "/at-once": _RULE + "; to try now:",
     "/stop-rest": _RULE + "; stop what is left of it, or repair its stop, then:",
-    "/restart": _RULE + "; to have it started again:",
+    "/restart": _RULE + "; to restart it:",
     "/start": _RULE + "; to have it started:",
     "/start-here": _RULE + "; to start it here:",
-    "/follow": _RULE + "; to have the service there, too:",
-    "/switch": _RULE + "; to have it where users reach it:",
+    "/follow": _RULE + "; to move the service there:",
+    "/switch": _RULE + "; to move it where clients reach it:",
     "/confirm-dead": _RULE + "; " + _IF_OFF,
     "/repair-or-confirm": _RULE + "; repair the networks of {peer}, or, " + _IF_OFF,
     "/peer-writes": "{peer} is alive and may run it, only the networks have failed; look:",
@@ -76,8 +76,8 @@ _PEERS = {
         "two machines use the name {subject}: rename the one that runs nothing; first type there:"
     ),
     "lease-on-one-device": (
-        "while {subject} is away, what runs here is stopped if {device} hangs or fails; once {subject} is "
-        "powered off, this prevents it:"
+        "while {subject} is away, the services here are stopped if {device} hangs or fails; once {subject} "
+        "is powered off, this prevents it:"
     ),
     "link-down": (
         "{peer} is not heard on {subject}<, and never was: a firewall or a switch may stop UDP {ports} on "
@@ -98,12 +98,12 @@ _PEERS = {
         "{subject} was not heard since this daemon started; if its daemon does not run, type there:"
     ),
     "peer-never-heard/fence": (
-        "{subject} was not heard since this daemon started: its device is asked whether it is off; if its "
+        "{subject} was not heard since this daemon started: its fence device is asked for its power; if its "
         "daemon does not run, type there:"
     ),
     "peer-never-heard/slot": (
-        "{subject} was not heard since this daemon started: its slot tells what may start here; if its "
-        "daemon does not run, type there:"
+        "{subject} was not heard since this daemon started: its lease decides which services start here; if "
+        "its daemon does not run, type there:"
     ),
     "peer-never-heard/wait": (
         "{subject} was not heard since this daemon started: waiting for it for another {left_s} s; if its "
@@ -116,7 +116,10 @@ _PEERS = {
         "{subject} runs OpenHA, which protocol = native does not understand. It believes that this node is "
         "dead, and starts what runs here; set protocol = both in hb.conf, then:"
     ),
-    "peer-silent": "{subject} is silent on every link: check its power and networks; there:",
+    "peer-silent": (
+        "{subject} is silent on every link: check its power and networks; if only its daemon has ended, "
+        "there:"
+    ),
     "peer-silent/fence-waits": (
         "{subject} is silent on every link: check its power and networks; it is powered off in {left_s} s, "
         "not earlier ({reason}); there:"
@@ -130,18 +133,18 @@ _PEERS = {
     ),
     "states-not-sent": "the other nodes do not learn the states of this node's services: {reason}; look:",
     "takeover-unnoticed/here": (
-        "{subject} had taken over, so what ran here was ended {age_s} s ago: this node was paused, or "
+        "{subject} had taken over, so the services here were stopped {age_s} s ago: this node was paused, or "
         "brought back from a snapshot, and did not notice; check the data, and find out why the machine was "
         "paused"
     ),
     "takeover-unnoticed/reset": (
-        "{subject} had taken over, so this node was reset, and began {age_s} s ago: it was paused, or "
+        "{subject} had taken over, so this node was reset, and booted {age_s} s ago: it was paused, or "
         "brought back from a snapshot, and did not notice; check the data, and find out why the machine was "
         "paused"
     ),
     "takeover-unnoticed/there": (
-        "{subject} came back {age_s} s ago, and still ran what runs here: it was told to end it; check the "
-        "data, and whether the machine was stalled or its stop took too long"
+        "{subject} came back {age_s} s ago, and still ran services of this node, which it had to stop; check"
+        " the data, and whether the machine was stalled or its stop took too long"
     ),
 }
 
@@ -158,8 +161,8 @@ _GUARDS = {
         "{subject} can be powered off, but not by all of its devices ({answer}): fix that, then:"
     ),
     "replica-split-brain": (
-        "its copies on {here} and {peer} have both changed and stay disconnected (split brain); what saves "
-        "the data of both, and what ends this:"
+        "its copies on {here} and {peer} have both changed and stay disconnected (split brain); for the "
+        "steps that save the data of both and reconnect them:"
     ),
     "replica-unusable": "it could not start here: {reason}",
     "replica-writes-wait": (
@@ -195,7 +198,7 @@ _NODE = {
     "agent-unusable": "this node can start nothing: {reason}; look:",
     "cannot-fork": "{reason}; look:",
     "configuration-error": "{reason}< (and {more} more in this file)>",
-    "configuration-error/retained": _RETAINED + "to take it as it stands there:",
+    "configuration-error/retained": _RETAINED + "to apply the file as it is:",
     "configuration-error/retained-running": _RETAINED + "to remove it, first:",
     "configuration-error/retained-by-agent": (
         _RETAINED + "the agent needs that even for a stop; to remove it, do that, then:"
@@ -208,7 +211,7 @@ _NODE = {
     "disk-full": "programs cannot write their files here, and services may fail to start: {reason}",
     "guardian-unresponsive": "the guardian does not answer, nothing starts: {reason}; look:",
     "journal-unwritable": "the event journal cannot be written: {reason}; look:",
-    "link-unusable": "{subject}: DOWN here, and tried again: {reason}; look:",
+    "link-unusable": "{subject}: DOWN here, and is being retried: {reason}; look:",
     "metrics-outdated": "metrics are out of date: {reason}: fix metrics_directory in hb.conf, then:",
     "node-stalled": (
         "this node was stalled for {stalled_s} s, {age_s} s ago: it was paused, or is swapping; look:"
@@ -219,9 +222,9 @@ _NODE = {
         "OpenHA runs here ({program}, process {pid}), and starts services a second time: end its daemons, "
         "which stops no service:"
     ),
-    "openha-runs/alone": "OpenHA runs this node, and our daemon must not start beside it: move it by",
+    "openha-runs/alone": "OpenHA runs this node, and our daemon must not start next to it; to migrate:",
     "openha-starts-at-boot": (
-        "OpenHA starts at boot ({link}), and would start services a second time: switch it off:"
+        "OpenHA starts at boot ({link}), and would start services a second time; to disable it:"
     ),
     "openha-starts-at-boot/link": (
         "OpenHA starts at boot ({link}), and would start services a second time: remove that link; "
@@ -229,19 +232,19 @@ _NODE = {
     ),
     "openha-state-outdated": "OpenHA's state files are out of date: {reason}",
     "openha-unknown": "whether OpenHA runs here is unknown: {reason}",
-    "peer-degraded": "services may fail to start on {subject}, so it says; there:",
     "source-fails": "the daemon's thread {subject} fails ({reason})<, so {effect}>; look:",
     "source-fails/shortage": (
         "the daemon lacks descriptors, memory or processes ({reason}), so these threads fail: {threads}; "
         "look:"
     ),
     "source-late": "the daemon's thread {subject} has hung for over {limit_s} s<, so {effect}>; look:",
+    "peer-degraded": "services may fail to start on {subject}; to see why, there:",
     "store-damaged": (
         "the states stored here could not be read when the daemon started ({reason}): check which services "
         "are frozen here:"
     ),
     "store-in-memory": (
-        "states are kept in memory alone, and a power cut would undo what is ordered now: {reason}; look:"
+        "states are kept only in memory, so a power cut would undo new orders: {reason}; look:"
     ),
     "store-unwritable": "states are not stored, so none is announced and nothing starts: {reason}; look:",
 }
@@ -249,7 +252,7 @@ _NODE = {
 _SERVICES = {
     "action-slow": (
         "its {subject} has run for {running_s} s<, and waits for {program}>; it is ended in {left_s} s "
-        "({subject}_timeout); at once:"
+        "({subject}_timeout); to end it now:"
     ),
     "cannot-start/status": "it could not start here: {reason}",
     "check-failed": "{subject} {result} here ({detail})",
@@ -292,9 +295,11 @@ _SERVICES = {
         "with:"
     ),
     "start-retried": (
-        "its start failed here< ({detail})>, tried {times}; the next try in {left_s} s; at once:"
+        "its start failed here< ({detail})>, tried {times}; the next try in {left_s} s; to try now:"
     ),
-    "start-retried/blocked": "its start failed here< ({detail})>, tried {times}; not now: {reason}; at once:",
+    "start-retried/blocked": (
+        "its start failed here< ({detail})>, tried {times}; not now: {reason}; to try now:"
+    ),
     "start-retried/standby": (
         "its start failed here< ({detail})>, tried {times}; a node in standby does not try again; to end "
         "the standby:"
@@ -380,12 +385,40 @@ _COMPARISON = {
     "undeclared-use/work": "{reason}",
 }
 
+_SPARES = "{reasons}<; on {fix_node}:>"
+_NO_LINK = "interface {subject} has no link: check its cable and its switch port; "
 _VERDICT = {
     "undeclared-use/node-name": (
         "its data are named after {subject}, so it may start empty on another node: {paths}. "
         "Give the application a fixed name (docs/data.md). "
         "If the name does no harm, write  accept_differences = {accepted}  into [{section}]"
     ),
+    "service-twice": "it runs twice, on {nodes}",
+    "service-down": "it runs nowhere; why:",
+    "service-down/unseen": "it runs on no node whose state is known; why:",
+    "not-protected": "no node could take it over: " + _SPARES,
+    "protection-unknown": "no node is known to be ready: " + _SPARES,
+    "protection-unknown/changing": "it is {state} on {active}",
+    "protection-unknown/unseen": "it runs on no node whose state is known",
+    "protection-unknown/waiting": "it waits for its start",
+    "unprotected-by-choice": "no node could take it over: " + _SPARES,
+    "unprotected-by-choice/frozen": (
+        "it is frozen on {active} (maintenance mode), so no node would take it over; on {active}:"
+    ),
+    "unprotected-by-choice/frozen-everywhere": (
+        "it runs on no node, because it is frozen on all; to start it:"
+    ),
+    "unprotected-by-choice/held": (
+        "it is held (maintenance mode), so no node would take it over; to end that:"
+    ),
+    "unprotected-by-choice/held-stopped": "it is held while stopped; to start it:",
+    "unprotected-by-choice/held-unseen": "it is held, and its state on {nodes} is not known",
+    "unprotected-by-choice/one-node": (
+        "its file names only {active}; to accept that, add the service to accept_unprotected in hb.conf"
+    ),
+    "link-down/cable": _NO_LINK + "look:",
+    "link-down/cable-switch": _NO_LINK + "to move its services away:",
+    "link-down/not-set-up": "interface {subject} is down; to bring it up:",
     "undeclared-use/absent": "the last report of {peer} named {reason}",
     "needs-repair/unknown-accepted": (
         "accept_unprotected in hb.conf names {subject}, which is no service: correct that, and then type"
@@ -409,4 +442,25 @@ TEXTS = {
     **_CHECKS,
     **_COMPARISON,
     **_VERDICT,
+}
+
+# What findings mean for users, if a screen shows them below their cause. Any other consequence is not shown.
+EFFECTS = {
+    "service-twice": "{services} run twice",
+    "service-down": "{services} run nowhere",
+    "service-down/unseen": "{services} are not known to run",
+    "resource-failed": "clients cannot reach {services} on {nodes}",
+    "service-rule/switch": "clients cannot reach {services} on {nodes}",
+    "cannot-start": "{nodes} cannot start {services}",
+    "peer-cannot-start": "{subjects} cannot start {services}",
+    "peer-degraded": "services may fail to start on {subjects}",
+    "not-protected": "no node could take over {services}",
+    "unprotected-by-choice": "no node could take over {services}",
+    "protection-unknown": "no node is known to be ready for {services}",
+    "link-down": "heartbeats on {devices} do not reach {nodes}",
+}
+ONE_SERVICE_EFFECTS = {
+    "service-twice": "{services} runs twice",
+    "service-down": "{services} runs nowhere",
+    "service-down/unseen": "{services} is not known to run",
 }

@@ -81,7 +81,7 @@ def test_service_address_moves_to_node_with_healthy_proxy_and_later_fails_back(l
     assert "failback" in n3.hbmgr("events", "proxy").out
 
     n1.hbmgr("switch", "proxy").check()
-    assert "hbmgr giveback proxy" in n3.hbmgr("status").out
+    assert "hbmgr giveback proxy" in " ".join(n3.hbmgr("status").out.split())
     n2.svcmgr("-s", "proxy", "giveback").check()
     assert holders() == ["n1"]
 

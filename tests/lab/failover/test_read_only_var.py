@@ -47,12 +47,12 @@ def test_node_with_read_only_var_directory_raises_alarm_and_still_takes_over(lab
         lambda: any("var/lib/opensvc is read-only" in text for text in alarms_of(n2)),
         "n2 tells of its var",
     )
-    lab.wait(lambda: any("kept in memory" in text for text in alarms_of(n2)), "and of its store")
+    lab.wait(lambda: any("kept only in memory" in text for text in alarms_of(n2)), "and of its store")
     lab.wait(lambda: any("start on n2" in text for text in alarms_of(n1)), "n1 tells of n2")
     assert n2.hbmgr("status", "--exit-code").status == 1
     checked = n2.hbmgr("check")
     assert checked.status == 1
-    assert "services may fail to start here" in checked.out + checked.err
+    assert "services may fail to start" in checked.err
     n1.kill()
     lab.wait_state("n2", "web", "STARTED")
     lab.boot("n1")

@@ -115,8 +115,8 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
     n1, n2 = lab.nodes
     lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")
     n1.hbmgr("unfreeze", "web").check()
-    page = lab.wait(lambda: "app#2 has another" in (page := n1.hbmgr("status").out) and page, "it says so")
-    assert "ALARM web" not in page
+    lab.wait(lambda: "app#2 has another" in " ".join(n1.hbmgr("status").out.split()), "it says so")
+    assert "ALARM web" not in n1.hbmgr("status").out
     lab.wait_states(n2, "web", {"n1": "STARTING", "n2": "FROZEN_STOP"})
     n1.hbmgr("freeze-stop", "web").check()
     assert not lab.living("web")

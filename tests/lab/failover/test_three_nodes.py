@@ -137,7 +137,7 @@ def test_node_added_by_setup_command_can_receive_a_switched_service(lab_of_three
     n1.hbmgr("on", "web").check()
     assert "now start the daemon on n3" in n1.hbmgr("setup", "n3").check().out
     n3.start_daemon()
-    assert "hear each other on every path" in n1.hbmgr("setup", "n3").check().out
+    assert "hear each other on every link" in n1.hbmgr("setup", "n3").check().out
     n1.svcmgr("-s", "web", "set", "--param", "DEFAULT.nodes", "--value", "n1 n2 n3").check()
     n1.svcmgr("-s", "web", "syncnodes", "--force").check()
     lab.wait(lambda: "n3" in n1.states("web"), "n1 knows that n3 may run web")

@@ -44,7 +44,7 @@ def test_service_runs_on_the_node_that_still_reaches_etcd_after_split(lab):
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link brings beats")
-    assert f"the lease on {lab.etcd.url}" in n1.hbmgr("check").out
+    assert f"the lease on {lab.etcd.url}" in n1.hbmgr("check", "--all").out
     lab.cut_between()
     lab.hold(lambda: places(lab) == ["n1"], 1.5 * TIMEOUT_S, "web stays")
     begun_at = now()

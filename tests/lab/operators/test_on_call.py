@@ -30,7 +30,7 @@ def test_new_service_file_is_copied_to_peer_and_later_takeover_appears_in_event_
     lab.start_daemons()
     missing = "n2 does not have web.env, or has it disabled"
     lab.wait(lambda: missing in alarms(n1), "n1 says that n2 lacks the file")
-    lines = [line.strip() for line in n1.hbmgr("status").check().out.splitlines()]
+    lines = [line.partition("#")[0].strip() for line in n1.hbmgr("status").check().out.splitlines()]
     assert "hbmgr sync web --from n1" in lines, "to be copied as it stands"
     there.write_text(text)
     lab.wait(lambda: not alarms(n1), "n2 has the file")

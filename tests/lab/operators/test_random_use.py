@@ -189,8 +189,8 @@ class Judge:
         for node in self.lab.nodes:
             page = node.hbmgr("status", "--all").out
             for command in FOR_A_PERSON.findall(page.partition("\nlinks")[0]):
-                there = re.search(rf"there:\s+{re.escape(command)}", page)
-                place = self.lab.peer_of(node.name) if there else node
+                named = re.search(r"# on (\w+)$", command)
+                place = self.lab.node(named[1]) if named else node
                 if (place.name, command) not in typed:
                     typed.add((place.name, command))
                     about = next((name for name in self.user.services if name in command), "")

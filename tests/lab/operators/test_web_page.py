@@ -42,6 +42,6 @@ def test_web_page_shows_service_running_on_peer_and_then_its_takeover(lab, workd
     assert len(n2.hbmgr("status").check().out.splitlines()) == 6
 
     n1.kill()
-    lab.wait(lambda: "n1 is silent on every path 1 of 1 services run" in words(n2), "the page is amber")
-    lab.wait(lambda: "n1 → n2 failure n1 was silent" in words(n2), "the page has the move")
+    lab.wait(lambda: "n1 is silent on every link 1 of 1 services run" in words(n2), "the page is amber")
+    lab.wait(lambda: "n1 → n2 takeover n1 was silent" in words(n2), "the page has the move")
     lab.wait(lambda: "ip#1 up 10.101.0.100@eth1" in words(n2), "the page has the resources")

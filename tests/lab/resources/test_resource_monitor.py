@@ -74,7 +74,7 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     lab.wait_states(n1, "web", {"n1": "STARTED", "n2": "FROZEN_STOP"})
     words = " ".join(n1.hbmgr("status").check().out.split())
     assert "ALARM web: app#1 is down" in words
-    assert "M9" in words
+    assert "M9" not in words
     n2.hbmgr("unfreeze", "web").check()
     lab.wait_state("n2", "web", "STARTED")
 
@@ -145,8 +145,13 @@ def test_spare_node_can_take_a_service_as_soon_as_its_link_returns(lab):
     start_with_rare_checks(lab)
     n2 = lab.node("n2")
     lab.cut("n2", "eth1")
-    lab.wait(lambda: "n2 cannot start it" in n2.hbmgr("status").out, "n2 has noticed the cut")
-    n2.hbmgr("check")
+    lab.wait(lambda: "n2 cannot start web" in n2.hbmgr("status").out, "n2 has noticed the cut")
+    lab.wait(lambda: "do not reach n1 and n2" in n2.hbmgr("status").out, "both nodes miss the heartbeats")
+    assert n2.hbmgr("check").err.count("error: ") == 1
+    for node in lab.nodes:
+        page = node.hbmgr("status").out
+        assert page.count("ALARM") == 1, page
+        assert "ip link show eth1  # on n2" in page
     assert "n2 cannot start it: ip#1" in n2.hbmgr("switch", "web", "--to", "n2").err
     lab.heal("n2", "eth1")
     lab.wait(lambda: n2.hbmgr("switch", "web", "--to", "n2").status == 0, "n2 takes the service")
@@ -159,7 +164,7 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
     n1, n2 = lab.nodes
 
     def knows_of_the_cut():
-        return "n2 cannot start it" in n1.hbmgr("status").out
+        return "n2 cannot start web" in n1.hbmgr("status").out
 
     for _ in range(3):
         lab.cut("n2", "eth1")
@@ -168,7 +173,12 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
         assert "interface eth1 has no link" in refused.err
         assert refused.status == ExitCode.REFUSED
         lab.heal("n2", "eth1")
-        n2.hbmgr("check")
+        lab.wait(lambda: "do not reach n1 and n2" in n2.hbmgr("status").out, "both nodes miss the heartbeats")
+    assert n2.hbmgr("check").err.count("error: ") == 1
+    for node in lab.nodes:
+        page = node.hbmgr("status").out
+        assert page.count("ALARM") == 1, page
+        assert "ip link show eth1  # on n2" in page
         lab.wait(lambda: not knows_of_the_cut(), "n1 knows that the link is back")
     assert [span.node for span in lab.spans("web")] == ["n1"]
 

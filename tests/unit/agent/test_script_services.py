@@ -369,8 +369,7 @@ def test_unknown_node_in_services_file_is_reported_with_file_name(site, adapter)
     declared = tuple(Service(d.name, d.svcname, d.nodes) for d in adapter.declare().services)
     loaded = combine(site.root, "n1", files, DeclaredServices(declared, ()))
     assert tuple(finding.line for finding in loaded.problems) == (
-        "registry: /etc/opensvc/hb/services: n3 not in /etc/opensvc/hb/nodes: "
-        "the heartbeat does not care for it",
+        "registry: /etc/opensvc/hb/services: n3 not in /etc/opensvc/hb/nodes: the service is unmanaged",
     )
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.parsing.printable import escape_document, limit_per_file, printable, sanitize
+from opensvc_hb.node.finding.file_errors import first_of_each_file, located_errors
+from opensvc_hb.parsing.printable import escape_document, printable, sanitize
 
 
 def test_control_characters_are_escaped():
@@ -23,23 +24,13 @@ def test_control_characters_are_escaped_in_nested_keys_and_values():
     assert escape_document({"a\x1b": ["\x07", (1, None)]}) == {"a\\x1b": ["\\x07", [1, None]]}
 
 
-def test_html_page_saved_as_service_file_gives_one_error_instead_of_many():
-    """Others keep their lines and their order."""
-    lines = [f"/etc/opensvc/shop.env:{number}: is neither" for number in range(1, 406)]
-    assert limit_per_file(["a: b", *lines, "/etc/opensvc/web.env:3: x"]) == [
-        "a: b",
-        "/etc/opensvc/shop.env:1: is neither (and 404 more in this file)",
-        "/etc/opensvc/web.env:3: x",
-    ]
-
-
 def test_number_of_errors_shown_is_limited_per_config_file():
-    """`hbmgr check` shows some of each file."""
-    lines = [f"/etc/opensvc/shop.env:{number}: x" for number in range(1, 6)]
-    assert limit_per_file([*lines, "/etc/opensvc/web.env:3: x"], 3) == [
-        *lines[:2],
-        f"{lines[2]} (and 2 more in this file)",
-        "/etc/opensvc/web.env:3: x",
+    errors = [ConfigurationError("/shop.env", line, "", "x") for line in range(1, 406)]
+    findings = located_errors([*errors, ConfigurationError("/web.env", 3, "", "x")])
+    assert [finding.line for finding in first_of_each_file(findings, 2)] == [
+        "/shop.env:1: x",
+        "/shop.env:2: x (and 403 more in this file)",
+        "/web.env:3: x",
     ]
 
 

@@ -6,7 +6,7 @@ from alarm_builders import pair
 from core_builders import NOW
 
 from opensvc_hb.cli.hbmgr.status.command import _filter_services
-from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems

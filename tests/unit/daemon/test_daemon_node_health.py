@@ -124,7 +124,7 @@ def test_failed_links_give_one_alarm_per_cause():
         for link in (first, second, *others)
     }
     texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, counters=counters))]
-    assert f"{first.id}, {second.id}: DOWN here, and tried again: gone; look: hbmgr links" in texts
+    assert f"{first.id}, {second.id}: DOWN here, and is being retried: gone; look: hbmgr links" in texts
 
 
 def test_each_node_health_problem_gives_separate_alarm():
@@ -132,16 +132,16 @@ def test_each_node_health_problem_gives_separate_alarm():
     notices = DaemonProblems(folders=WHY, memory_only="hb.store: cannot be written")
     texts = [alarm.line for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
     assert any(WHY in text for text in texts)
-    assert any("kept in memory alone" in text for text in texts)
+    assert any("kept only in memory" in text for text in texts)
 
 
 def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
     """An obstacle: the exit code says that a takeover may fail."""
     place = Root(tmp_path)
-    assert degraded_nodes(place, {}) == []
+    assert degraded_nodes(place, "n1", {}) == {}
     [here, there] = degraded_nodes(
-        place, {"ails": WHY, "peers": {"n2": {"ails": True}, "n3": {"ails": False}}}
-    )
+        place, "n1", {"ails": WHY, "peers": {"n2": {"ails": True}, "n3": {"ails": False}}}
+    ).values()
     assert WHY in here
     assert "start on n2" in there
 

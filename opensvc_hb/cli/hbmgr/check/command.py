@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field, replace
-from typing import Iterable, Iterator, Mapping, Optional, Sequence
+from dataclasses import replace
+from typing import Iterable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
@@ -12,6 +12,15 @@ from opensvc_hb.agent.config.names import misnamed_files
 from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings
 from opensvc_hb.cli.hbmgr.check.limits import long_file_errors, openha_node_errors, replica_node_errors
+from opensvc_hb.cli.hbmgr.check.report import (
+    NO_DAEMON,
+    CheckReport,
+    Level,
+    Rated,
+    rate_lines,
+    rate_own,
+    with_daemon_findings,
+)
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
@@ -37,96 +46,63 @@ from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
 from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.node.finding.checks import HINT
+from opensvc_hb.node.finding.causes import degraded_node
 from opensvc_hb.node.finding.encoding import decode_status
-from opensvc_hb.node.finding.file_errors import (
-    raised_errors,
-)
-from opensvc_hb.node.findings import WELL, finding_lines, findings_of, verdict_of
+from opensvc_hb.node.finding.file_errors import first_of_each_file, located_errors, raised_errors
+from opensvc_hb.node.finding.headline import count_text
+from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.findings import WELL, findings_of, verdict_of
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import FindingStatus, NodeStatus, VerdictStatus
-from opensvc_hb.parsing.printable import limit_per_file
+from opensvc_hb.node.status_types import NodeStatus, VerdictStatus
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
 ERRORS_PER_FILE = 10
 REPORTS_WITHIN_S = 3.0  # three heartbeats at their longest interval
 
 
-@dataclass(frozen=True)
-class CheckFindings:
-    """What a check found."""
-
-    errors: tuple[str, ...]  # errors in the configuration, one line each
-    notes: tuple[str, ...]  # remarks on settings that are valid but worth knowing
-    summary: str  # one line that says what was checked
-    obstacles: tuple[str, ...] = ()  # problems that would fail a takeover although the configuration is valid
-    # how each service is fenced, and the predicted outcome of each failure; None if unknown
-    forecast: Optional[Forecast] = None
-    services: Mapping[str, str] = field(default_factory=dict)  # service names by their cluster name
-    hints: tuple[str, ...] = ()  # the subset of `notes` that names a line to change
-    warnings: tuple[str, ...] = ()  # the subset of `notes` on unshared data and differing nodes
-    verdict: Optional[VerdictStatus] = None  # the cluster's verdict; None if only files were checked
-
-
-def check_files(root: Root, node: str, check_machine: bool) -> CheckFindings:
+def check_files(root: Root, node: str, check_machine: bool) -> CheckReport:
     """Check the cluster's and the services' files; `check_machine` also checks this node against them."""
-    return _ConfigChecker(root, node, check_machine).findings()
+    return _ConfigChecker(root, node, check_machine).report()
 
 
 class _ConfigChecker:
-    """One check. Its lines are shown in the order in which they are found."""
+    """One check, which collects its findings in one list."""
 
     def __init__(self, root: Root, node: str, check_machine: bool) -> None:
         self._root = root
         self._node = node
         self._check_machine = check_machine
-        self._errors: list[str] = []
-        self._obstacles: list[str] = []
-        self._notes: list[str] = []
-        self._resource_hints: list[str] = []  # notes from resources that suggest a change
-        # The `PATH:` prefixes of cluster files whose errors are already listed, to avoid duplicates.
-        self._reported_prefixes: tuple[str, ...] = ()
-        self._caveats: list[str] = []  # the daemon's findings that leave the exit status alone
-        self._warnings: list[str] = []
+        self._rated: list[Rated] = []
         self._verdict: Optional[VerdictStatus] = None
         self._failure_forecast: Optional[Forecast] = None
         self._agent_choice = choose_agent(root)
 
-    def findings(self) -> CheckFindings:
+    def report(self) -> CheckReport:
         cluster_files = self._read_files()
         declarations = local_declarations(self._root, self._node)
-        reported_lines = (*self._errors, *self._notes)
-        self._errors += [
-            error
-            for error in limit_per_file(declarations.errors, ERRORS_PER_FILE)
-            if error not in reported_lines and not error.startswith(self._reported_prefixes)
-        ]
+        self._add_declaration_errors(declarations.findings)
         if cluster_files is not None:
             self._check_configuration(cluster_files, declarations.services)
+        self._check_ignored_lines()
         if self._check_machine:
-            self._check_node(declarations.disabled)
+            self._check_node(declarations)
             self._add_daemon_findings()
-            self._warnings += stop_obstacle_warnings(self._root, self._node, declarations.services)
+            self._add(Level.WARNING, stop_obstacle_warnings(self._root, self._node, declarations.services))
             outdated = list(outdated_installation(self._root))
-            self._obstacles += outdated
-            self._warnings += () if outdated else incomplete_units(self._root)
-        hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
-        self._notes += [*self._warnings, *self._caveats]
+            self._add(Level.OBSTACLE, outdated)
+            self._add(Level.WARNING, () if outdated else incomplete_units(self._root))
         links = len(cluster_files.links) if cluster_files else 0
-        service_count = len(declarations.services)
-        plural = "" if service_count == 1 else "s"
-        return CheckFindings(
-            errors=tuple(self._errors),
-            notes=tuple(self._notes),
-            summary=f"{self._node} with {links} links and {service_count} service{plural}",
-            obstacles=tuple(self._obstacles),
-            forecast=self._failure_forecast,
-            services={declaration.name: declaration.svcname for declaration in declarations.services},
-            hints=hints,
-            warnings=tuple(self._warnings),
-            verdict=self._verdict,
-        )
+        summary = f"{self._node} with {links} links and {count_text(len(declarations.services), 'service')}"
+        return CheckReport(self._node, summary, self._rated, self._failure_forecast, self._verdict)
+
+    def _add(self, level: Level, lines: Iterable[object]) -> None:
+        """Add these messages, unless another check has given the same one."""
+        known = {finding.line for _, finding in self._rated}
+        self._rated += rate_lines(level, [line for line in map(str, lines) if line not in known])
+
+    def _add_findings(self, level: Level, findings: Iterable[Finding]) -> None:
+        self._rated += [Rated(level, finding._replace(node=self._node)) for finding in findings]
 
     def _read_files(self) -> Optional[ClusterFiles]:
         """Read the cluster's files; None if they are wrong."""
@@ -134,54 +110,61 @@ class _ConfigChecker:
         try:
             cluster_files = read_cluster_files(self._root, self._node, self._check_machine)
             # The daemon tolerates contradictory settings, but this check reports them as errors.
-            self._errors += cluster_files.settings.nonfatal_errors
-            self._notes += [note for note in cluster_files.notes if note not in self._errors]
+            self._add(Level.INVALID, cluster_files.settings.nonfatal_errors)
+            self._add(Level.NOTE, cluster_files.notes)
         except ConfigurationErrors as config_errors:
-            self._errors += str(config_errors).splitlines()
-            self._reported_prefixes = tuple(f"{error.path}:" for error in config_errors.errors)
-        self._notes += map(str, misnamed_files(self._root))
+            errors = located_errors(config_errors.errors)
+            self._add_findings(Level.INVALID, first_of_each_file(errors, ERRORS_PER_FILE))
+        self._add(Level.NOTE, misnamed_files(self._root))
         return cluster_files
+
+    def _add_declaration_errors(self, errors: Sequence[Finding]) -> None:
+        """Add the agent's errors. The agent also reads some of the cluster's files, which were checked."""
+        wrong_files = {finding.facts["file"] for _, finding in self._rated if "file" in finding.facts}
+        known = {finding.line for _, finding in self._rated}
+        new = [
+            each for each in errors if each.facts.get("file") not in wrong_files and each.line not in known
+        ]
+        self._add_findings(Level.INVALID, first_of_each_file(new, ERRORS_PER_FILE))
 
     def _check_configuration(self, files: ClusterFiles, services: tuple[Declaration, ...]) -> None:
         """Check the configuration as a whole and, if requested, this machine against it."""
-        self._errors += [finding.line for finding in unmanaged_service_notes(files, services)]
+        self._add_findings(Level.INVALID, unmanaged_service_notes(files, services))
         config = compose_config(self._node, files, services)
-        self._errors += map(str, protocol_errors(self._root, files, config))
+        self._add(Level.INVALID, protocol_errors(self._root, files, config))
         self._check_limits(config)
-        self._notes += permanent_warnings(config)
+        self._add(Level.NOTE, permanent_warnings(config))
         config = self._with_fence_limits(config, files.settings)
         wait_note = configured_wait_note(config)
         if wait_note is not None:
-            self._notes.append(wait_note.text)
-            self._resource_hints += [wait_note.text] if wait_note.is_hint else []
-        self._notes += relation_warnings(config)
-        self._resource_hints += relation_warnings(config)
+            self._add(Level.HINT if wait_note.is_hint else Level.NOTE, [wait_note.text])
+        self._add(Level.HINT, relation_warnings(config))
         if not self._check_machine:
             return
-        self._notes += machine_pause_notes(config)
+        self._add(Level.NOTE, machine_pause_notes(config))
         holdings = {service.svcname: service.holds for service in services}
-        self._notes += slow_stops(self._root, config, holdings)
-        self._notes += timeout_notes(self._root, config)
-        self._notes += last_moves(self._root, config.services)
+        self._add(Level.NOTE, slow_stops(self._root, config, holdings))
+        self._add(Level.NOTE, timeout_notes(self._root, config))
+        self._add(Level.NOTE, last_moves(self._root, config.services))
         watchdog_device = watchdog_device_in_use(files.settings)
         watchdog_args = (watchdog_device, config.longest_timeout_s, read_facts(watchdog_device))
-        self._notes += watchdog_notes(*watchdog_args)
+        self._add(Level.NOTE, watchdog_notes(*watchdog_args))
         can_query = can_report_power(devices_of(self._node, files.settings.fences, config.services.values()))
         self._failure_forecast = forecast(config, resets_in_time(*watchdog_args), can_query)
-        self._notes += permission_warnings(self._root, files.settings, files.service_lines)
-        self._obstacles += notification_problems(files.settings)
+        self._add(Level.NOTE, permission_warnings(self._root, files.settings, files.service_lines))
+        self._add(Level.OBSTACLE, notification_problems(files.settings))
         self._check_etcd(files)
-        self._obstacles += disk_obstacles(self._root, files, self._node)
+        self._add(Level.OBSTACLE, disk_obstacles(self._root, files, self._node))
         self._check_fences(files.settings, services, config)
-        self._obstacles += unfenced_nodes(self._root, files.settings, config)
-        self._obstacles += unguarded_replicas(config)
+        self._add(Level.OBSTACLE, unfenced_nodes(self._root, files.settings, config))
+        self._add(Level.OBSTACLE, unguarded_replicas(config))
 
     def _check_limits(self, config: Config) -> None:
         """Report the limits that a daemon tolerates; they fail only the check of the files."""
-        report_lines = self._warnings if self._check_machine else self._errors
-        report_lines += map(str, long_file_errors(self._root))
-        report_lines += replica_node_errors(config)
-        report_lines += openha_node_errors(config)
+        level = Level.WARNING if self._check_machine else Level.INVALID
+        self._add(level, long_file_errors(self._root))
+        self._add(level, replica_node_errors(config))
+        self._add(level, openha_node_errors(config))
 
     def _with_fence_limits(self, config: Config, settings: Settings) -> Config:
         """Return the configuration with the limit of the slowest node's devices, this node's included."""
@@ -198,8 +181,8 @@ class _ConfigChecker:
             from opensvc_hb.links.etcd.check import check_etcd, local_addresses
 
             etcd = check_etcd(cluster_files.links, self._node, cluster_files.settings.etcd, local_addresses())
-            self._obstacles += etcd.obstacles
-            self._notes += etcd.notes
+            self._add(Level.OBSTACLE, etcd.obstacles)
+            self._add(Level.NOTE, etcd.notes)
 
     def _check_fences(self, settings: Settings, services: tuple[Service, ...], config: Config) -> None:
         """Report devices that could not power a node off, or were never tested."""
@@ -208,81 +191,59 @@ class _ConfigChecker:
         remote = first_level_devices([fence for fence in fence_devices if fence.node != self._node])
         for fence in fence_devices:
             errors = config_errors(fence)
-            self._obstacles += [line for line in errors if line not in self._errors]
+            self._add(Level.OBSTACLE, errors)
             test = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errors else None
             if test is not None and test.text:
-                report_lines = self._obstacles if test.is_bad else self._notes
-                report_lines.append(f"{fence.location}: {fence.section}: {test.text}")
-                self._resource_hints += [report_lines[-1]] if test.is_hint else []
+                note_level = Level.HINT if test.is_hint else Level.NOTE
+                line = f"{fence.location}: {fence.section}: {test.text}"
+                self._add(Level.OBSTACLE if test.is_bad else note_level, [line])
 
-    def _check_node(self, disabled_services: Iterable[str]) -> None:
+    def _check_node(self, declarations: Declarations) -> None:
         """Report missing prerequisites, and programs that interfere."""
-        from opensvc_hb.agent.adapters.preflight import NODE_ITSELF, node_findings
-        from opensvc_hb.agent.resource import Severity
+        from opensvc_hb.agent.adapters.preflight import node_findings
         from opensvc_hb.agent.service.loader import Loader
 
+        hb_names = {service.svcname: service.name for service in declarations.services}
         for finding in node_findings(Loader(self._root, self._node)):
-            endangers_node = finding.service == NODE_ITSELF and finding.severity is Severity.WARNING
-            if finding.prevents or endangers_node:
-                self._obstacles.append(finding.line)
-            elif finding.severity is Severity.ADVICE:
-                self._notes.append(finding.line)
-                self._resource_hints += [finding.line] if finding.id == HINT else []
-            else:
-                self._warnings.append(finding.line)
+            name = hb_names.get(finding.service, finding.service)
+            self._rated.append(rate_own(finding._replace(node=self._node, service=name)))
         reason = "its file disables it, or its heartbeat: it is not taken over here"
-        self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
+        self._add(Level.NOTE, [f"{svcname}: {reason}" for svcname in declarations.disabled])
         has_daemon = is_locked(str(self._root.lock))
-        self._obstacles += [warn.line for warn in openha_warnings(self._root, running_daemons(), has_daemon)]
+        self._add_findings(Level.OBSTACLE, openha_warnings(self._root, running_daemons(), has_daemon))
         for plan_path in self._root.var.glob("hb/adding/*.plan"):
             name = plan_path.stem
-            self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
+            self._add(
+                Level.OBSTACLE, [f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}"]
+            )
 
     def _add_daemon_findings(self) -> None:
-        """Have all nodes checked now, and report the findings that this command has not made itself."""
+        """Have all nodes checked now, and add the daemon's list."""
         comparison = compare_nodes(self._root)
         if comparison.get("running"):
-            self._warnings.append(f"the nodes were not compared: {comparison['error']}")
+            self._add(Level.WARNING, [f"the nodes were not compared: {comparison['error']}"])
         status = _settled_status(self._root)
-        self._obstacles += degraded_nodes(self._root, status)
+        self._verdict = verdict_of(status) if status else NO_DAEMON
         if not status:
-            self._verdict = {
-                "level": "unknown",
-                "text": "no daemon answers, so no service is known to be protected",
-            }
-            self._caveats.append(
-                "no daemon answers here, so nothing shows that a takeover would work: hbmgr status"
-            )
+            self._add(Level.NOTE, ["no daemon answers here, so nothing shows that a takeover would work"])
+        findings = list(map(decode_status, findings_of(status))) if status else []
+        degraded = degraded_nodes(self._root, self._node, status)
+        self._rated = with_daemon_findings(self._rated, findings, degraded)
+        explained = set(map(degraded_node, findings))
+        self._add(Level.OBSTACLE, [line for node, line in degraded.items() if node not in explained])
+
+    def _check_ignored_lines(self) -> None:
+        """Report the lines of services' files that we ignore, or that an installed agent's editor rejects."""
+        if self._agent_choice.driver is Driver.NONE:
             return
-        self._verdict = verdict_of(status)
-        said = "\n".join([*self._errors, *self._obstacles, *self._warnings])
-        findings = [
-            each for each in findings_of(status) if each["node"] != self._node or _cause(each) not in said
-        ]
-        others = [finding for finding in findings if not fails_check(finding)]
-        self._obstacles += finding_lines(status, filter(fails_check, findings))
-        self._warnings += finding_lines(status, [finding for finding in others if finding["node"]])
-        self._caveats += finding_lines(status, [finding for finding in others if not finding["node"]])
+        agent = self._agent_choice.active
+        wrong_lines = {(finding.facts.get("file"), finding.facts.get("line")) for _, finding in self._rated}
+        notices = ignored_key_notices(self._root, agent)
+        self._add(Level.HINT, [each for each in notices if (each.path, str(each.line)) not in wrong_lines])
+        if agent is not None:
+            from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
 
-    def _ignored_lines(self) -> list[str]:
-        """Return the lines of services' files that are not obeyed, unless they are errors already."""
-        has_agent = self._agent_choice.driver is not Driver.NONE
-        unused_settings = ignored_key_notices(self._root, self._agent_choice.active) if has_agent else ()
-        error_locations = {error.partition(" ")[0] for error in self._errors}
-        hints = [str(line) for line in unused_settings if f"{line.path}:{line.line}:" not in error_locations]
-        self._notes += hints
-        return hints
-
-    def _editor_hints(self) -> tuple[str, ...]:
-        """Return the lines of services' files that an installed agent's `edit config` would reject."""
-        active_agent = self._agent_choice.active
-        if active_agent is None:
-            return ()
-        from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
-
-        hints = tuple(edit_config_errors(self._root, active_agent))
-        self._notes += hints
-        return hints
+            self._add(Level.HINT, edit_config_errors(self._root, agent))
 
 
 def relation_warnings(config: Config) -> Iterator[str]:
@@ -352,12 +313,14 @@ def local_declarations(root: Root, node: str) -> Declarations:
         return Declarations((), tuple(raised_errors(error, "agent")))
 
 
-def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
-    """Report why starts may fail on this node, and which peers report such a problem."""
+def degraded_nodes(root: Root, own_node: str, status: NodeStatus) -> dict[str, str]:
+    """Return a line for each node on which starts may fail."""
     reason = status.get("ails") or unwritable_dir_error(root)
-    own_lines = [f"services may fail to start here: {reason}"] if reason else []
-    bad_peers = [node for node, peer in status.get("peers", {}).items() if peer["ails"]]
-    return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in bad_peers]
+    lines = {own_node: f"services may fail to start here: {reason}"} if reason else {}
+    for node, peer in status.get("peers", {}).items():
+        if peer["ails"]:
+            lines[node] = f"services may fail to start on {node}: see hbmgr check there"
+    return lines
 
 
 def _settled_status(root: Root) -> NodeStatus:
@@ -368,13 +331,3 @@ def _settled_status(root: Root) -> NodeStatus:
         if not status or verdict_of(status)["level"] in (WELL, "chosen") or time.monotonic() >= deadline:
             return status
         time.sleep(REPORTS_WITHIN_S / 8)
-
-
-def fails_check(finding: FindingStatus) -> bool:
-    """Tell whether a finding is a fault because of which a takeover would fail."""
-    is_service_error = finding["severity"] == "error" and bool(finding["service"])
-    return is_service_error or finding["id"] == "not-protected"
-
-
-def _cause(finding: FindingStatus) -> str:
-    return decode_status(finding).cause.rstrip(": ")

@@ -7,8 +7,10 @@ import sys
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
-from opensvc_hb.cli.hbmgr.check.command import CheckFindings, check_files
-from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
+from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level
+from opensvc_hb.cli.hbmgr.check.screen import entries_by_label, first_line, forecast_lines, omission_lines
+from opensvc_hb.cli.hbmgr.text import remedy_and_effect_lines
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.parsing.printable import sanitize
@@ -20,26 +22,49 @@ def _run_check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return _show_check(options, result, "hbmgr check" if options.command == "check" else "hbmgr config check")
 
 
-def _show_check(options: argparse.Namespace, report: CheckFindings, command: str) -> ExitCode:
-    errors = [*report.errors, *report.obstacles]
-    exit_code = ExitCode.CONFIGURATION if report.errors else ExitCode.FAILED if errors else ExitCode.DONE
+def _show_check(options: argparse.Namespace, report: CheckReport, command: str) -> ExitCode:
     if options.format == "json":
-        document = {"ok": not errors, "errors": errors, "notes": report.notes, "warnings": report.warnings}
-        if report.verdict is not None:
-            document["verdict"] = report.verdict
-        print_json({**document, **({} if report.forecast is None else {"grade": report.forecast.as_json()})})
-        return exit_code
-    for line in verdict_lines(report):
-        print_text(sanitize(line), sys.stdout)
-    for line in errors:
-        print_text(sanitize(line), sys.stderr)
-    for line in detail_lines(report, command, options.all):
-        print_text(sanitize(line), sys.stdout)
-    return exit_code
+        print_json(_document(report))
+    else:
+        _print_screen(options, report, command)
+    if report.findings(Level.INVALID):
+        return ExitCode.CONFIGURATION
+    return ExitCode.FAILED if report.findings(Level.OBSTACLE) else ExitCode.DONE
+
+
+def _document(report: CheckReport) -> dict[str, object]:
+    errors = report.lines(Level.INVALID, Level.OBSTACLE)
+    document: dict[str, object] = {
+        "ok": not errors,
+        "errors": errors,
+        "warnings": report.lines(Level.WARNING),
+        "notes": report.lines(Level.WARNING, Level.HINT, Level.NOTE),
+    }
+    if report.verdict is not None:
+        document["verdict"] = report.verdict
+    if report.forecast is not None:
+        document["grade"] = report.forecast.as_json()
+    return document
+
+
+def _print_screen(options: argparse.Namespace, report: CheckReport, command: str) -> None:
+    entries = entries_by_label(report, options.all)
+    if not options.quiet:
+        print_text(sanitize(first_line(report, entries)), sys.stdout)
+    for label, labelled_entries in entries.items():
+        stream = sys.stderr if label == "error" else sys.stdout
+        for entry in labelled_entries:
+            print_text(sanitize(f"{label}: {entry.text}"), stream)
+            for line in remedy_and_effect_lines(entry):
+                print(sanitize(line), file=stream, flush=True)
+    if not options.quiet:
+        for line in forecast_lines(report) if options.all else omission_lines(report, command):
+            print_text(sanitize(line), sys.stdout)
 
 
 def _add_check_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--all", "notes, too, and what would happen in a failure")
+    add_flag(parser, "--quiet", "only the problems; nothing if there is none")
 
 
 def _add_config_options(parser: argparse.ArgumentParser) -> None:

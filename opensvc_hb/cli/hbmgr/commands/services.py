@@ -6,8 +6,14 @@ import argparse
 import sys
 from typing import Sequence
 
-from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import DaemonRefused, WrongInvocation, send_order, service_names
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
+from opensvc_hb.cli.hbmgr.asking import (
+    DaemonRefused,
+    WrongInvocation,
+    query_status,
+    send_order,
+    service_names,
+)
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain_failed_move,
     order_progress,
@@ -17,6 +23,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 _STOP_VERBS = ("off", "stop", "freeze-stop")
 
@@ -25,6 +32,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.all == (options.services is not None):
         raise WrongInvocation(f"{options.command}: name SVC[,SVC...], or --all")
     services = None if options.all else service_names(options)
+    if services and options.more_services:
+        _require_services(options.command, services, query_status(node_root))
     message = {"request": "command", "verb": options.command, "services": services}
     message.update(force=options.force, reason=options.reason)
     if options.to is not None:
@@ -48,6 +57,24 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return exit_code
 
 
+def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:
+    """Refuse the whole order if a word is no service: `stop web n2` must not stop web on this node."""
+    known = {*status["services"], *(service["service"] for service in status["services"].values())}
+    services = ",".join(name for name in names if name in known) or "SVC"
+    for name in reversed(names):
+        if name in known:
+            continue
+        if name.lower() not in (status["node"], *status["peers"]):
+            raise WrongInvocation(
+                f"{verb}: '{name}' is no service here, so nothing was done: see hbmgr status"
+            )
+        if verb == "switch":
+            raise WrongInvocation(
+                f"switch: {name} is a node; did you mean: hbmgr switch {services} --to {name}"
+            )
+        raise WrongInvocation(f"{verb}: {name} is a node; type on that node: hbmgr {verb} {services}")
+
+
 def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
     """Name the remedy after `hbmgr mount`; the daemon only knows that the service is frozen."""
     for name in services:
@@ -59,6 +86,7 @@ def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
 def _verb(*, has_force: bool = True, has_destination: bool = False) -> Command:
     def add_options(parser: argparse.ArgumentParser) -> None:
         add_value(parser, "services", "SVC[,SVC...]", "service names or hb names", nargs="?")
+        add_more_services(parser)
         add_flag(parser, "--all", "every service of this node")
         parser.set_defaults(force=False, to=None)
         if has_force:

@@ -44,7 +44,6 @@ def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     text = outage.cause.why
     if outage.is_takeover:
         text = f"{text}: taken over" if text else "taken over"
-    text += f" ({outage.cause.rule})" if outage.resource else ""
     return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, time_zone)}"
 
 
@@ -79,9 +78,8 @@ def _history_rows(history: History, zone: Optional[tzinfo]) -> Iterator[_Row]:
         yield _Row(at_s, node, "beside", "it was up on another node, too")
     if history.runs:
         first_run = history.runs[0]
-        how = f"started (rule {first_run.start.rule})" if first_run.start.rule else "started"
         saw_start = first_run.begin.earliest_s == first_run.begin.latest_s
-        yield _Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already")
+        yield _Row(first_run.begin.at_s, first_run.node, "", "started" if saw_start else "it was up already")
     for outage in history.outages:
         yield from _outage_rows(outage, zone)
 

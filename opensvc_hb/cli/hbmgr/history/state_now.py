@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Collection, Optional
 
-from opensvc_hb.cli.hbmgr.text import alarm_lines, services_lines
-from opensvc_hb.node.findings import findings_of
+from opensvc_hb.cli.hbmgr.text import detail_texts, findings_lines, wrap_lines
+from opensvc_hb.node.findings import findings_of, is_alarm
 from opensvc_hb.node.status_types import NodeStatus, states_of
 from opensvc_hb.parsing.printable import escape_document
 
@@ -33,13 +33,21 @@ def current_state_lines(
     if status is None or not states or (move_story is not None and up_nodes == [move_story.outage.target]):
         return []
     name = next(name for name in names if name in status["services"])
-    findings = [finding for finding in findings_of(status) if finding["service"] == name]
+    findings = [
+        finding for finding in findings_of(status) if finding["service"] == name and is_alarm(finding)
+    ]
     service_status: NodeStatus = escape_document(
         {**status, "services": {name: status["services"][name]}, "findings": findings}
     )
     my_node = service_status["node"]
     text = ", ".join(f"{states[node]} on {node}" for node in sorted(states, key=lambda node: node != my_node))
-    alarms = alarm_lines(service_status, colours)
-    details = alarms or services_lines(service_status)[2:]  # skip the lines of states
+    details = findings_lines(service_status, colours)
+    service = service_status["services"][name]
+    rule = service["rule"]
+    if not details:
+        for detail in detail_texts(my_node, service):
+            details += wrap_lines("    ", 4, detail)
+    if rule["id"]:
+        details.append(f"    by rule {rule['id']} (docs/rules.md)")
     lines = [f"now: {name} is {text}", *details, ""]
     return [*lines, "before that"] if move_story is not None else lines

@@ -214,7 +214,7 @@ class _StoryBuilder:
 
 def _record_text(record: JournalRecord) -> str:
     if record.kind == "peer" and record.facts.after == SILENT:
-        return f"{record.facts.node} is believed dead: nothing of it on any path"
+        return f"{record.facts.node} is believed dead: it is silent on every link"
     if record.kind == "peer" and record.facts.before == SILENT and record.facts.after == "alive":
         return f"{record.facts.node} is heard again"
     record = readable_record(record)

@@ -197,9 +197,9 @@ def _note_tunables(openha: OpenHaSetup, draft: ImportDraft) -> None:
     """Report the effect of each tunable."""
     tunable_effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
-        "node waits for a peer that it has not heard yet, and START_READY is offered, not slept",
+        "node waits for a peer that it has not heard yet, and a start follows as soon as the peer agrees",
         "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START": "has no counterpart: an instance that is frozen stays "
-        "frozen across boots (hbmgr freeze-stop), one that is not is free",
+        "frozen across boots (hbmgr freeze-stop), and a boot freezes no other instance",
     }
     for name, tunable in openha.tunables.items():
         if name in tunable_effects and openha.tunables_path is not None:

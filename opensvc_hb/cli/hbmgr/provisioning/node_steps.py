@@ -390,7 +390,7 @@ def _admit_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, 
 
 def _run_check(root: Root, node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
     check = Program(
-        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "check"],
+        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "check", "--quiet"],
         environment={**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node},
         stderr=STDOUT,
     )

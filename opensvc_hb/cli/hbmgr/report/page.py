@@ -209,8 +209,8 @@ class _ReportPage:
                 f'<td><span class="share"><b{css} style="width:{width_percent:.0f}%"></b></span></td>'
                 f'<td class="n">{end_text}{repeat_text}</td></tr>'
             )
-        footnote = "A node that is silent on all paths for the timeout is taken for dead."
-        table_html = self._table(("path", "from, to", "silent for", "", "until"), rows)
+        footnote = "A node that is silent on every link for the timeout is taken for dead."
+        table_html = self._table(("link", "from, to", "silent for", "", "until"), rows)
         return (f'<h2>Longest silence of each path</h2>\n<p class="faint">{footnote}</p>', *table_html)
 
     def _orders_html(self, orders: Sequence[TimedRecord]) -> Iterable[str]:

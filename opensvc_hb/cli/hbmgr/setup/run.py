@@ -112,7 +112,7 @@ class Setup:
             manual_nodes = " and ".join(sorted(set(stopped_nodes) - set(nodes_to_start)))
             self._report(f"now start the daemon on {manual_nodes}: hbmgr daemon")
         elif self._await_links(own, peer):
-            self._report(f"{own} and {peer} hear each other on every path. {self._next_hint}")
+            self._report(f"{own} and {peer} hear each other on every link. {self._next_hint}")
         else:
             return ExitCode.FAILED
         return ExitCode.DONE if self._checks_passed else ExitCode.FAILED
@@ -350,8 +350,8 @@ class Setup:
         for node in nodes:
             reply = self._request(node, "check")()
             self._checks_passed = self._checks_passed and reply["is_right"]
-            remark = "" if self._facts[node]["runs"] else "    # its daemon is started only after this check"
-            self._report(f"{node}# hbmgr check{remark}\n{reply['text']}")
+            if reply["text"]:
+                self._report(f"{node}# hbmgr check\n{reply['text'].rstrip()}")
 
     def _await_links(self, own_node: str, peer: str) -> bool:
         """Wait until the links of two nodes are up; report those that are not."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import os
+import sys
 from typing import Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value, as_seconds
+from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_value, as_seconds
 from opensvc_hb.cli.hbmgr.asking import (
     WrongInvocation,
     print_json,
@@ -24,6 +26,7 @@ from opensvc_hb.node.findings import findings_of, is_fault
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
 
+SCREEN_LINES_MIN = 24  # a serial console reports no size
 RECENT_JOURNAL_BYTES = 512 << 10  # `status SVC` reads this much of each journal's end (1,500 entries)
 
 
@@ -42,16 +45,26 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.format == "json":
         print_json(status)
     elif requested_names is None:
-        from opensvc_hb.cli.hbmgr.text import status_text
+        from opensvc_hb.cli.hbmgr.status.overview import status_text
 
         upgrade_note = stale_daemon_text(root, status)
-        print(status_text(status, use_colours(), shows_all=options.all, upgrade_note=upgrade_note), end="")
+        page = status_text(
+            status, use_colours(), shows_all=options.all, upgrade_note=upgrade_note, height=_screen_height()
+        )
+        print(page, end="")
     else:
         print(_service_page(status, root), end="")
     if options.format != "json":
         print(mount_notes(root, status), end="")
     has_fault = any(map(is_fault, findings_of(status)))
     return ExitCode.FAILED if options.exit_code and has_fault else ExitCode.DONE
+
+
+def _screen_height() -> int:
+    """Return the number of lines above the next prompt. A pipe gets all lines."""
+    if not sys.stdout.isatty():
+        return sys.maxsize
+    return max(os.get_terminal_size(sys.stdout.fileno()).lines, SCREEN_LINES_MIN) - 1
 
 
 def mount_notes(root: Root, status: NodeStatus) -> str:
@@ -145,7 +158,8 @@ def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "services", "SVC[,SVC...]", "only these, with their alarms", nargs="?")
-    add_flag(parser, "--all", "also the lease, each link, and each rule")
+    add_more_services(parser)
+    add_flag(parser, "--all", "each alarm, the lease, each link, and each reason")
     add_flag(parser, "--exit-code", "1 if any node has found a fault, else 0")
     add_flag(parser, "--watch", "draw it again and again, until Ctrl-C", "-w")
     add_value(

@@ -12,11 +12,11 @@ import time
 from datetime import datetime
 from typing import Callable
 
+from opensvc_hb.cli.hbmgr.status.overview import cut_to_height
 from opensvc_hb.cli.hbmgr.text import (
-    alarm_lines,
+    findings_lines,
     links_lines,
     node_lines,
-    note_lines,
     services_lines,
     verdict_lines,
 )
@@ -33,7 +33,7 @@ _ERASE_BELOW = "\x1b[J"
 def live_lines(document: NodeStatus, height: int, colours: bool = False) -> list[str]:
     """Return a view that fits this number of rows."""
     document = escape_document(document)
-    alarms = [*verdict_lines(document, colours), *alarm_lines(document, colours), *note_lines(document)]
+    alarms = [*verdict_lines(document, colours), *findings_lines(document, colours)]
     if document.get("other_alarms"):
         alarms.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     detail_lines = [*node_lines(document), "", *services_lines(document, colours)]
@@ -41,10 +41,7 @@ def live_lines(document: NodeStatus, height: int, colours: bool = False) -> list
     for layout_lines in ([*alarms, "", *detail_lines, *link_lines], [*alarms, "", *detail_lines]):
         if len(layout_lines) <= height:
             return layout_lines
-    brief = [*alarms, "", *services_lines(document, colours, details="none")]
-    if len(brief) <= height:
-        return brief
-    return [*brief[: max(height - 1, 0)], f"... {len(brief) - height + 1} more lines: hbmgr status"][:height]
+    return cut_to_height([*alarms, "", *services_lines(document, colours, with_details=False)], height)
 
 
 def truncate(line: str, columns: int) -> str:

@@ -7,12 +7,11 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.text import (
     MAX_COLS,
-    alarm_lines,
     colour_state,
     duration_text,
+    findings_lines,
     links_lines,
     node_lines,
-    note_lines,
     services_lines,
     wrap_lines,
 )
@@ -30,8 +29,7 @@ def service_page(
     zone: Optional[tzinfo] = None,
 ) -> str:
     document = escape_document(document)
-    lines = alarm_lines(document, colours) or ["no alarm of this service"]
-    lines += note_lines(document)
+    lines = findings_lines(document, colours, in_detail=True) or ["no alarm of this service"]
     if document.get("other_alarms"):
         lines.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     lines += ["", *services_lines(document, colours, zone)]

@@ -56,7 +56,7 @@ def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     rule_texts = []
     for name, service in _selected(status, services):
         if service["rule"]["id"]:
-            rule_texts.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
+            rule_texts.append(f"{name}: {service['rule']['sentence']}")
         for node, instance in service["instances"].items():
             action = instance.get("action")
             if action:

@@ -13,10 +13,11 @@ from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.text import grouped_alarms, grouped_notes, remarks
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
 from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
-from opensvc_hb.node.findings import WELL, verdict_of
+from opensvc_hb.node.finding.encoding import decode_status
+from opensvc_hb.node.finding.headline import caveat_text
+from opensvc_hb.node.findings import WELL, entries_of, findings_of, remarks_of, verdict_of
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
@@ -108,7 +109,10 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> str:
     for node, peer in document["peers"].items():
         if peer["liveness"] != "alive" and node not in document.get("standby", ()):
             return f"{_short_name(document, node)} is {peer_text(peer['liveness'])}"
-    return verdict["text"].removeprefix("no alarm, but ").capitalize()
+    findings = list(map(decode_status, findings_of(document)))
+    if findings and not any(finding.is_alarm or finding.prevents for finding in findings):
+        return caveat_text(findings).capitalize()
+    return verdict["text"].capitalize()
 
 
 def _node_heading(document: NodeStatus, node: str) -> str:
@@ -123,13 +127,13 @@ def _node_heading(document: NodeStatus, node: str) -> str:
 
 
 def _alarms_html(document: NodeStatus) -> Iterator[str]:
-    for css_class, groups in (("bad", grouped_alarms(document)), ("warn", grouped_notes(document))):
-        for text, commands in groups:
-            commands_html = "".join(f"<code>{escape(command)}</code>" for command in commands)
-            yield f'<li class="{css_class}">{escape(text)}{commands_html}</li>'
-    for note in remarks(document):
-        if note not in document.get("guards", ()):
-            yield f'<li class="warn">{escape(note)}</li>'
+    for entry in entries_of(document):
+        commands = "".join(f"<code>{escape(str(remedy))}</code>" for remedy in entry.remedies)
+        effects = "".join(f"<small>{escape(effect)}</small>" for effect in entry.effects)
+        css_class = "bad" if entry.is_alarm else "warn"
+        yield f'<li class="{css_class}">{escape(entry.text)}{commands}{effects}</li>'
+    for remark in remarks_of(document):
+        yield f'<li class="warn">{escape(remark)}</li>'
 
 
 def _links_html(document: NodeStatus) -> Iterator[str]:
@@ -156,9 +160,11 @@ def _move_html(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
     label = ""
     if longest.cause.is_planned:
         label = "by order"
-    elif cause:
+    elif cause and any(outage.end is None for _, outage in moves):
         css = "bad"
         label = "failure"
+    elif cause:
+        label = "takeover" if target_nodes else "restart"
     details = (cause or "the reason is not known here", f"away: {', '.join(downtimes)}{more_text}")
     return _list_item(css, f"{moment_text(longest.begin, now_s)}, {route}", label, details)
 

@@ -13,6 +13,7 @@ from agents.trees import make_tree
 from opensvc_hb.agent.adapters.no_agent import NoAgentError
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.cli.hbmgr.check.report import Level
 from opensvc_hb.node.paths import Root
 
 FILE = """[DEFAULT]
@@ -39,7 +40,9 @@ def checked(top, version, text):
     root.hb.mkdir(parents=True)
     (root.etc / "web.conf").write_text(text)
     found = check_files(root, "n1", check_machine=False)
-    return found, [hint.partition("web.conf:")[2].partition(": not obeyed")[0] for hint in found.hints]
+    return found, [
+        hint.partition("web.conf:")[2].partition(": not obeyed")[0] for hint in found.lines(Level.HINT)
+    ]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, settled
 
-from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model.config import Monitored, Monitoring
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
 from opensvc_hb.core.model.instance import Freeze
@@ -44,9 +44,7 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
         "1 alarm; 1 service is not protected by choice "
         "ALARM svc1: app#1 is down (it does not answer): the monitored resource is down"
     )
-    assert (
-        "app#1 down: M9 the monitored resource is down, and the service is frozen where it could go" in page
-    )
+    assert page.count("the monitored resource is down, and the service is frozen where it could go") == 1
 
 
 def test_status_page_omits_monitored_resource_that_is_up():

@@ -14,13 +14,15 @@ from opensvc_hb.agent.adapters import preflight
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.hbmgr.asking import wrap_text
-from opensvc_hb.cli.hbmgr.check.command import CheckFindings, check_files, fails_check
+from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level, fails_check, rate_lines
 from opensvc_hb.cli.hbmgr.commands.check import _show_check
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.node.finding.checks import without_fix
+from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.paths import Root
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
@@ -117,7 +119,7 @@ def test_check_reports_node_name_that_differs_from_hostname_only_by_domain(site,
 
 def failing_ids(state):
     findings = status_document(state, {}, DaemonProblems(), NOW)["findings"]
-    return [finding["id"] for finding in findings if fails_check(finding)]
+    return [finding["id"] for finding in findings if fails_check(decode_status(finding))]
 
 
 def test_check_reports_service_that_peer_does_not_know():
@@ -150,13 +152,14 @@ def test_check_without_a_daemon_has_an_unknown_verdict(tmp_path):
     """The files may be right, and yet this node takes nothing over."""
     report = check_files(Root(tmp_path), "n1", check_machine=True)
     assert report.verdict["level"] == "unknown"
-    assert report.hints[0].startswith("no daemon answers here")
+    assert report.lines(Level.NOTE)[-1].startswith("no daemon answers here")
 
 
 def test_check_shows_escape_codes_as_text(capsys):
     """A check's output must not drive the terminal."""
-    report = CheckFindings((), ("\x1b[31mnote",), "n1", obstacles=("\x1b[31merror",))
-    _show_check(Namespace(format="text", all=True), report, "hbmgr check")
+    rated = rate_lines(Level.NOTE, ["\x1b[31mnote"]) + rate_lines(Level.OBSTACLE, ["\x1b[31merror"])
+    report = CheckReport("n1", "n1", rated)
+    _show_check(Namespace(format="text", quiet=False, all=True), report, "hbmgr check")
     assert "".join(capsys.readouterr()).count("\\x1b[31m") == 2
 
 
@@ -165,13 +168,13 @@ def test_check_shows_escape_codes_as_text(capsys):
 )
 def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, code, capsys):
     """0 for advice alone; what is wrong with a file keeps its own code. What must be mended is on stderr."""
-    findings = CheckFindings(
-        errors, ("advice",), "n1", obstacles, verdict={"level": "well", "text": "all is well"}
-    )
-    text, document = (Namespace(format=format_, all=False) for format_ in ("text", "json"))
+    rated = rate_lines(Level.INVALID, errors) + rate_lines(Level.OBSTACLE, obstacles)
+    rated += rate_lines(Level.NOTE, ["advice"])
+    findings = CheckReport("n1", "n1", rated, verdict={"level": "well", "text": "all is well"})
+    text, document = (Namespace(format=format_, quiet=False, all=False) for format_ in ("text", "json"))
     assert _show_check(text, findings, "hbmgr check") == code
     said = capsys.readouterr()
-    assert said.err.splitlines() == [*errors, *obstacles]
+    assert said.err.splitlines() == [f"error: {line}" for line in (*errors, *obstacles)]
     assert said.out.startswith("all is well: n1\n") is (code == 0)
     assert _show_check(document, findings, "hbmgr check") == code
     told = json.loads(capsys.readouterr().out)

@@ -37,7 +37,11 @@ def status(level, *severities):
         (status("unknown", "unknown"), 1, "WARNING: words: unknown / b c"),
         (status("warning", "warning"), 1, "WARNING: words: warning / b c"),
         (status("error", "warning", "error"), 2, "CRITICAL: words: error / b c\nwarning / b c"),
-        ({"services": {}, "alarms": []}, 1, "WARNING: no alarm, but the upgrade is not finished"),
+        (
+            {"node": "n1", "services": {}, "alarms": []},
+            1,
+            "WARNING: no alarm, but the upgrade is not finished",
+        ),
     ],
 )
 def test_health_command_shows_the_verdict_and_the_worst_finding_first(

@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.folding import fold_table
-from opensvc_hb.cli.hbmgr.arguments import reorder_arguments
+from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
+from opensvc_hb.cli.hbmgr.commands import services as service_orders
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.status.live import truncate
-from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, links_text, services_lines
+from opensvc_hb.cli.hbmgr.text import findings_lines, links_lines, links_text, services_lines
 from opensvc_hb.cli.hbmgr.times import local_text, parse_since
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
@@ -23,6 +24,11 @@ from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 from opensvc_hb.daemon.journal.origins import ServiceOrigins
 from opensvc_hb.daemon.journal.writer import JournalWriter
+from opensvc_hb.node.finding.encoding import encode_status
+from opensvc_hb.node.finding.entries import make_entries
+from opensvc_hb.node.finding.file_errors import service_error
+from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
+from opensvc_hb.node.paths import Root
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
 ZONE = timezone(timedelta(hours=2))
@@ -171,42 +177,87 @@ def test_following_journal_continues_across_log_rotation(tmp_path):
     assert (tmp_path / "hb.journal.1").exists()
 
 
-def alarms_of(matter, command, *services):
-    """Return a document with the same alarm for each service."""
-    alarm = {"service": "SVC", "text": f"{matter} {command}", "command": command}
-    return {
-        "node": "n1",
-        "services": {},
-        "alarms": [{k: v.replace("SVC", name) for k, v in alarm.items()} for name in services],
-    }
+def lines_of(findings):
+    return findings_lines({"node": "n1", "findings": list(map(encode_status, findings))})
+
+
+def frozen(name, verb="unfreeze", node="n1"):
+    fix = command("hbmgr", verb, name)
+    return Finding.of("frozen-everywhere", ERROR, fix, service=name)._replace(node=node)
 
 
 def test_alarm_shared_by_many_services_is_shown_once():
-    """A screen has 24 lines, and one cause an alarm for each service; the command is for all of them."""
-    failed = alarms_of("its start failed here; after the repair:", "hbmgr retry SVC", "web", "db", "mail")
-    assert alarm_lines(failed) == [
-        "ALARM web, db, mail: its start failed here; after the repair:",
-        "          hbmgr retry web,db,mail",
+    """The name `it` is also a word of the text."""
+    assert lines_of(map(frozen, ("db", "it"))) == [
+        "ALARM db, it: its target is on, but it is frozen on all its nodes; to start it",
+        "      here:",
+        "          hbmgr unfreeze db,it  # on n1",
     ]
-    gone = alarms_of("its SVC.env is gone; there:", "hbmgr check", "web", "db")
-    assert alarm_lines(gone) == ["ALARM web, db: its SVC.env is gone; there:", "          hbmgr check"]
-    moved = alarms_of("it moved; why:", "hbmgr events SVC", "web", "db")
-    assert [line.strip() for line in alarm_lines(moved)[1:]] == ["hbmgr events web", "hbmgr events db"]
+
+
+def test_commands_are_joined_only_if_they_accept_several_services():
+    assert [line.strip() for line in lines_of([frozen("db", "drill"), frozen("web", "drill")])[2:]] == [
+        "hbmgr drill db  # on n1",
+        "hbmgr drill web  # on n1",
+    ]
+
+
+def test_alarms_of_different_services_on_different_nodes_are_not_merged():
+    assert len(make_entries([frozen("db"), frozen("web", node="n2")], "n1")) == 2
+
+
+def test_command_names_no_node_that_may_be_wrong():
+    stop = command("systemctl", "stop", "opensvc-hb")
+    for_clone = Finding.of("duplicate-node", ERROR, stop, subject="n1")._replace(node="n1")
+    of_old_peer = Finding("peer-left", ERROR, fix=Fix(quoted="reboot"), node="n2", quoted="n3 left; there:")
+    assert "#" not in "".join(lines_of([for_clone, of_old_peer]))
+
+
+def test_unprotected_service_stays_an_entry_unless_each_spare_node_is_explained():
+    risk = Finding.of("not-protected", WARNING, service="web", reasons="why", spares="n2 n3")
+    dead = [Finding("peer-dead", ERROR, subject=node, node="n1") for node in ("n2", "n3")]
+    assert make_entries([risk, dead[0]], "n1")[1].findings == [risk]
+    assert make_entries([risk, *dead], "n1")[0].effects == ["no node could take over web"]
 
 
 def test_missing_service_files_are_merged_into_one_alarm():
-    """Such an alarm is of the configuration, and has the service as its subject."""
-    alarms = [
-        {
-            "id": "configuration-error",
-            "subject": name,
-            "service": "",
-            "text": f"{name}: its file is gone: put it back",
-        }
-        for name in ("web", "db")
-    ]
-    told = alarm_lines({"node": "n1", "alarms": alarms, "services": {"db": {}, "web": {}}})
-    assert told == ["ALARM web, db: its file is gone: put it back"]
+    errors = [service_error(name, "its file is gone: put it back") for name in ("web", "db")]
+    assert lines_of(errors) == ["ALARM web, db: its file is gone: put it back"]
+
+
+@pytest.fixture
+def orders(monkeypatch):
+    """The services of each order that reaches the daemon."""
+    sent = []
+    status = {"node": "n1", "peers": {"n2": {}}, "services": {name: {"service": name} for name in "abc"}}
+    monkeypatch.setattr(service_orders, "query_status", lambda _root: status)
+    monkeypatch.setattr(service_orders, "send_order", lambda *args: sent.append(args[2]["services"]))
+    return sent
+
+
+def give_order(line, folder):
+    words = [*line.split(), "--format", "json"]
+    service_orders.COMMANDS[words[0]].run(make_parser(words[:1]).parse_args(words), Root(folder))
+
+
+def test_services_may_be_separated_by_spaces(orders, tmp_path):
+    give_order("on a b,c", tmp_path)
+    assert orders == [["a", "b", "c"]]
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("switch a n2", "hbmgr switch a --to n2"),
+        ("switch a b to n1", "hbmgr switch a,b --to n1"),
+        ("stop a n2", "type on that node: hbmgr stop a"),
+        ("off a tomorrow", "'tomorrow' is no service"),
+    ],
+)
+def test_order_with_a_word_that_is_no_service_does_nothing(orders, tmp_path, line, advice):
+    with pytest.raises(WrongInvocation, match=advice):
+        give_order(line, tmp_path)
+    assert orders == []
 
 
 def test_alarms_with_different_reasons_are_not_merged():
@@ -217,7 +268,7 @@ def test_alarms_with_different_reasons_are_not_merged():
         {"service": "", "text": "n1 is silent: web-old"},
         {"service": "old", "text": "n1 is silent: web-old"},
     ]
-    assert alarm_lines({"node": "n1", "services": {}, "alarms": alarms}) == [
+    assert findings_lines({"node": "n1", "services": {}, "alarms": alarms}) == [
         "ALARM web: /srv/web is full; look:",
         "          df -h /srv/web",
         "ALARM db: /srv/data is full; look:",
@@ -273,7 +324,7 @@ def test_node_column_order_does_not_depend_on_first_service():
         name: {"nodes": nodes, "instances": {node: {"state": node.upper()} for node in nodes}}
         for name, nodes in (("dns", ["n2", "n1"]), ("web", ["n1", "n2"]))
     }
-    lines = services_lines({"node": "n1", "services": services}, details="none")
+    lines = services_lines({"node": "n1", "services": services}, with_details=False)
     assert [line.split() for line in lines] == [
         ["services", "n1", "n2"],
         ["dns", "N1", "N2"],

@@ -31,6 +31,7 @@ def test_explain_reports_pending_takeover_before_older_move():
         "ALARM web: STOPPED: the peer is silent and not known to be off; only if you",
         "      know:",
         "          hbmgr confirm-dead n1",
+        "    by rule U17 (docs/rules.md)",
         "",
         "before that",
     ]
@@ -40,7 +41,8 @@ def test_explain_shows_rule_that_blocks_service_start_even_without_an_alarm():
     """Also where no journal tells of a move, so there is no story."""
     assert lines(status("UNKNOWN", "STOPPED"), target=None) == [
         "now: web is STOPPED on n2, UNKNOWN on n1",
-        "    U17 waiting until it is off",
+        "    waiting until it is off",
+        "    by rule U17 (docs/rules.md)",
         "",
     ]
 

@@ -61,7 +61,7 @@ def test_progress_line_of_switch_shows_service_starting_on_other_node():
 def test_progress_line_shows_why_command_is_waiting_when_no_action_runs():
     """An order never waits without a reason that can be read."""
     waits = status("STOPPED", "STOPPED", None, held_by="W1")
-    assert waiting.waiting_text(waits, ["web"]) == "web: the peer goes first (rule W1)"
+    assert waiting.waiting_text(waits, ["web"]) == "web: the peer goes first"
 
 
 @pytest.mark.parametrize(

@@ -177,7 +177,7 @@ def test_page_with_long_names_still_fits_wall_display(browser, site, picture):
     site.cluster.world.run(20)
     browser.open(site.start())
     picture("long-names")
-    assert browser.text("#verdict h1") == "n2 is silent on every path"
+    assert browser.text("#verdict h1") == "n2 is silent on every link"
     assert browser.value(f"{FITS_WIDTH} && {FITS_HEIGHT}")
 
 

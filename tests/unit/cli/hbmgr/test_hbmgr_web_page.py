@@ -6,6 +6,8 @@ import pytest
 
 from opensvc_hb.cli.hbmgr.web.page import failure_page, status_page
 from opensvc_hb.core.reporting.history import Cause, History, Moment, Outage, UpPeriod
+from opensvc_hb.node.finding.encoding import encode_status
+from opensvc_hb.node.finding.record import WARNING, Finding
 
 NOW = 1000.0
 
@@ -55,7 +57,7 @@ def at(at_s):
         (document(db=service(n2="FROZEN_STOP")), "warn", "1 service is not protected"),
         (document(db=service("STARTING")), "warn", "db is starting or stopping"),
         (document(alarm("link-down", ""), db=service()), "warn", "1 service is not protected"),
-        (document(db=service(n2="UNKNOWN"), liveness="unknown"), "warn", "n2 is silent on every path"),
+        (document(db=service(n2="UNKNOWN"), liveness="unknown"), "warn", "n2 is silent on every link"),
         (document(db=service("START_FAILED")), "bad", "db is running nowhere"),
         (document(db=service("FROZEN_STOP", "FROZEN_STOP")), "bad", "db is running nowhere"),
         (document(db=service("STOPPED", "UNKNOWN")), "bad", "db is not known to run"),
@@ -75,6 +77,10 @@ def test_page_shows_overall_cluster_health_as_colour_and_text(status, level, hea
         "bad": {"level": "error", "text": "1 alarm"},
     }
     status = {**status, "verdict": verdicts[level]}
+    if level == "warn":
+        status["findings"] = [
+            encode_status(Finding.of("not-protected", WARNING, service="db", reasons="why"))
+        ]
     assert f'class="{level}" role="status">\n  <h1>{headline}</h1>' in status_page(status, {}, {}, NOW)
 
 
@@ -108,10 +114,10 @@ def test_services_moved_together_share_one_line():
     [
         (Cause(), "n2 → n1 the reason is not known here"),
         (Cause("switch by root", is_planned=True), "n2 → n1 by order switch by root"),
-        (Cause("n2 was silent", is_node_loss=True), "n2 → n1 failure n2 was silent"),
+        (Cause("n2 was silent", is_node_loss=True), "n2 → n1 takeover n2 was silent"),
     ],
 )
-def test_service_move_is_shown_as_failure_only_if_its_cause_is_known_to_be_one(cause, shown):
+def test_service_move_is_shown_as_takeover_only_if_its_cause_is_a_known_fault(cause, shown):
     """Each service has its own time, and a removed service is left out."""
     histories = {
         name: History(name, (), (Outage(at(1.0), at(end_s), "n2", "n1", cause),))

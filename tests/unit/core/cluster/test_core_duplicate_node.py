@@ -477,7 +477,7 @@ def test_start_that_is_typed_during_the_name_check_waits_and_is_refused_if_a_clo
     _, effects = tell(state, 0.3, 8)
     [answer] = answers(effects)
     assert answer.code is ExitCode.REFUSED
-    assert "rule T1" in answer.text
+    assert "another machine has this node's name" in answer.text
 
 
 def test_start_that_is_typed_during_the_name_check_succeeds_after_it():

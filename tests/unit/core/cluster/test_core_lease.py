@@ -993,7 +993,7 @@ def test_node_booting_alone_stops_waiting_for_peer_once_peer_lease_expires():
 @pytest.mark.parametrize(
     ("links", "end"),
     [
-        (LINKS, "its slot tells what may start here"),
+        (LINKS, "its lease decides which services start here"),
         (LINKS[:1], "waiting for it for another 84 s"),
     ],
 )

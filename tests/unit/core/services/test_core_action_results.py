@@ -17,7 +17,7 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Monitored, Monitoring
 from opensvc_hb.core.model.events import (
@@ -140,7 +140,10 @@ def test_start_waiting_for_readiness_reports_pending_resources_and_time():
     state, _ = step(state, StartWaits("svc1", 1, "app#1", NOW + 55.0), NOW)
     assert own(state).state is State.STARTING
     page = " ".join(status_text(status_document(state, {}, DaemonProblems(), NOW + 5.0)).split())
-    assert "start action running for 5.0 s: it has ended well, and app#1 has another 50.0 s to be up" in page
+    assert (
+        "start action running for 5.0 s: its script has succeeded, and app#1 has another 50.0 s to be up"
+        in page
+    )
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.UP)
     assert own(state).state is State.STARTED
 

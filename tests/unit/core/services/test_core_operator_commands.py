@@ -241,10 +241,10 @@ def test_start_command_starts_service_at_once_when_peer_is_silent(own):
     "peer_state", [s for s in State if s not in (State.STOPPED, State.FROZEN_STOP, State.START_READY)]
 )
 def test_start_is_refused_without_permission_from_peer(peer_state):
-    """The reply names the rule that holds it."""
+    """The reply gives the reason."""
     state, effects = command(node(State.STOPPED, peer_state), Verb.START)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
-    assert "(rule S" in only(effects, fx.Reply)[0].text
+    assert "peer" in only(effects, fx.Reply)[0].text.partition("not started: ")[2]
 
 
 def test_start_command_performs_takeover_that_was_waiting_for_operator():

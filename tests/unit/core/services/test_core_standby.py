@@ -6,8 +6,8 @@ import pytest
 from conversation import Play
 from verdict_builders import evidence_of
 
-from opensvc_hb.cli.hbmgr.check.command import fails_check
-from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.check.report import fails_check
+from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.commands import standby_commands
 from opensvc_hb.core.model.events import StandbyGiven
@@ -19,6 +19,7 @@ from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_copy
 from opensvc_hb.links.wire.head import MalformedError
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+from opensvc_hb.node.finding.encoding import decode_status
 
 pytestmark = pytest.mark.patient
 
@@ -85,7 +86,7 @@ def test_standby_is_refused_if_service_cannot_move_and_force_stops_it(on, cause)
     cluster = Cluster()
     cluster.do(cause, "run 2s")
     answer = cluster.order("deb1", on=on)
-    assert answer.startswith(f"REFUSED standby of deb1 by anna on {on} was refused")
+    assert answer.startswith(f"REFUSED standby of deb1 by anna on {on} was called off")
     assert "svc2 would run nowhere" in answer
     assert (cluster.places(), cluster.status("deb2")["standby"]) == (["deb1", "deb1"], {})
     assert cluster.order("deb1", Stage.FORCED, on).startswith("DONE")
@@ -97,8 +98,17 @@ def test_failed_move_cancels_standby_and_service_comes_back(fault):
     """Otherwise the node that could run the service would refuse to."""
     cluster = Cluster(services="svc1")
     cluster.do(f"action svc1 {fault}")
-    assert cluster.order("deb1").startswith("REFUSED standby of deb1 by anna on deb1 was refused: svc1")
+    assert cluster.order("deb1").startswith("REFUSED standby of deb1 by anna on deb1 was called off: svc1")
     assert cluster.world.state("deb1", "svc1") == "STARTED"
+
+
+def test_standby_that_is_called_off_names_the_service_that_has_moved():
+    cluster = Cluster()
+    cluster.do("action svc2 start on deb2 fails")
+    answer = cluster.order("deb1")
+    assert "was called off: svc2" in answer
+    assert "; already moved away: svc1;" in answer
+    assert cluster.places() == ["deb2", "deb1"]
 
 
 def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
@@ -190,7 +200,7 @@ def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
         assert all(
             word in " ".join(screen.split()) for word in ("standby", "anna", "2026-01-0", "new kernel")
         )
-    assert list(filter(fails_check, status["findings"])) == status["alarms"] == []
+    assert list(filter(fails_check, map(decode_status, status["findings"]))) == status["alarms"] == []
     metrics = metrics_text(status, 0.0)
     assert 'node_standby{node="deb1"} 1' in metrics
     assert 'node_standby{node="deb2"} 0' in metrics

@@ -227,7 +227,7 @@ def test_alarm_about_slow_stop_shows_program_duration_and_remedy():
     notices = DaemonProblems(awaited_programs={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
     assert told(working(ActionVerb.STOP, 90.0), notices) == [
         "its stop has run for 90 s, and waits for /srv/web/launcher stop (app#1, process 123); it is ended "
-        "in 510 s (stop_timeout); at once: hbmgr stop svc1 --force"
+        "in 510 s (stop_timeout); to end it now: hbmgr stop svc1 --force"
     ]
     assert told(working(ActionVerb.STOP, 10.0)) == []
 
@@ -255,7 +255,7 @@ def test_alarm_about_lost_link_does_not_suggest_starting_service():
     reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", Cause.NO_LINK),)
     instance = instance_health.note_failures(state.instances["svc1"], reports, all_up=False)
     text = advice(replace(state, instances={"svc1": instance}), "svc1", rule)
-    assert text.endswith("to have it where users reach it: hbmgr switch svc1")
+    assert text.endswith("to move it where clients reach it: hbmgr switch svc1")
 
 
 def test_alarm_suggests_no_command_that_would_be_refused():
@@ -287,7 +287,7 @@ def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
 
     def told(peer):
         found = alarms(AlarmInput(replace(alone, peers={THERE: peer}), NOW))
-        return [alarm for alarm in found if "is stopped if /dev/" in alarm.line]
+        return [alarm for alarm in found if alarm.id == "lease-on-one-device"]
 
     assert [alarm.command for alarm in told(peer)] == (
         [f"hbmgr confirm-dead {THERE} --reason 'planned work'"] if state is State.STARTED else []
@@ -463,7 +463,7 @@ def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, e
     peer = replace(peer, links={link.id: replace(peer.links[link.id], heard_at=None, error=error)})
     counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
     found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
-    assert any("DOWN here, and tried again" in alarm.line for alarm in found) == is_said
+    assert any("DOWN here, and is being retried" in alarm.line for alarm in found) == is_said
 
 
 @pytest.mark.parametrize(

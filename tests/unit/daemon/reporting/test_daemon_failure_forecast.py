@@ -80,7 +80,7 @@ def test_forecast_is_printed_as_table():
     graded = forecast(SET_UPS["networks"].config(NODES[0]))
     assert graded.guards == (ProtectedGroup(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
     (cut,) = (line for line in graded.table() if "all networks" in line)
-    assert cut.endswith("TWICE, 10 s: EVERY SERVICE RUNS TWICE until a path is back")
+    assert cut.endswith("TWICE, 10 s: EVERY SERVICE RUNS TWICE until a link is back")
     graded = forecast(SET_UPS["+ disk or etcd"].config(NODES[0]))
     assert graded.as_json()["guards"] == ["svc1, svc2: runs on one node at most, by the lease on /dev/shared"]
     assert any(line.endswith("moves, 10 s: that node stops them after 6 s") for line in graded.table())

@@ -78,7 +78,7 @@ def test_service_that_the_agent_has_frozen_is_shown_so_and_needs_a_thaw():
     assert thaw in instance_document(state, instance)["notes"][0]
 
 
-NOWHERE = "see hbmgr status: it runs nowhere"
+NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,10 @@ NOWHERE = "see hbmgr status: it runs nowhere"
             State.STARTED,
             None,
             Liveness.UNKNOWN,
-            ["deb2 is silent", "see hbmgr status: it runs on no node whose state is known"],
+            [
+                "deb2 is silent",
+                "not seen running: it runs on no node whose state is known; why: hbmgr status svc1",
+            ],
         ),
     ],
 )

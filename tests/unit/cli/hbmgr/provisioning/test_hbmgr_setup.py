@@ -49,6 +49,7 @@ class Pair:
         """What a node refuses, by its name."""
         self.disks = {}
         """Where a disk's name leads a node that sees another one."""
+        self.runs_check = False
         self.asks_nobody = False
         """Whether etcd and cards are believed in: there are none."""
 
@@ -59,7 +60,7 @@ class Pair:
         def asked(request):
             if request["do"] == self.refusing.get(name):
                 raise SetupRefused(f"{name}: no space left on device")
-            if request["do"] == "check":  # a program of its own
+            if request["do"] == "check" and not self.runs_check:  # a program of its own
                 return {"text": "in order", "is_right": True}
             if request["do"] == "judge" and self.asks_nobody:
                 return {"errors": []}
@@ -114,6 +115,14 @@ def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pa
         assert "nothing was changed" in said
         assert "dio" in said
         assert files["key"].split()[-1] not in said
+
+
+@pytest.mark.patient
+def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
+    pair.runs_check = True
+    code, said = pair.set_up("--disk", str(disk))
+    assert code is ExitCode.DONE, said
+    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", said[said.index("[1/") :] + "\n")
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):

@@ -1,0 +1,157 @@
+"""Which finding is only the consequence of another one? IDs, subjects and facts decide. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Container, Optional, Sequence
+
+from opensvc_hb.node.finding.file_errors import concerned_services
+from opensvc_hb.node.finding.record import WARNING, Finding, command
+
+# The facts by which the verdict ties a finding to its cause.
+SPARES = "spares"  # the nodes that are not ready for a service, separated by spaces
+DEVICES = "devices"  # the interfaces and disks of the links that are down
+CABLE = "cable"  # the interface that has no link
+CABLE_NODE = "cable_node"  # the node of that interface
+TIES = (SPARES, DEVICES, CABLE, CABLE_NODE)
+
+LINK_IDS = ("link-unusable", "link-down")
+# The faults that a node announces, so that its peers raise `peer-degraded`.
+_NODE_FAULT_IDS = (
+    "agent-unusable",
+    "cannot-fork",
+    "disk-full",
+    "guardian-unresponsive",
+    "store-in-memory",
+    "store-unwritable",
+)
+# The faults that keep a service from the node that has found them.
+_OWN_OBSTACLE_IDS = (
+    "cannot-start",
+    "check-failed",
+    "frozen-after-split-brain",
+    "frozen-by-monitor",
+    "nodes-differ",
+    "replica-unusable",
+    "start-failed",
+    "start-failed-earlier",
+    "start-retried",
+    "stop-failed",
+)
+# The findings that keep a service from the node that is their subject.
+_PEER_OBSTACLE_IDS = (
+    "node-in-standby",
+    "peer-action-failed",
+    "peer-cannot-start",
+    "peer-check-failed",
+    "peer-dead",
+    "peer-degraded",
+    "peer-key-differs",
+    "peer-lacks-service",
+    "peer-left",
+    "peer-never-heard",
+    "peer-replica-outdated",
+    "peer-silent",
+    "peer-start-failed-earlier",
+)
+# For each conclusion, what explains it: the findings of a spare node, and the findings about that node.
+_SPARE_CAUSE_IDS = {
+    "not-protected": ((*_OWN_OBSTACLE_IDS, *_NODE_FAULT_IDS), _PEER_OBSTACLE_IDS),
+    "protection-unknown": (
+        ("node-unlike", "not-checked", "status-unknown", "undeclared-use"),
+        ("node-not-reporting", "peer-status-unknown"),
+    ),
+    "unprotected-by-choice": ((), ("node-in-standby",)),
+}
+# The alarms that explain why a service is down, the most telling first.
+_DOWN_CAUSE_IDS = (
+    "stop-failed",
+    "start-failed",
+    "start-retried",
+    "frozen-by-monitor",
+    "frozen-everywhere",
+    "reservation-lost",
+    "service-rule",
+    "cannot-start",
+)
+_MUTUAL_IDS = ("configuration-differs", "service-file-differs")  # each of two nodes says so of the other
+
+
+class Causes:
+    """The causes among some findings. Of two equal causes, that of the reader's node is chosen."""
+
+    def __init__(self, findings: Sequence[Finding], own_node: str, folds_alarms: bool) -> None:
+        self._folds_alarms = folds_alarms
+        self._by_service: dict[str, list[Finding]] = defaultdict(list)
+        by_cable: dict[tuple[str, str], list[Finding]] = defaultdict(list)
+        for finding in sorted(findings, key=lambda finding: finding.node != own_node):
+            self._by_service[finding.service].append(finding)
+            if CABLE in finding.facts:
+                by_cable[finding.facts[CABLE_NODE], finding.facts[CABLE]].append(finding)
+        self._cables = {place: _cable_finding(*place, found) for place, found in by_cable.items()}
+
+    def root_of(self, finding: Finding) -> Finding:
+        """Return the first cause of a finding, which may be that finding."""
+        cause = self._cause_of(finding)
+        return finding if cause is None or cause is finding else self.root_of(cause)
+
+    def _cause_of(self, finding: Finding) -> Optional[Finding]:
+        if finding.id == "service-down":
+            causes = self._found(finding.service, _DOWN_CAUSE_IDS)
+            return min(causes, key=lambda cause: _DOWN_CAUSE_IDS.index(cause.id), default=None)
+        if finding.id in _SPARE_CAUSE_IDS:
+            obstacles = [self._obstacle(finding, node) for node in finding.facts.get(SPARES, "").split()]
+            return obstacles[0] if obstacles and None not in obstacles else None
+        if not self._folds_alarms:
+            return None
+        return next(iter(self._causes_of_alarm(finding)), None)
+
+    def _causes_of_alarm(self, alarm: Finding) -> list[Finding]:
+        if CABLE in alarm.facts:
+            return [self._cables[alarm.facts[CABLE_NODE], alarm.facts[CABLE]]]
+        if alarm.id == "link-down" and DEVICES in alarm.facts:
+            links = sorted(self._found("", LINK_IDS), key=lambda link: LINK_IDS.index(link.id))
+            return [link for link in links if link.facts.get(DEVICES) == alarm.facts[DEVICES]]
+        if alarm.id == "peer-degraded":
+            return [fault for fault in self._found("", _NODE_FAULT_IDS) if fault.node == alarm.subject]
+        if alarm.id == "cannot-start" and alarm.subject == "file":
+            errors = [error for error in self._found("", ["configuration-error"]) if error.node == alarm.node]
+            return [error for error in errors if alarm.service in concerned_services(error)]
+        if alarm.id in _MUTUAL_IDS and alarm.variant != "services":
+            pair = {alarm.node, alarm.subject}
+            return [
+                each for each in self._found(alarm.service, [alarm.id]) if {each.node, each.subject} == pair
+            ]
+        return []
+
+    def _obstacle(self, conclusion: Finding, spare_node: str) -> Optional[Finding]:
+        own_ids, peer_ids = _SPARE_CAUSE_IDS[conclusion.id]
+        for finding in (*self._by_service[conclusion.service], *self._by_service[""]):
+            if finding.id in own_ids and finding.node == spare_node:
+                return finding
+            if finding.id in peer_ids and finding.subject == spare_node:
+                return finding
+        return None
+
+    def _found(self, service: str, ids: Container[str]) -> list[Finding]:
+        return [finding for finding in self._by_service[service] if finding.id in ids]
+
+
+def degraded_node(finding: Finding) -> Optional[str]:
+    """Return the node on which each start may fail because of a finding."""
+    if finding.id == "peer-degraded":
+        return finding.subject
+    return finding.node if finding.id in _NODE_FAULT_IDS else None
+
+
+def _cable_finding(node: str, interface: str, consequences: Sequence[Finding]) -> Finding:
+    """Return the common cause of these findings, with the best of their remedies."""
+    show = command("ip", "link", "show", interface)
+    cable = Finding("link-down", WARNING, subject=interface, fix=show, variant="cable", node=node)
+    for finding in consequences:
+        if finding.id == "cannot-start" and finding.fix is not None:
+            return cable._replace(variant="not-set-up", fix=finding.fix._replace(node=node))
+    stranded = [finding.service for finding in consequences if finding.id == "service-rule"]
+    if stranded:
+        return cable._replace(variant="cable-switch", fix=command("hbmgr", "switch", ",".join(stranded)))
+    return cable

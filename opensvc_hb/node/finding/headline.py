@@ -1,0 +1,52 @@
+"""The first line of each screen: the services that are down, the number of alarms, and the risks. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Sequence
+
+from opensvc_hb.node.finding.entries import effect_texts, make_entries
+from opensvc_hb.node.finding.record import Finding, Severity
+
+_NAMES_MAX = 3
+_RISK_TEXTS = {
+    "not-protected": "not protected",
+    "protection-unknown": "not known to be protected",
+    "unprotected-by-choice": "not protected by choice",
+}
+
+
+def headline(findings: Sequence[Finding]) -> str:
+    """Return the line for one finding or more."""
+    alarm_count = sum(entry.is_alarm for entry in make_entries(findings, ""))
+    if alarm_count:
+        return "; ".join([*outage_texts(findings), count_text(alarm_count, "alarm"), *risk_texts(findings)])
+    return f"no alarm, but {caveat_text(findings)}"
+
+
+def caveat_text(findings: Sequence[Finding]) -> str:
+    """Return why not all is well, although none of these findings is an alarm."""
+    risks = risk_texts(findings)
+    if risks:
+        return "; ".join(risks)
+    if {finding.severity for finding in findings} == {Severity.CHOSEN}:
+        return "a node is in standby"
+    return "not all is known to be well"
+
+
+def outage_texts(findings: Sequence[Finding]) -> list[str]:
+    outages = [finding for finding in findings if finding.id in ("service-twice", "service-down")]
+    return effect_texts(outages, _NAMES_MAX)
+
+
+def risk_texts(findings: Sequence[Finding]) -> list[str]:
+    counts = Counter(finding.id for finding in findings)
+    return [services_text(counts[kind], text) for kind, text in _RISK_TEXTS.items() if counts[kind]]
+
+
+def services_text(count: int, condition: str) -> str:
+    return f"1 service is {condition}" if count == 1 else f"{count} services are {condition}"
+
+
+def count_text(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count} {noun}s"
