@@ -158,9 +158,11 @@ class DataFinder:
 
     def of_mount(self, sources: Sequence[str], container_path: str) -> Iterator[DataPlace]:
         """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
+        # On a node, only packages write below /usr. Images keep data there, as Elasticsearch's does.
+        path_without_usr = re.sub("^/usr/(share|lib)/", "/", container_path)
         if (
             not sources
-            or _NO_DATA.match(container_path)
+            or _NO_DATA.match(path_without_usr)
             or any(is_below(path, self._skipped) for path in sources)
         ):
             return

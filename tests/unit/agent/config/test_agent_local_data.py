@@ -36,6 +36,8 @@ CONTAINER = f"""\
 16 10 8:16 /files /files rw - ext4 /dev/sdb rw
 17 10 0:40 /a /remote rw - nfs4 server:/x rw
 18 10 8:1 /home /homes rw - ext4 /dev/sda1 rw
+19 10 8:1 /var/lib/docker/volumes/index/_data /usr/share/elasticsearch/data rw - ext4 /dev/sda1 rw
+20 10 8:1 /usr/share/zoneinfo/UTC /usr/share/zoneinfo/UTC rw - ext4 /dev/sda1 rw
 """
 
 
@@ -49,6 +51,7 @@ def test_writable_container_mounts_outside_shared_storage_are_detected_as_node_l
         DataPlace("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
         DataPlace("/cache-of-redis", "a volume without a name", "give the volume a name", is_empty=True),
         DataPlace("/home", "a container's /homes", "others use it, too"),
+        DataPlace("/var/lib/docker/volumes/index/_data", "volume index"),
     ]
 
 
