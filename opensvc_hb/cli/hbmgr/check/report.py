@@ -58,9 +58,9 @@ class CheckReport:
         return lines
 
     @property
-    def errors(self) -> list[str]:
+    def errors(self) -> tuple[str, ...]:
         """The errors in this node's files."""
-        return self.lines(Level.INVALID)
+        return tuple(self.lines(Level.INVALID))
 
 
 def rate_lines(level: Level, lines: Iterable[object]) -> list[Rated]:
