@@ -87,6 +87,7 @@ nav:
       - service-file.md
       - svc.env.5.md
       - cluster-files.md
+      - absent-node.md
       - hb.conf.5.md
   - "Reference: services":
       - application-types.md

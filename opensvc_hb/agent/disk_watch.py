@@ -28,6 +28,7 @@ import threading
 import time
 from typing import Any, Callable, Mapping, Optional, Sequence
 
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError, plain_text
@@ -219,7 +220,7 @@ def follow_kernel_log(on_conflict: Callable[[], None], path: str = KERNEL_LOG) -
 def main() -> None:
     """Watch the services that standard input names, until it ends."""
     drop_priority()
-    loader = Loader(paths.root(), paths.node_name())
+    loader = ProvenLoader(paths.root(), paths.node_name())
     write_lock = threading.Lock()
     output_fd = os.dup(sys.stdout.fileno())
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # a site's driver may print something

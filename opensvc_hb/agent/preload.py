@@ -15,11 +15,11 @@ import importlib
 import re
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.drivers import NoDriver, group_of
 from opensvc_hb.agent.service.declared_keywords import keywords_of
-from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.started_flag import boot_identity
 from opensvc_hb.node.paths import Root
@@ -43,7 +43,7 @@ _SECTION_HEADER = re.compile(r"^\s*\[\s*(\w+)#", re.MULTILINE)
 
 
 def warm_agent(root: Root, node: str) -> NodeAdapter:
-    loader = Loader(root, node)
+    loader = ProvenLoader(root, node)
     for name in _LAZY_MODULES:
         with contextlib.suppress(Exception):  # a library may raise anything at its import
             importlib.import_module(name)

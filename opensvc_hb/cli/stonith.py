@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Callable, Mapping, Optional
 
 from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.cli.svcmgr_options import CommandLine
@@ -23,7 +24,8 @@ STONITH_ACTION = "stonith"
 
 def handlers(loader: Loader, cmdline: CommandLine) -> Mapping[str, Callable[[str], int]]:
     def run_stonith(svcname: str) -> int:
-        service = loader.service(svcname)
+        # A takeover calls this action, so an error in the file must not fail it.
+        service = ProvenLoader(loader.root, loader.node, loader.run, loader.send).service(svcname)
         log = loader.log(svcname)
         refusal = safety_net.refusal_reason(service, STONITH_ACTION, cmdline.has("cluster"))
         if refusal:

@@ -295,7 +295,8 @@ class Turn:
         beat = make_beat(self.state)
         synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         has_unheard_peer = any(not peer.heard for peer in self.peers.values())
-        return fx.SendNow(beat, with_table=has_unheard_peer or not synced)
+        # If this node dies with an unsent file, its slot must show that to each later daemon of the peer.
+        return fx.SendNow(beat, with_table=has_unheard_peer or not synced or self.config.has_unsent_files)
 
 
 def change_state(

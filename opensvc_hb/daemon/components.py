@@ -51,6 +51,9 @@ from opensvc_hb.daemon.report_exchange import ReportExchange
 from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.verdict.cluster import ClusterVerdict, judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, Protection
+from opensvc_hb.daemon.versions.catch_up import FileCatchUp, run_transfer
+from opensvc_hb.daemon.versions.follower import ServiceFollower
+from opensvc_hb.daemon.versions.keeper import ProvenFileKeeper
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.failures import FailureWatch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
@@ -77,6 +80,7 @@ from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.linux.tracking.main_processes import MainProcesses, run_query
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
+from opensvc_hb.node import unsent_files
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.log_permissions import truncate_output_files
@@ -111,6 +115,7 @@ class Components:
         self._create_watchers(root, runner, loaded, action_env)
         self._create_actors(loaded, action_env)
         self._create_reloader(loaded)
+        self._version_workers = self._create_version_workers(action_env)
         self._create_control(loaded.config.node, access_rights)
         self._workers = self._list_workers()
         self._apply_services(loaded)
@@ -252,7 +257,7 @@ class Components:
         )
         self._file_check = ConfigFileChecker(self.configuration)
         self._watch = DirectoryWatch(
-            (self._root.etc, *self._agent.directories()),
+            (self._root.etc, unsent_files.folder(self._root), *self._agent.directories()),
             self.configuration.reload,
             self.configuration.reload_if_outdated,
             self._root.namespace_folders,
@@ -262,6 +267,14 @@ class Components:
             lambda: self.configuration.loaded.holdings,
             lambda: self.configuration.reload(only_services=True),
         )
+
+    def _create_version_workers(self, action_env: Mapping[str, str]) -> list[ServiceFollower]:
+        if self._agent.is_installed:  # such an agent reads and sends the files itself
+            return []
+        return [
+            ProvenFileKeeper(self._root, self.board, partial(self.configuration.reload, only_services=True)),
+            FileCatchUp(self._root, self.board, partial(run_transfer, action_env)),
+        ]
 
     def _create_control(self, node: str, access_rights: AccessRights) -> None:
         """Create the control socket, and the sources of its answers."""
@@ -310,6 +323,7 @@ class Components:
             self._reports,
             self._journal_exchange,
             self._clients,
+            *self._version_workers,
         ]
         if self._root.top == Path("/"):  # a node in a directory, as in the demo, has no disks of its own
             workers.append(WriteWatch(self._root, lambda: self.configuration.loaded.holdings))
@@ -344,6 +358,8 @@ class Components:
         self._comparisons.follow(state)
         self._reports.follow(state)
         self._clients.follow(state)
+        for worker in self._version_workers:
+            worker.follow(state)
 
     def _protection_of(self, name: str) -> Optional[Protection]:
         verdict = self._reports.verdict
@@ -375,6 +391,8 @@ class Components:
         self._control_server.use(rights)
         self._journal.set_readers(rights.groups)
         self._clients.wake()
+        for worker in self._version_workers:
+            worker.wake()
         self._inbox.put(GuardianUpdate(guardian_config(loaded)))
         self._apply_services(loaded)
 

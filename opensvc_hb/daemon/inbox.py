@@ -49,7 +49,7 @@ Item = Union[ev.Event, OperatorRequest, Reconfigured, GuardianUp, GuardianUpdate
 # actions. `DaemonStarted` is included, because link events handled before it would be lost.
 _LINK_EVENTS = (
     *(ev.DaemonStarted, ev.BeatReceived, ev.BeatRefused, ev.OpenHaBeatReceived),
-    *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten),
+    *(ev.LinkDrained, ev.LinkFailed, ev.LinkWorks, ev.SlotWritten, ev.TableFound),
 )
 
 

@@ -76,6 +76,7 @@ entries = st.builds(
     followers=st.sampled_from(["", "web shop"]),
     stops_children=st.booleans(),
     has_down_resource=st.booleans(),
+    file_unsent_to=st.sampled_from(["", "n2 n3"]),
 )
 tables = st.lists(entries, max_size=30, unique_by=lambda entry: entry.service).map(
     lambda table: tuple(sorted(table, key=lambda entry: entry.service))

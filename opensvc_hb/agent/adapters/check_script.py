@@ -11,9 +11,7 @@ from pathlib import Path
 from typing import Callable
 
 from opensvc_hb.agent.adapters.declaration import read_declaration
-from opensvc_hb.agent.config.names import cluster_nodes, service_file
-from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.errors import HbError
@@ -25,7 +23,6 @@ from opensvc_hb.node.services_table import (
     is_stonith_link,
     services_path,
 )
-from opensvc_hb.parsing.ini import read
 
 # Extra time for a start with a check script: a fencing device may take a minute to power a node off.
 FENCE_S = 120.0
@@ -64,8 +61,7 @@ def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, 
 
 def _heartbeat_name(root: Root, node: str, svcname: str) -> str:
     try:
-        config_file = read(service_file(root, svcname), known=KEYS)
-        declaration = read_declaration(ResolvedConfig(config_file, svcname, node, cluster_nodes(root)))
+        declaration = read_declaration(ProvenLoader(root, node).read_config(svcname))
     except HbError:
         return svcname
     return svcname if declaration is None else declaration.name

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from dataclasses import replace
+from pathlib import Path
 from typing import Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.adapters.declaration import (
@@ -45,7 +46,7 @@ from opensvc_hb.core.model.config import NO_MONITORING, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node import run_history
+from opensvc_hb.node import proven_files, run_history
 from opensvc_hb.node.finding.file_errors import (
     distinct_errors,
     file_error,
@@ -94,6 +95,9 @@ class _Declarer:
                     file_error(path, f"{path}: cannot be read: {format_fault(error)}", [svcname])
                 )
                 continue
+            if _is_proven_copy(self._loader, config):
+                errors = located_errors(self._loader.check_file(svcname).errors, [svcname])
+                self._errors += [error._replace(variant="proven") for error in errors]
             if declaration is None:
                 self._errors.extend(_inactive_hb_errors(self._loader, config))
                 self._without_heartbeat.append(config)
@@ -112,6 +116,8 @@ class _Declarer:
 
     def _add_service(self, config: ResolvedConfig, declaration: Declaration) -> None:
         svcname = config.svcname
+        if _is_proven_copy(self._loader, config):
+            declaration = replace(declaration, uses_proven_file=True)
         validation = self._loader.check_file(svcname, config.file)
         service = validation.service
         problems = [str(error) for error in validation.errors]
@@ -177,6 +183,11 @@ def valid_monitoring(service: Optional[Service], query_managers: bool = False) -
         return monitoring_of(service, query_managers)
     except ConfigurationError:
         return NO_MONITORING
+
+
+def _is_proven_copy(loader: Loader, config: ResolvedConfig) -> bool:
+    path = Path(config.file.path)
+    return path == proven_files.copy_path(loader.root, path)
 
 
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
@@ -335,6 +346,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         holds=all_holdings(file_holdings(service), belongings_of(service).values()),
         file=file_digest(config),
         file_at=file_mtime(config),
+        uses_proven_file=_is_proven_copy(loader, config),
         reserves=service is not None and bool(service.reservations),
         replicates=replica_names(service),
         asks_ahead=can_prefetch(service),

@@ -73,9 +73,12 @@ class Loader:
         return self._copy_with(self.send, write_log, self._cache)
 
     def _copy_with(self, send: Optional[Send], write: Callable[[str], None], cache: dict[str, Any]) -> Loader:
-        loader = Loader(self.root, self.node, self.run, send, write)
+        loader = self._new_loader(send, write)
         loader._cache = cache
         return loader
+
+    def _new_loader(self, send: Optional[Send], write: Callable[[str], None]) -> Loader:
+        return Loader(self.root, self.node, self.run, send, write)
 
     def _get_cached(self, name: str, make_value: Callable[[], T]) -> T:
         """Create a value at first use, and cache it for this loader and those derived from it."""
@@ -139,9 +142,13 @@ class Loader:
         """Return a service of `check_file` with the values that take time to find out."""
         return service
 
+    def _source_of(self, svcname: str) -> Path:
+        """Return the file from which a service is built; a copy may stand in for its own file."""
+        return self.path_of(svcname)
+
     def file(self, svcname: str) -> Configuration:
         """Parse a service's file; raises NoSuchServiceError, ConfigurationError, ConfigurationErrors."""
-        return read(self.path_of(svcname), known=KEYS)
+        return read(self._source_of(svcname), known=KEYS)
 
     def read_config(self, svcname: str) -> ResolvedConfig:
         """Return a service's file as resolved for this node; raises the same errors as `file`."""
@@ -149,7 +156,7 @@ class Loader:
 
     def service(self, svcname: str, cluster: bool = False, force: bool = False) -> Service:
         """Build a service, and pass the options `cluster` and `force` to its resources."""
-        service = self._build_service(svcname, self.path_of(svcname), cluster, force)
+        service = self._build_service(svcname, self._source_of(svcname), cluster, force)
         prkey_error = self.node_configuration.key_error
         if prkey_error is not None and service.reservations:
             raise prkey_error
@@ -181,7 +188,7 @@ class Loader:
     def started_version(self, svcname: str) -> Optional[Service]:
         """Build a service as it was started here, if its file has changed since."""
         saved_path = saved_config.find(self.root, svcname) if is_started(self.root, svcname) else None
-        if saved_path is None or saved_config.has_same_content(saved_path, self.path_of(svcname)):
+        if saved_path is None or saved_config.has_same_content(saved_path, self._source_of(svcname)):
             return None
         try:
             return self._build_service(svcname, saved_path, cluster=True, force=False)

@@ -36,7 +36,9 @@ from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import Task, TaskResult, run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.errors import HbError
+from opensvc_hb.node import unsent_files
 from opensvc_hb.node.atomic_file import replace_file
 
 # For each action: the lists of nodes that receive the files, in this order.
@@ -48,6 +50,8 @@ TARGETS_OF_ACTION: Mapping[str, tuple[str, ...]] = {
 
 # For each list of nodes: the action name in its triggers, such as `pre_syncnodes`.
 TRIGGER_ACTIONS: Mapping[str, str] = {"nodes": "syncnodes", "drpnodes": "syncdrp"}
+
+SERVICE_FILES_RID = "sync#i0"
 
 VAR = "var/lib/opensvc"  # the state directory, relative to each node's root
 
@@ -94,6 +98,16 @@ def run_sync(
     except OSError as error:
         log.error(f"'{action}' not done: {os_error_text(error)}")
         return 1
+
+
+def send_service_files(loader: Loader, service: Service, node: str) -> int:
+    """Send only a service's own files to one node, wherever the service runs; return the exit status."""
+    # The service's lock stays free, because an operator's sync would do nothing while that lock is held.
+    with service_lock(loader.root, f"{service.name}.unsent", 0.0) as lock_fd:
+        sync_run = _SyncRun(loader, service, loader.log(service.name), Options(), True, lock_fd, Progress())
+        members = [member for member in service.of_group("sync") if member.rid == SERVICE_FILES_RID]
+        sync_run.send_to("nodes", members, [node])
+        return 1 if sync_run.failed else 0
 
 
 def validate_received_config(loader: Loader, svcname: str) -> int:
@@ -180,7 +194,7 @@ class _SyncRun:
         return not reasons
 
     def _sync_to(self, target_kind: str, resources: Sequence[ServiceResource]) -> None:
-        """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
+        """Send resources to all `nodes` or all `drpnodes`."""
         all_targets: set[str] = set()
         for member in resources:
             all_targets.update(_as_sync(member).targets(target_kind))
@@ -192,6 +206,14 @@ class _SyncRun:
                     member.resource.context.info(f"send {member.resource.label} to {node}")
                 self._run_triggers("post", target_kind, member)
             return
+        unreached = self.send_to(target_kind, resources, nodes)
+        if target_kind == "nodes" and any(member.rid == SERVICE_FILES_RID for member in resources):
+            self._leave_to_daemon(unreached)
+
+    def send_to(
+        self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
+    ) -> list[str]:
+        """Send resources, and write the stamps; return the nodes that did not get the service's own files."""
         peers = self._identify_peers(nodes)
         sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
         for member in resources:
@@ -203,6 +225,21 @@ class _SyncRun:
             if all(member.rid in sent_stamps.get(node, ()) for node in target_nodes):
                 name = last_sent_name(self.service.name, member.rid)
                 self._write_stamp(self.loader.root.var / name, sent_stamps[target_nodes[0]][member.rid])
+        reached = [node for node in sent_stamps if SERVICE_FILES_RID in sent_stamps[node]]
+        for node in reached:
+            unsent_files.forget(self.loader.root, unsent_files.Transfer(self.service.name, node))
+        return [node for node in nodes if node not in reached]
+
+    def _leave_to_daemon(self, nodes: Sequence[str]) -> None:
+        """Have the daemon send the service's own files to these nodes later."""
+        if not nodes or not self.service.of_group("hb"):
+            return
+        if self.quiet:  # the timer also sends files that have not changed
+            instance = self.loader.ask_daemon({"request": "instance", "service": self.service.name})
+            nodes = [node for node in nodes if instance.get("copies", {}).get(node) == "other"]
+        note_unsent(self.loader, self.service.name, nodes)
+        for node in nodes:
+            self.log.info(f"the daemon sends this service's files to {node} as soon as it can")
 
     # -- the three exchanges with other nodes -----------------------------------------------
 

@@ -37,6 +37,7 @@ from opensvc_hb.core.model.states import (
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.peers.fencing import declare_dead
 from opensvc_hb.core.peers.openha_peer import never_starts
+from opensvc_hb.core.queries.file_versions import awaits_file
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.ranking import choose_node, nodes_before
@@ -311,6 +312,7 @@ def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     _add_waiter(turn, instance, event)
     # For any other service, each node that can start it after the stop is a success.
     is_bound = name in turn.config.relations.neighbours or checks.has_checks(state, name)
+    is_bound = is_bound or any(awaits_file(state, name, node) for node in state.peers)
     to_node = choice.node if is_bound else event.to
     related_moves.move_group(turn, group, to_node, _command_text(event), force=event.force)
 

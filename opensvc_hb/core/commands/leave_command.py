@@ -99,7 +99,7 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
 
 
 def _why_refused(state: NodeState, name: str) -> str:
-    """Return the check that has not passed where a service would go; "" also if it would go nowhere."""
+    """Return the check or file that is lacking where a service would go; "" also if it would go nowhere."""
     for group in (widest_group(state, name), (name,)):
         if choose_node(state, group, force=True).node:
             reason = choose_node(state, group).why_not

@@ -11,7 +11,7 @@ from opensvc_hb.core.model.events import StandbyGiven
 from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.standby import Stage, StandbyOrder, order_for
+from opensvc_hb.core.model.standby import Stage, StandbyOrder, StandbyOrders, order_for
 from opensvc_hb.core.model.states import RUNNING, TRANSITIONAL, UP, State
 from opensvc_hb.core.model.target import TEXT_BYTES_MAX, one_line
 from opensvc_hb.core.queries.standby import no_peer_can_run
@@ -35,12 +35,16 @@ def on_standby_command(turn: Turn, event: StandbyGiven) -> None:
 def learn_peer_orders(turn: Turn, _event: object) -> None:
     """Take the newer orders of the peers; call off the standby of a node that cannot obey."""
     for peer in turn.peers.values():
-        for order in peer.standby:
-            _apply(turn, order)
+        adopt_orders(turn, peer.standby)
         is_old = not peer.standby and turn.state.standby and _has_read(turn, peer)  # the peer lacks standby
         if (is_old or peer.is_openha) and turn.state.in_standby(peer.node):
             why = "its program knows no standby: upgrade it, or type hbmgr leave there"
             _apply(turn, order_for(turn.state.standby, peer.node)._replace(stage=Stage.REFUSED, reason=why))
+
+
+def adopt_orders(turn: Turn, orders: StandbyOrders) -> None:
+    for order in orders:
+        _apply(turn, order)
 
 
 def _has_read(turn: Turn, peer: Peer) -> bool:

@@ -189,6 +189,8 @@ class Service:
     failback_s: float = 0.0  # how long a preferred node must be ready before a failback; 0: no failback
     relations: tuple[Relation, ...] = ()  # as written in the service's file, including those not in force
     priority: int = DEFAULT_PRIORITY  # if several services start together, the smallest number goes first
+    file_unsent_to: tuple[str, ...] = ()  # the nodes that this node could not reach when it sent the file
+    uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
 
     @property
     def has_start_order(self) -> bool:
@@ -241,6 +243,10 @@ class Config:
         """The services that only this node may run, by hb name."""
         peer_names = frozenset(self.peers)
         return tuple(name for name, service in self.services.items() if peer_names.isdisjoint(service.nodes))
+
+    @cached_property
+    def has_unsent_files(self) -> bool:
+        return any(service.file_unsent_to for service in self.services.values())
 
     @cached_property
     def shared_services(self) -> tuple[Service, ...]:

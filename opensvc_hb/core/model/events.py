@@ -26,6 +26,7 @@ from opensvc_hb.core.model.link_events import (
     SlotFound,
     SlotView,
     SlotWritten,
+    TableFound,
 )
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.standby import StandbyOrder
@@ -51,6 +52,7 @@ __all__ = [
     "StoredInstance",
     "StoredPeer",
     "Stored",
+    "TableFound",
 ]
 
 

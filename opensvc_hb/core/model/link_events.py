@@ -6,7 +6,7 @@ The module `events` re-exports them.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Optional
+from typing import Iterator, Optional
 
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.states import State
@@ -142,6 +142,14 @@ class PromiseFound(Event):
 
 
 @dataclass(frozen=True)
+class TableFound(Event):
+    """The first read of a peer's slot showed a whole table. Its age is unknown, so it is no sign of life."""
+
+    link_id: str
+    beat: Beat
+
+
+@dataclass(frozen=True)
 class OwnLinkListening(Event):
     """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
 
@@ -168,3 +176,11 @@ class DuplicateNodeDetected(Event):
 
     link_id: str
     restarting_for_s: float = 0.0  # the restart grace period that the other machine announced; 0 for none
+
+
+def baseline_events(link_id: str, beat: Beat) -> Iterator[Event]:
+    """Yield what the core learns from the beat that the first read of a peer's slot has found."""
+    if beat.restarting_for_s > 0:
+        yield PromiseFound(link_id, beat.incarnation, beat.sequence, beat.restarting_for_s)
+    if beat.table or beat.standby:
+        yield TableFound(link_id, beat)

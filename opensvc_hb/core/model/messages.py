@@ -68,6 +68,8 @@ class Entry:
     followers: str = ""  # the services that name this one in `hard_affinity`, separated by blanks
     stops_children: bool = False  # whether the service stops for a move, and its children must stop first
     has_down_resource: bool = False  # whether one of `failed_resources` is down, and not merely unknown
+    # `Service.file_unsent_to`, separated by blanks. Older releases do not send it; it is part of the digest.
+    file_unsent_to: str = ""
 
     @property
     def failed_resources(self) -> str:
@@ -244,6 +246,7 @@ def digest_line(entry: Entry) -> str:
     )
     line = line if entry.target is None else f"{line} {entry.target}"
     line = f"{line} {entry.file_digest}" if entry.file_digest else line
+    line = f"{line} {entry.file_unsent_to}" if entry.file_unsent_to else line
     return f"{line} {entry.problem}" if entry.problem else line
 
 

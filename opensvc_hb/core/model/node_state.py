@@ -241,6 +241,9 @@ class Peer:
     table: Mapping[str, Entry] = field(default_factory=dict)  # the peer's instances at `settled_sequence`
     table_digest: bytes = b""  # the digest of `table`; b"" before the first table
     standby: StandbyOrders = ()  # the standby orders that came with the peer's last table
+    # the table that was found in the peer's slot, until a beat brings a newer one; its states prove nothing
+    found_table: Mapping[str, Entry] = field(default_factory=dict)
+    found_beat: tuple[int, int] = (0, 0)  # the incarnation and the sequence of `found_table`
     table_current: bool = False  # whether `table` is also the table of the newest beat
     table_error: Optional[str] = None  # why a table newer than `table` was unreadable; None if none was
     services: Optional[frozenset[str]] = None  # the services in the peer's last complete table, if any
@@ -283,6 +286,10 @@ class Peer:
         """Return the state that the peer reports for a service; None if its table lacks the service."""
         service_entry = self.table.get(service)
         return None if service_entry is None else service_entry.state
+
+    def last_entry(self, service: str) -> Optional[Entry]:
+        """Return the peer's last known entry of a service, even if it was only found in the peer's slot."""
+        return self.found_table.get(service) or self.table.get(service)
 
     @property
     def is_gone(self) -> bool:

@@ -175,6 +175,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         peer,
         sequence=beat.sequence,
         settled_sequence=beat.sequence if is_current else peer.settled_sequence,
+        found_table={} if is_current else peer.found_table,
         table_current=is_current,
         table_error=None if is_current else beat.table_error or peer.table_error,
         longest_timeout_s=beat.longest_timeout_s,

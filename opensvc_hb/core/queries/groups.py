@@ -67,8 +67,10 @@ def newest_target(state: NodeState, name: str) -> Optional[TargetOrder]:
     """Return the newest target of a service that any node reports."""
     target = state.instances[name].target if name in state.instances else None
     for peer in state.peers.values():
-        if name in peer.table:
-            target = newest(target, peer.table[name].target)
+        # A slot may have an outdated order, so the live nodes first get their time to be heard.
+        entry = peer.table.get(name) if peer.liveness is Liveness.UNPROVEN else peer.last_entry(name)
+        if entry is not None:
+            target = newest(target, entry.target)
     return target
 
 

@@ -14,6 +14,7 @@ from opensvc_hb.core.model.messages import NO_RESULT
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import HARD, RelationKind
 from opensvc_hb.core.model.states import ACTIVE, RUNS_OR_CHANGES, State
+from opensvc_hb.core.queries.file_versions import awaits_file
 from opensvc_hb.core.queries.groups import Group, with_followers
 from opensvc_hb.core.queries.relations import describe, holds, nodes_in, unmet_preferences
 from opensvc_hb.core.queries.takeover_candidates import failed_check, node_obstacle, refusal, unproven_check
@@ -66,8 +67,9 @@ def choose_node(
     state: NodeState,
     group: Group,
     among: Optional[Collection[str]] = None,  # the nodes in question; None for all peers
-    force: bool = False,  # whether a node without passed checks will do, if there is no other
+    force: bool = False,  # whether a node without passed checks or the new file will do, as a last resort
     after: str = "",  # as for `ranked_nodes`
+    is_recovery: bool = False,  # whether a node without the new file will do, as a last resort
 ) -> Choice:
     """Return the best node that can start each member of a group, and where each one's checks have passed."""
     last_resort = ""
@@ -76,11 +78,12 @@ def choose_node(
         if node not in (state.peers if among is None else among):
             continue
         obstacle = _group_obstacle(state, group, node)
-        reason = obstacle or missing_pass(state, group, node)
+        unfitness = obstacle or missing_pass(state, group, node)
+        reason = unfitness or _missing_file(state, group, node)
         if not reason:
             return Choice(node)
         reasons.append(reason)
-        if force and not obstacle:
+        if (force and not obstacle) or (is_recovery and not unfitness):
             last_resort = last_resort or node
     if last_resort:
         return Choice(last_resort)
@@ -109,6 +112,13 @@ def missing_pass(state: NodeState, group: Group, node: str) -> str:
         check = failed_check(state, name, node) or unproven_check(state, name, node)
         if check:
             return _about_member(group, name, f"on {node} {check}")
+    return ""
+
+
+def _missing_file(state: NodeState, group: Group, node: str) -> str:
+    for name in group:
+        if awaits_file(state, name, node):
+            return _about_member(group, name, f"its new file has not reached {node} yet: see hbmgr status")
     return ""
 
 

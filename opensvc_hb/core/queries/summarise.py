@@ -232,6 +232,7 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         monitor_moves=len(instance.monitored.moves),
         start_failed=instance.next_start.last_error is not None,
         file_mtime=0 if service is None else service.file_at,
+        file_unsent_to="" if service is None else " ".join(service.file_unsent_to),
         switchover_to=instance.switchover.to if announces_switchover(service, instance) else "",
         switch_request=stay_reason
         if request is None or request.is_accepted

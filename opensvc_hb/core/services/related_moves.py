@@ -64,7 +64,7 @@ def plan_for_follower(state: NodeState, instance: Instance) -> Optional[Move]:
         peers = [
             peer for peer in _welcoming_peers(state, members) if not start_failed_on(state, members, peer)
         ]
-        to = choose_node(state, members, peers).node
+        to = choose_node(state, members, peers, is_recovery=True).node
         if to:
             # Two leaders of one follower take turns, or they would swap their nodes.
             other_leaders = state.config.relations.named(follower, RelationKind.WITH)

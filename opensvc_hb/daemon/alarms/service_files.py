@@ -14,6 +14,7 @@ from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, NO_FILE_PREFIX, UNABLE_MARKS
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
+from opensvc_hb.core.queries.file_versions import version_on
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.relations import nodes_in
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
@@ -100,13 +101,34 @@ def has_other_config(state: NodeState, peer: Peer) -> bool:
     return peer.heard and bool(peer.config_digest) and peer.config_digest != state.config.digest
 
 
+def _older_file_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Finding]:
+    """Report a service that runs here with an older file than a silent peer had."""
+    service = state.config.services[instance.service]
+    entry = peer.last_entry(service.name)
+    if entry is None or instance.state not in _UP_STATES or not service.file:
+        return None
+    is_other_version = version_on(state, service.name, peer.node) not in (None, service.file)
+    if not is_other_version or entry.file_mtime <= service.file_at:
+        return None
+    return Finding.of(
+        "service-file-differs/runs-older",
+        ERROR,
+        command("svcmgr", "-s", service.svcname, "edit", "config"),
+        file=file,
+        time_there=_format_time(entry.file_mtime),
+        time_here=_format_time(service.file_at),
+    )
+
+
 def _peer_alarm(state: NodeState, instance: Instance, peer: Peer, file: str) -> Optional[Finding]:
     service = state.config.services[instance.service]
     node = peer.node
     peer_entry = peer.table.get(instance.service)
     if instance.service in missing_services(state, peer):
         return _missing_service_alarm(state, service, file)
-    if peer_entry is None or peer.liveness not in _HEARD_STATES:
+    if peer.liveness not in _HEARD_STATES:
+        return _older_file_alarm(state, instance, peer, file)
+    if peer_entry is None:
         return None
     if peer_entry.state in _FAILED_STATES and instance.state in _UP_STATES:
         return _failed_action_alarm(instance, peer, peer_entry.state)

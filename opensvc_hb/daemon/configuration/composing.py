@@ -24,6 +24,7 @@ from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.fencing.device import power_off_limit_s
 from opensvc_hb.links.cluster_files import shared_digest
 from opensvc_hb.links.openha.limits import check_services
+from opensvc_hb.node import unsent_files
 from opensvc_hb.node.finding.edge import finding_of_error_line
 from opensvc_hb.node.finding.file_errors import (
     concerned_services,
@@ -100,12 +101,19 @@ def combine(
         *merged.problems,
     )
     problems = (*problems, *unmanaged_service_notes(files, merged.services))
-    config = compose_config(node, files, merged.services)
+    config = compose_config(node, files, _with_unsent_files(root, merged.services))
     # At the daemon's start a service's file may still appear, so its stored state is not dropped yet.
     complete = previous_config is not None and not answer.findings and not merged.gone_since
     if any(long_name_problem(service.name, files.nodes) for service in merged.services):
         complete = False  # such a service may still run, so its stored state is kept
     return Loaded(config, files, problems, complete=complete, holdings=holdings, gone_since=merged.gone_since)
+
+
+def _with_unsent_files(root: Root, services: tuple[Service, ...]) -> tuple[Service, ...]:
+    nodes: dict[str, list[str]] = {}
+    for transfer in unsent_files.transfers(root):
+        nodes.setdefault(transfer.svcname, []).append(transfer.node)
+    return tuple(replace(each, file_unsent_to=tuple(nodes.get(each.svcname, ()))) for each in services)
 
 
 def _errors_by_name(agent_answer: DeclaredServices) -> dict[str, str]:

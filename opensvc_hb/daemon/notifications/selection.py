@@ -86,7 +86,8 @@ def may_still_hold(finding: Finding, sight: Sight) -> bool:
     service = status["services"].get(finding.service)
     if finding.service and service is None:
         return False
-    source = finding.facts.get("peer", finding.subject) if finding.id in _HEARD_IDS else finding.node
+    needs_peer = finding.id in _HEARD_IDS and finding.variant != "runs-older"
+    source = finding.facts.get("peer", finding.subject) if needs_peer else finding.node
     if source in status["peers"] and status["peers"][source]["liveness"] != "alive":
         return True
     if finding.id in _CHECK_IDS and status["services"]:

@@ -25,7 +25,7 @@ from typing import Optional, Union
 
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Link
-from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
+from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT, baseline_events
 from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.links.carrier import LinkEnd, LinkRole, Received, SlotCarrier
@@ -179,9 +179,9 @@ class Listener(LinkThread):
                 elif result.reason is RejectReason.MALFORMED and not arrival.is_baseline:
                     self._report_malformed(result.text, native_part(arrival.datagram))
             elif arrival.is_baseline:
-                if isinstance(result, Beat) and result.restarting_for_s > 0:
-                    beat_id = (result.incarnation, result.sequence)
-                    self._put(ev.PromiseFound(self.link.id, *beat_id, result.restarting_for_s))
+                if isinstance(result, Beat):
+                    for event in baseline_events(self.link.id, result):
+                        self._put(event)
             else:
                 self._count(received=self._counts.received + 1)
                 if isinstance(result, ev.OpenHaBeatReceived):

@@ -39,7 +39,7 @@ _LINE_FIELDS = {"problem": str, "file_mtime": int, "switchover_to": str, "switch
 _LINE_FIELDS |= {"monitor_moves": int, "start_failed": bool}
 _LINE_FIELDS |= {"unproven_check": str, "check_request": int, "check_answer": int}
 _LINE_FIELDS |= {"followers": str, "stops_children": bool}
-_LINE_FIELDS |= {"has_down_resource": bool}
+_LINE_FIELDS |= {"has_down_resource": bool, "file_unsent_to": str}
 _TARGET_STATES = {state.value: state for state in TargetState}
 
 

@@ -1,6 +1,7 @@
 """What follows for users if a thread of the daemon fails or hangs, by the thread's name."""
 
 SOURCE_EFFECTS = {
+    "catch-up": "a node that was away does not get the files that it has missed",
     "clients": "waiting clients may not learn of a move",
     "comparison": "this node is not checked or compared",
     "configuration": "changed files do not take effect",
@@ -18,6 +19,7 @@ SOURCE_EFFECTS = {
     "metrics": "the metrics file is out of date",
     "node-health": "a full or read-only system disk is not noticed",
     "observer": "this node sends no alarms and writes no metrics",
+    "proven-files": "an error in a service's file may prevent a takeover",
     "reports": "the nodes do not learn each other's findings",
     "reservations": "reserved and replicated disks are not watched",
     "service-files": "a changed file of a service is noticed late",

@@ -198,6 +198,10 @@ _NODE = {
     "agent-unusable": "this node can start nothing: {reason}; look:",
     "cannot-fork": "{reason}; look:",
     "configuration-error": "{reason}< (and {more} more in this file)>",
+    "configuration-error/proven": (
+        "{reason}< (and {more} more in this file)>; until that is fixed, this node uses the version under "
+        "which the service last ran"
+    ),
     "configuration-error/retained": _RETAINED + "to apply the file as it is:",
     "configuration-error/retained-running": _RETAINED + "to remove it, first:",
     "configuration-error/retained-by-agent": (
@@ -343,6 +347,10 @@ _SERVICE_FILES = {
     ),
     "service-file-differs/fetch": f"{{subject}} has {_FILE_VERSION}{_SYNC_DISCARDS}; if that is right:",
     "service-file-differs/line": "{subject} has another line for it: compare /etc/opensvc/hb/services",
+    "service-file-differs/runs-older": (
+        "it runs here with an older version of {file} than {subject} had (there {time_there}, here "
+        "{time_here}), and {subject} is not heard; boot {subject}, or repeat the change here:"
+    ),
     "service-file-differs/send": f"{{subject}} has {_FILE_VERSION}{_SYNC_COPIES}; if the one here is right:",
     "service-file-differs/send-and-apply": (
         f"{{subject}}, where it runs, has {_FILE_VERSION}{_SYNC_DISCARDS}; if the one here is right:"

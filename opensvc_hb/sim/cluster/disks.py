@@ -21,6 +21,7 @@ from typing import Callable, Generator, Iterator, Optional
 
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.link_events import baseline_events
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.sim.cluster.seeded_random import SeededRandom
@@ -350,9 +351,9 @@ class SlotReader:
                 pass  # as for the real listener, content from before a failed read is no new beat
             elif not is_first_read:
                 self.port.put(ev.BeatReceived(self.link.id, beat, now))
-            elif beat.restarting_for_s > 0:
-                beat_id = (beat.incarnation, beat.sequence)
-                self.port.put(ev.PromiseFound(self.link.id, *beat_id, beat.restarting_for_s))
+            else:
+                for event in baseline_events(self.link.id, beat):
+                    self.port.put(event)
         return ev.SlotView(
             read_at,
             self._unchanged_since,

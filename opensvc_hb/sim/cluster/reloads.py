@@ -23,6 +23,7 @@ CLOSE_S = 0.005  # how long it takes to close healthy links, in true seconds
 LINK_CLOSE_MAX_S = 2.0
 CLOSE_TIMEOUT_SHARE = 0.2
 INVALID_FILE = "its file is wrong"  # why a service with an invalid file cannot start
+UNSENT_VERSION = "new"  # the digest of a changed file; the usual file has none
 
 
 def config_seen_by_daemon(host: Host) -> Config:
@@ -64,6 +65,26 @@ def set_file_validity(sim_state: SimState, node: str, service: str, is_valid: bo
     invalid_services = host.invalid_services - {service} if is_valid else host.invalid_services | {service}
     if invalid_services != host.invalid_services:
         host.invalid_services = invalid_services
+        _reload(sim_state, node)
+
+
+def send_file_in_vain(sim_state: SimState, node: str, name: str) -> None:
+    """Give a node a new version of a service's file, which reaches none of its peers."""
+    _set_file(sim_state, node, name, UNSENT_VERSION, sim_state.hosts[node].config.peers)
+
+
+def deliver_files(sim_state: SimState, node: str) -> None:
+    """Make a node's files equal to its peers' again."""
+    for name, service in sim_state.hosts[node].config.services.items():
+        if service.file_unsent_to:
+            _set_file(sim_state, node, name, "", ())
+
+
+def _set_file(sim_state: SimState, node: str, name: str, version: str, unsent_to: tuple[str, ...]) -> None:
+    host = sim_state.hosts[node]
+    if name in host.config.services:
+        service = replace(host.config.services[name], file=version, file_unsent_to=unsent_to)
+        host.config = replace(host.config, services={**host.config.services, name: service})
         _reload(sim_state, node)
 
 

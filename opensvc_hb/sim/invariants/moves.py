@@ -13,6 +13,8 @@ from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.world import World
 
+_RECOVERY_RULES = ("A4", "A5", "R11", "R13")  # by R11 a member follows any move of its group
+
 
 class MoveChecker:
     """Keeps its own record of which peers each node has seen able to take a service."""
@@ -44,6 +46,10 @@ class MoveChecker:
                 self._must(
                     self._has_passed(core, name, to_node), error_message, "moved without a passed check"
                 )
+            is_planned = log.rule not in _RECOVERY_RULES and _is_unforced_move(core, name, effects)
+            if is_planned and to_node in services[name].file_unsent_to:
+                has_file = core.peers[to_node].table[name].file_digest == services[name].file
+                self._must(has_file, error_message, "moved to an old file")
             if log.rule in ("A4", "A5") and (to_node, name) in self._world.faults.unfit:
                 # The target's check fails too, which it had time to notice unless a fault interfered.
                 has_fault_interfered = stable_since > self._failing_since.get((node, name), now)

@@ -9,7 +9,7 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import FROZEN, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.queries.takeover_candidates import refusal
@@ -34,8 +34,11 @@ def check_targets(node: str, core_state: NodeState, require: Callable[[bool, str
 
 
 def known_target(state: NodeState, name: str) -> Optional[TargetOrder]:
-    """Return the newest target for a service that a node has stored or received."""
+    """Return the newest target for a service that a node has stored, received, or found in a slot."""
     peer_tables = [peer.table for peer in state.peers.values()]
+    peer_tables += [
+        peer.found_table for peer in state.peers.values() if peer.liveness is not Liveness.UNPROVEN
+    ]
     orders = [state.instances[name].target, *(table[name].target for table in peer_tables if name in table)]
     return max(filter(None, orders), key=lambda target_order: target_order.sort_key, default=None)
 

@@ -94,7 +94,7 @@ class PlacementScenarios(NearTimeoutScenarios):
         return [*(f"check {name} on {host} fails" for host in nodes), *fixes]
 
     def moved_beside_a_fault(self, node: str) -> list[str]:
-        """A planned move meets a check that has just gone bad, a failing action, or a daemon's restart."""
+        """A planned move meets a check that has just gone bad, a failing action, a restart or an old file."""
         name = self._service()
         peer = self.other(node)
         restarted = self.random.choice([node, peer])
@@ -109,6 +109,7 @@ class PlacementScenarios(NearTimeoutScenarios):
                 f"+{restart_s:.4f} daemon-stop {restarted}",
                 f"+{restart_s + self._rnd_s(0.1, 0.5):.4f} daemon-start {restarted}",
             ],
+            [f"unsent {name} on {node}", f"{repair} deliver {node}"],
         ]
         moves = [
             [f"switch {self._service()} on {node}"],

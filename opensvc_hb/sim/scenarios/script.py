@@ -59,6 +59,8 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     stranger SVC takes S | goes  a host outside of the cluster takes its reserved disks S behind each start
     copies apart|together        the link of all replicated disks
     file SVC on NODE wrong|right its file there is not such that it can be started
+    unsent SVC on NODE           its file there is changed and sent, but reaches no other node
+    deliver NODE                 the files that this node has sent arrive
     calm                         every fault ends
 """
 
@@ -446,6 +448,12 @@ class ScriptRunner:
     def _do_file(self, name: str, _on: str, node: str, mode: str) -> None:
         reloads.set_file_validity(self.world, node, name, mode == "right")
 
+    def _do_unsent(self, name: str, _on: str, node: str) -> None:
+        reloads.send_file_in_vain(self.world, node, name)
+
+    def _do_deliver(self, node: str) -> None:
+        reloads.deliver_files(self.world, node)
+
     def _do_copies(self, mode: str) -> None:
         self.world.replicas.is_cut = mode == "apart"
 
@@ -480,6 +488,7 @@ class ScriptRunner:
                 world.block_ports(node, is_deaf=False)
             host.crash = None
             reloads.restore_services(world, node)
+            reloads.deliver_files(world, node)
             for name in sorted(host.invalid_services):
                 reloads.set_file_validity(world, node, name, is_valid=True)
             if host.asleep:

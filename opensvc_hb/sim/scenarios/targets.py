@@ -43,7 +43,15 @@ class TargetScenarios(ReloadScenarios):
         return_s = self._rnd_s(0.1, 5.0)
         script = [self._cmd(name, peer), f"+{self.random.uniform(0.0, return_s):.4f} {self._cmd(name, peer)}"]
         if self.random.random() < 0.4:
-            crash_lines = [self._cmd(name, peer), f"{stop_verb} {peer}", f"+{self.t:.4f} {start_verb} {peer}"]
+            # After a long absence the node returns alone, and only the peer's slot has the target.
+            returns_alone = return_s > 3 * self.t
+            dies_at = f"+{0.2 * self.t:.4f} " if returns_alone else ""
+            back_s = return_s if returns_alone else self.t
+            crash_lines = [
+                self._cmd(name, peer),
+                f"{dies_at}{stop_verb} {peer}",
+                f"+{back_s:.4f} {start_verb} {peer}",
+            ]
             script = delay_lines(crash_lines, 0.5 * return_s)
         return [f"{stop_verb} {node}", *script, f"+{return_s:.4f} {start_verb} {node}"]
 

@@ -16,6 +16,7 @@ from agent_site import BASE, Site
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.config.sync_schedule import DAY_NAMES
+from opensvc_hb.node import unsent_files
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = [
@@ -612,3 +613,29 @@ def test_replaced_file_is_backed_up_on_remote_node(pair):
     assert "a night's work" in Path(found.group(1)).read_text()
     assert there.read_text() == (pair.n1.root.etc / "svc.env").read_text()
     assert not any("another" in line for line in pair.sync()[1])
+
+
+def test_missed_file_is_sent_later_unless_it_was_edited_again(pair):
+    pair.n1.service("svc", BASE + FS + "[hb#0]\ntype = OpenHA\n")
+    file = pair.n1.root.etc / "svc.env"
+    sent_text = file.read_text()
+    away = pair.n2.top.rename(pair.top / "away")
+    status, lines = pair.sync()
+    assert (status, lines[-1]) == (
+        1,
+        "INFO SVC the daemon sends this service's files to n2 as soon as it can",
+    )
+    away.rename(pair.n2.top)
+
+    def catch_up():
+        argv = [sys.executable, "-m", "opensvc_hb.agent.sync.catch_up", "n2", "svc"]
+        return subprocess.run(argv, env=pair.environment(pair.n1), timeout=LIMIT_S, check=False).returncode
+
+    file.write_text(sent_text + "# unfinished\n")
+    assert catch_up() == 1
+    assert not (pair.n2.root.etc / "svc.env").exists()
+    assert unsent_files.transfers(pair.n1.root) == [("svc", "n2")]
+    file.write_text(sent_text)
+    assert catch_up() == 0
+    assert (pair.n2.root.etc / "svc.env").read_text() == sent_text
+    assert unsent_files.transfers(pair.n1.root) == []

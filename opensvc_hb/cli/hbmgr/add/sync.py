@@ -115,7 +115,15 @@ class SyncCommand:
             raise SetupRefused(f"{svcname} is not sent, because of its file on {source}: {view.file_error}")
         nodes = [node for node in self._nodes if node in view.nodes and node != source]
         self._run.left += [self._unreachable[node] for node in nodes if node in self._unreachable]
+        for node in nodes:
+            if node in self._unreachable and not self._options.dry_run:
+                self._leave_to_daemon(svcname, source, node)
         self._run.plan(svcname, source, [node for node in nodes if node not in self._unreachable])
+
+    def _leave_to_daemon(self, svcname: str, source: str, node: str) -> None:
+        request = SyncRequest(service=svcname, node=node)
+        with self._run.noting_failure():
+            self._run.notes += self._run.query(source, "later", request, Outcome).lines
 
     def _source_of(self, svcname: str) -> Optional[str]:
         running: set[str] = set()

@@ -480,3 +480,15 @@ def test_a_service_that_is_to_run_but_is_frozen_on_all_nodes_is_an_alarm(word, t
     frozen = replace(whole.instances["svc1"], target=TargetOrder(word, 1, HERE), since=NOW - 60.0)
     texts = told(replace(whole, instances={"svc1": frozen}))
     assert any(text.endswith("to start it here: hbmgr unfreeze svc1") for text in texts) is is_told
+
+
+@pytest.mark.parametrize(
+    ("ours", "written_at", "has_alarm"),
+    [(State.STARTED, 1000, True), (State.STARTED, 3000, False), (State.STOPPED, 1000, False)],
+)
+def test_takeover_with_older_file_keeps_its_alarm_while_the_peer_is_dead(ours, written_at, has_alarm):
+    entry = make_entry(State.STARTED, file_digest="xyz", file_mtime=2000)
+    state = pair(ours, entry, liveness=Liveness.UNKNOWN)
+    service = replace(state.config.services["svc1"], file_at=written_at)
+    state = replace(state, config=replace(state.config, services={"svc1": service}))
+    assert any("it runs here with an older version of svc1.env" in text for text in told(state)) is has_alarm

@@ -14,6 +14,7 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed, run_ok
@@ -143,6 +144,16 @@ def _recheck(root: Root, _node: str, request: SyncRequest) -> Outcome:
     )
 
 
+def _leave_to_daemon(root: Root, node: str, request: SyncRequest) -> Outcome:
+    """Have this node's daemon send a service's own files to a node that cannot be reached now."""
+    services = Services(root, node)
+    if not services.is_embedded or not services.loader.service(request.service).of_group("hb"):
+        return Outcome()
+    note_unsent(services.loader, request.service, [request.node])
+    promise = f"{request.node} gets its files in /etc/opensvc when it returns"
+    return Outcome(lines=(f"{request.service}: {promise}; for the rest, repeat the command then",))
+
+
 _HANDLERS: Mapping[str, Callable[[Root, str, SyncRequest], object]] = {
     "service sync services": _placements,
     "service sync offer": make_offer,
@@ -152,6 +163,7 @@ _HANDLERS: Mapping[str, Callable[[Root, str, SyncRequest], object]] = {
     "service sync install": _install,
     "service sync image": _spare_image_id,
     "service sync recheck": _recheck,
+    "service sync later": _leave_to_daemon,
 }
 
 

@@ -20,6 +20,7 @@ from opensvc_hb.cli.hbmgr.provisioning import node_steps
 from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.node import unsent_files
 from opensvc_hb.node.comparison_records import (
     UNLIKE,
     DescribedFact,
@@ -136,6 +137,19 @@ class Cluster:
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
     return Cluster(tmp_path, monkeypatch)
+
+
+def test_file_for_a_node_that_is_off_is_left_to_the_daemon(cluster):
+    def refuse():
+        raise HbError("n2: no route to host")
+
+    cluster.configure("[hb#0]\ntype = OpenHA")
+    cluster.before["n2", "services"] = refuse
+    cluster.sync("web --dry-run")
+    assert unsent_files.transfers(cluster.roots["n1"]) == []
+    assert cluster.sync() is ExitCode.FAILED
+    assert unsent_files.transfers(cluster.roots["n1"]) == [("web", "n2")]
+    assert "n2 gets its files in /etc/opensvc when it returns" in cluster.said
 
 
 @pytest.mark.parametrize("typed_on", NODES)
