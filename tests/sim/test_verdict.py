@@ -180,6 +180,15 @@ def test_reports_from_before_a_switch_keep_the_verdict_green():
     assert green_outputs(cluster.status("deb2", evidence)) == {True}
 
 
+def test_both_nodes_advise_the_thaw_of_a_service_that_the_agent_has_frozen():
+    cluster = Cluster()
+    for order, fix in (("freeze-start", "hbmgr unfreeze app"), ("agent-freeze", " thaw")):
+        cluster.do(f"{order} app on deb1")
+        for node in ("deb1", "deb2"):
+            verdict = judge_cluster(cluster.inputs(node), evidence_of(cluster.world, node))
+            assert verdict.services["app"].finding.command.endswith(fix)
+
+
 def test_heartbeat_overrules_an_older_report():
     """The line of hb#0 has the same reason."""
     cluster = Cluster()

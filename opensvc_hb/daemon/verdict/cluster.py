@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
-from opensvc_hb.core.model.states import UP
+from opensvc_hb.core.model.states import UP, State
 from opensvc_hb.core.queries.relations import nodes_in
+from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.takeover_forecast import Readiness, forecast_takeovers, not_ready, unknown
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -92,7 +93,8 @@ def make_report(inputs: AlarmInput, evidence: Evidence) -> NodeReport:
             answer = unknown(f"the last check of {node} is too old", "hbmgr check")
         target = instance.target.state if instance.target is not None else None
         is_accepted = not evidence.accepted.isdisjoint((name, service.svcname))
-        services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted)
+        unfreeze = command(*unfreeze_words(state, name)).line if instance.state is State.FROZEN_START else ""
+        services[name] = ServiceReport(service.svcname, service.nodes, target, answer, is_accepted, unfreeze)
     findings = [alarm._replace(node=node) for alarm in alarms(inputs)]
     if state.phase is not Phase.RUNNING:
         facts = {"phase": state.phase.value}

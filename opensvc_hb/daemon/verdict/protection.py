@@ -110,10 +110,17 @@ class ServiceJudge:
             return replace(_concluded(Protection.CHOSEN, "held", command("hbmgr", "on", name)), answers=held)
         if state is State.FROZEN_START and not self.state.config.policies.takeover_frozen:
             cause = f"it is frozen on {active_node} (maintenance mode), so no node would take it over"
-            fix = command("hbmgr", "unfreeze", name, node=active_node)
+            fix = self._unfreeze_fix(name, active_node)
             verdict = _concluded(Protection.CHOSEN, "frozen", fix, active=active_node)
             return replace(verdict, answers=dict.fromkeys(answers, chosen(cause)))
         return _verdict_of_answers(answers)
+
+    def _unfreeze_fix(self, name: str, node: str) -> Optional[Fix]:
+        """Only the node itself knows whether its agent has the service frozen."""
+        reported = self.reports[node].services.get(name) if node in self.reports else None
+        if reported is not None and reported.unfreeze:
+            return fix_of_line(reported.unfreeze, node)
+        return command("hbmgr", "unfreeze", name, node=node)
 
     def _answer(self, name: str, service: ServiceReport, node: str) -> Answer:
         """Return the first reason against a node, or else the first doubt."""

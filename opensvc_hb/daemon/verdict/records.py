@@ -22,6 +22,7 @@ class ServiceReport:
     target: Optional[TargetState]
     answer: Answer  # whether the rules would start the service on that node
     is_accepted: bool = False  # whether `accept_unprotected` names the service
+    unfreeze: str = ""  # the command that ends a FROZEN_START on that node; an older release sends none
 
 
 @dataclass(frozen=True)
@@ -107,4 +108,5 @@ def _decode_service(fields: Any) -> ServiceReport:
             needs=tuple(map(str, answer["needs"])),
         ),
         is_accepted=bool(fields["is_accepted"]),
+        unfreeze=str(fields.get("unfreeze", "")),
     )
