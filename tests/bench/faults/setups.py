@@ -118,7 +118,7 @@ class OursWithAgent(Ours):
     """The same next to a real OpenSVC agent, whose files are in `tree`."""
 
     applications = ("unit", "script")  # with an agent, `hbmgr add` refuses a compose file
-    faults = ("crash", "cable", "move")
+    faults = ("power", "crash", "cable", "move")
     installation = """
     grep -qs ^OSVC_PYTHON= /etc/default/opensvc || echo OSVC_PYTHON=python3 >>/etc/default/opensvc
     mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock
