@@ -17,7 +17,7 @@ import math
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional, Sequence
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.queries.fence_turns import takes_turns
@@ -25,6 +25,8 @@ from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device, identity
 from opensvc_hb.fencing.power import PowerState, off_action_limit_s
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.finding.checks import HINT
+from opensvc_hb.node.finding.record import ADVICE, ERROR, Finding
 
 log = logging.getLogger("fence")
 
@@ -43,14 +45,6 @@ def is_still_heard(
     last_heard_at = heard_at()
     # Ignore a heartbeat that arrives right away: the node may have written it to disk just before going off.
     return last_heard_at is not None and last_heard_at > now + HEARD_WITHIN_S / 3
-
-
-class DeviceWarning(NamedTuple):
-    """A note on a device, "" for none; `is_bad` means that a takeover would go wrong."""
-
-    text: str
-    is_bad: bool
-    is_hint: bool = False  # whether the text names a line to change, although nothing is wrong
 
 
 def fitting_within_s(took_s: float) -> int:
@@ -123,20 +117,20 @@ class FenceLog:
             elif is_off is False:
                 self._write_fact(device, "lie", "")
 
-    def warning(self, device: Device, config: Config) -> DeviceWarning:
-        """Return a warning if a device is untested, or if its `within` does not fit the time that it took."""
+    def warning(self, device: Device, config: Config) -> Optional[Finding]:
+        """Return a finding if a device is untested, or if its `within` does not fit the time that it took."""
         took_s = self.took_s(device)
+        facts = {"peer": device.node, "within_s": f"{device.within_s:g}"}
         if took_s is None:
-            text = f"nobody knows whether it is {device.node} that it powers off, nor how long that takes"
-            return DeviceWarning(f"never tried with --off: {text} (docs/fencing.md)", is_bad=False)
+            return Finding("advice", ADVICE, subject=device.section, facts=facts, variant="fence-untried")
+        facts["took_s"] = f"{took_s:g}"
+        facts["advice"] = within_advice(device, took_s)
         is_default = device.within_s == DEFAULT_OFF_TIMEOUT_S
         if not is_default and took_s > off_action_limit_s(device):
-            text = f"it took {took_s:g} s to power {device.node} off, so within = {device.within_s:g}"
-            return DeviceWarning(f"{text} is too short: {within_advice(device, took_s)}", is_bad=True)
+            return Finding("cannot-start", ERROR, subject=device.section, facts=facts, variant="fence-slow")
         if is_default and takes_turns(config) and fitting_within_s(took_s) < device.within_s:
-            text = f"it took {took_s:g} s to power {device.node} off. For a shorter wait before a takeover"
-            return DeviceWarning(f"{text}, {within_advice(device, took_s)}", is_bad=False, is_hint=True)
-        return DeviceWarning("", is_bad=False)
+            return Finding(HINT, ADVICE, subject=device.section, facts=facts, variant="fence-fast")
+        return None
 
     def _read_fact(self, device: Device, fact_name: str) -> str:
         file_name = _file_name(device, fact_name)

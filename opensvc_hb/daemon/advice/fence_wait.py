@@ -5,29 +5,24 @@ Pure. Called by the control thread for `hbmgr status`, and by `hbmgr check`.
 
 from __future__ import annotations
 
-from typing import NamedTuple, Optional
+from typing import Optional
 
 from opensvc_hb.core.model.config import Config, Policies
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.queries import fence_turns
 from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S
+from opensvc_hb.node.finding.checks import as_advice
+from opensvc_hb.node.finding.record import ADVICE, Finding
 
 
-class WaitNote(NamedTuple):
-    """A note on the wait; with `is_hint` it names a line to change, and is shown without `--all`."""
-
-    text: str
-    is_hint: bool
-
-
-def configured_wait_note(config: Config) -> Optional[WaitNote]:
+def configured_wait_note(config: Config) -> Optional[Finding]:
     """Return the note for nodes that all have this node's files."""
     if not fence_turns.takes_turns(config):
         return None
     return _wait_note(config, list(config.nodes), fence_turns.configured_turn(config).length_s)
 
 
-def announced_wait_notes(state: NodeState) -> list[WaitNote]:
+def announced_wait_notes(state: NodeState) -> list[Finding]:
     """Return the notes for the turns that the nodes announce in their beats."""
     config = state.config
     if not fence_turns.takes_turns(config):
@@ -46,41 +41,38 @@ def announced_wait_notes(state: NodeState) -> list[WaitNote]:
         elif not peer.heard:
             positions[peer.node] = config.nodes.index(peer.node)
         elif peer.node in config.fenced:
-            text = (
-                f"if {peer.node} falls silent and still has power, {config.node} waits "
-                f"{fence_turns.older_release_wait_s(state, peer):g} s before it powers {peer.node} off, "
-                f"because {peer.node} announces no turns: upgrade it, and give it the same [fence#N] sections"
+            wait_s = fence_turns.older_release_wait_s(state, peer)
+            notes.append(
+                Finding.of(
+                    "hint/fence-no-turns",
+                    ADVICE,
+                    subject=peer.node,
+                    waiting=config.node,
+                    wait_s=f"{wait_s:g}",
+                )
             )
-            notes.append(WaitNote(text, is_hint=True))
     if len(positions) > 1:
         order = sorted(positions, key=lambda node: (positions[node], node))
         notes.append(_wait_note(config, order, length_s, announced_by))
     return notes
 
 
-def _wait_note(config: Config, order: list[str], length_s: float, announced_by: str = "") -> WaitNote:
+def _wait_note(config: Config, order: list[str], length_s: float, announced_by: str = "") -> Finding:
     """Return the note; `announced_by` is the peer that needs a longer turn than this node, if any."""
-    first = order[0]
     waiting = order[1] if len(order) == 2 else "a later node"
-    text = (
-        f"if {first} falls silent and still has power, {waiting} waits {length_s:g} s before it powers "
-        f"{first} off, because {first} goes first in a split"
-    )
+    note = Finding("advice", ADVICE, subject=order[0]).with_facts(waiting=waiting, wait_s=f"{length_s:g}")
     if announced_by:
-        text += f". {announced_by} announces that time; hbmgr check there says why"
-        return WaitNote(text, is_hint=length_s >= DEFAULT_OFF_TIMEOUT_S)
+        note = note._replace(variant="fence-announced").with_facts(peer=announced_by)
+        return as_advice(note, is_hint=length_s >= DEFAULT_OFF_TIMEOUT_S)
     delay_s = config.policies.fence_delay_s
     if delay_s >= length_s:
-        return WaitNote(f"{text} (fence_delay = {delay_s:g})", is_hint=False)
+        return note._replace(variant="fence-delay").with_facts(delay_s=f"{delay_s:g}")
     limit_s = length_s - fence_turns.MARGIN_S
-    text += f" and the devices may take {limit_s:g} s (within)"
+    note = note._replace(variant="fence-devices").with_facts(limit_s=f"{limit_s:g}")
     is_too_short = delay_s != Policies.fence_delay_s
     if is_too_short:
-        text += (
-            f". fence_delay = {delay_s:g} is too short for that and is not used: remove it from hb.conf, or "
-            f"write fence_delay = {length_s:g}"
-        )
+        note = note.with_facts(unused_delay_s=f"{delay_s:g}")
     is_long = limit_s >= DEFAULT_OFF_TIMEOUT_S
     if is_long:
-        text += ". To shorten the wait, measure each device and write its within (docs/fencing.md)"
-    return WaitNote(text, is_hint=is_too_short or is_long)
+        note = note.with_facts(manual="docs/fencing.md")
+    return as_advice(note, is_hint=is_too_short or is_long)

@@ -44,6 +44,7 @@ from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
 from opensvc_hb.linux.network.addresses import MAC_BYTES
 from opensvc_hb.node import status_types as st
+from opensvc_hb.node.finding.checks import HINT
 from opensvc_hb.node.finding.encoding import encode_alarm, encode_status
 
 STATUS_SCHEMA = "opensvc.hb.status/1"
@@ -77,7 +78,7 @@ def status_document(
     peers = {node: _peer_document(state, peer, problems, now) for node, peer in state.peers.items()}
     version_notes = _version_notes(state.config.node, peers)
     wait_notes = announced_wait_notes(state)
-    setting_notes = [*permanent_warnings(state.config), *(note.text for note in wait_notes)]
+    setting_notes = [*permanent_warnings(state.config), *(note.line for note in wait_notes)]
     guard_notes = safety_notes(state.config) if has_protection(state.config) else []
     return {
         "schema": STATUS_SCHEMA,
@@ -111,7 +112,7 @@ def status_document(
         # Released programs read the doubts among the notes.
         "notes": [*version_notes, *(f"{doubt.service}: {doubt.cause}" for doubt in doubts), *setting_notes],
         "remarks": [*version_notes, *setting_notes],
-        "guards": [*guard_notes, *(note.text for note in wait_notes if not note.is_hint)],
+        "guards": [*guard_notes, *(note.line for note in wait_notes if note.id != HINT)],
         "takeovers": problems.takeovers,
         "standby": {
             order.node: st.Order(who=order.who, why=order.reason, when=order.wall, node=order.given_on)

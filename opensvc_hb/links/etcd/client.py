@@ -38,14 +38,15 @@ _RETRYABLE_CODES = (4, 14)  # gRPC codes after which another member, or a retry,
 # gRPC codes differ from those above.
 _TRY_NEXT_MEMBER_TEXTS = ("not supported for learner", "not capable")
 _BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
+_ERRORS_IN_MANUAL = ("space exceeded", "permission denied")
 _ERROR_HINTS = (
-    ("space exceeded", "its database is full, and takes no more writes: see docs/witness.md"),
+    ("space exceeded", "its database is full, and takes no more writes"),
     ("no leader", "it has no leader: too few of its members reach each other"),
     ("leader changed", "it has no leader: too few of its members reach each other"),
     ("request timed out", "it has no leader: too few of its members reach each other"),
     ("user name is empty", "it wants a user: name one in [etcd] of hb.conf"),
     ("authentication failed", "it refuses the user or the password of [etcd] in hb.conf"),
-    ("permission denied", "the user of [etcd] in hb.conf may not use this key: see docs/witness.md"),
+    ("permission denied", "the user of [etcd] in hb.conf may not use this key"),
 )
 
 
@@ -62,7 +63,9 @@ class EtcdRefusedError(OSError):
 
     # `server_message`: etcd's own error text.
     def __init__(self, explanation: str, server_message: str = "") -> None:
-        super().__init__(errno.EACCES, explanation)
+        self.cites_manual = any(text in server_message for text in _ERRORS_IN_MANUAL)
+        see_also = ": see docs/witness.md" if self.cites_manual else ""
+        super().__init__(errno.EACCES, explanation + see_also)
         self.server_message = server_message
 
 

@@ -10,10 +10,11 @@ from typing import Mapping, NamedTuple, Optional
 from opensvc_hb.node.finding.severity import Severity
 from opensvc_hb.node.finding.texts import TEXTS
 
-__all__ = ["ERROR", "WARNING", "Finding", "Fix", "Severity", "command"]
+__all__ = ["ADVICE", "ERROR", "WARNING", "Finding", "Fix", "Severity", "command"]
 
 ERROR = Severity.ERROR
 WARNING = Severity.WARNING
+ADVICE = Severity.ADVICE
 _SHELL_OPERATORS = ("&&", "|")
 _OPTIONAL_PART = r"<(?P<text>[^<>{]*\{(?P<name>\w+)\}[^<>]*)>"
 

@@ -395,6 +395,76 @@ _COMPARISON = {
 
 _SPARES = "{reasons}<; on {fix_node}:>"
 _NO_LINK = "interface {subject} has no link: check its cable and its switch port; "
+_ETCD = {
+    "cannot-start/etcd-fails": "etcd: {reason}<; what to do: {manual}>",
+    "cannot-start/etcd-full": (
+        "etcd: {subject}: its database is full, and takes no more writes: see docs/witness.md"
+    ),
+    "cannot-start/etcd-independent": (
+        "etcd: {urls} are independent, so each node could win at one of them: name members of one etcd"
+    ),
+    "cannot-start/etcd-lacks-peer": (
+        "etcd: {url} has nothing of {subject} ({key}): start its daemon; if that runs, hbmgr check there "
+        "tells which etcd it reaches"
+    ),
+    "advice/etcd-certificate": (
+        "etcd: a certificate of {subject} ends on {date}, and then neither node can use etcd: renew it "
+        "(docs/witness.md)"
+    ),
+    "advice/etcd-history": (
+        "etcd: {subject} keeps every beat for ever, until its database is full: start it with "
+        "--auto-compaction-retention=1h (docs/witness.md)"
+    ),
+    "advice/etcd-lacks-node": (
+        "etcd: {subject} has no heartbeat of this node yet: hbmgr reload here, or start the daemon"
+    ),
+    "advice/etcd-loopback": (
+        "etcd at {subject}: each node asks its own machine, so both must be members of one etcd, with a "
+        "third machine"
+    ),
+    "advice/etcd-on-node": (
+        "etcd at {subject} runs on {host}: if that dies, etcd dies with it, and the other node stops its "
+        "services. Run etcd on a third machine"
+    ),
+    "advice/etcd-password": "etcd by http: the password of [etcd] in hb.conf crosses the network in clear",
+    "advice/etcd-several": "the etcd lines of monitor do not all name the same URLs: each of them is needed",
+    "advice/etcd-slow": (
+        "etcd: {subject} answers in {took_ms} ms: slow for a timeout of {timeout_s} s; set {fitting_s} s or "
+        "more in /etc/opensvc/hb/monitor"
+    ),
+}
+
+_DEVICE = "<{place}: {subject}: >"
+_TOOK = _DEVICE + "it took {took_s} s to power {peer} off"
+_WAIT = (
+    "if {subject} falls silent and still has power, {waiting} waits {wait_s} s before it powers {subject} off"
+)
+_TURN = _WAIT + ", because {subject} goes first in a split"
+_TURN_CASES = {
+    "fence-announced": _TURN + ". {peer} announces that time; hbmgr check there says why",
+    "fence-devices": _TURN
+    + (
+        " and the devices may take {limit_s} s (within)<. fence_delay = {unused_delay_s} is too short for "
+        "that and is not used: remove it from hb.conf, or write fence_delay = {wait_s}><. To shorten the "
+        "wait, measure each device and write its within ({manual})>"
+    ),
+}
+_FENCES = {
+    **{f"advice/{case}": text for case, text in _TURN_CASES.items()},
+    **{f"hint/{case}": text for case, text in _TURN_CASES.items()},
+    "advice/fence-delay": _TURN + " (fence_delay = {delay_s})",
+    "hint/fence-no-turns": (
+        _WAIT + ", because {subject} announces no turns: upgrade it, and give it the same [fence#N] sections"
+    ),
+    "advice/fence-untried": _DEVICE
+    + (
+        "never tried with --off: nobody knows whether it is {peer} that it powers off, nor how long that "
+        "takes (docs/fencing.md)"
+    ),
+    "cannot-start/fence-slow": _TOOK + ", so within = {within_s} is too short: {advice}",
+    "hint/fence-fast": _TOOK + ". For a shorter wait before a takeover, {advice}",
+}
+
 _VERDICT = {
     "undeclared-use/node-name": (
         "its data are named after {subject}, so it may start empty on another node: {paths}. "
@@ -448,6 +518,8 @@ TEXTS = {
     **_SERVICES,
     **_SERVICE_FILES,
     **_CHECKS,
+    **_ETCD,
+    **_FENCES,
     **_COMPARISON,
     **_VERDICT,
 }

@@ -127,17 +127,17 @@ def test_measured_power_off_names_the_within_to_write(tmp_path):
     """A default is too long for a quick takeover, and a shorter limit than the measurement is a fault."""
     config = replace(make_config(), fenced=frozenset({"deb2"}))
     never = FenceLog(tmp_path).warning(CARD, config)
-    assert never.text.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
+    assert never.line.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
     FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 8.24)
     hint = FenceLog(tmp_path).warning(CARD, config)
-    assert (hint.is_bad, hint.is_hint) == (False, True)
-    assert hint.text.endswith("write within = 16 into [fence#1] on every node")
+    assert (hint.prevents, hint.id) == (False, "hint")
+    assert hint.line.endswith("write within = 16 into [fence#1] on every node")
     too_short = FenceLog(tmp_path).warning(replace(CARD, within_s=10.0), config)
-    assert too_short.is_bad
-    assert too_short.text.endswith("within = 10 is too short: write within = 16 into [fence#1] on every node")
-    assert not FenceLog(tmp_path).warning(replace(CARD, within_s=16.0), config).text
+    assert too_short.prevents
+    assert too_short.line.endswith("within = 10 is too short: write within = 16 into [fence#1] on every node")
+    assert FenceLog(tmp_path).warning(replace(CARD, within_s=16.0), config) is None
     with_lease = replace(make_config(links=("net", "dio")), fenced=config.fenced)
-    assert not FenceLog(tmp_path).warning(CARD, with_lease).text, "with a lease no node waits"
+    assert FenceLog(tmp_path).warning(CARD, with_lease) is None, "with a lease no node waits"
 
 
 def test_core_is_told_if_an_agent_declares_longer_timeouts_than_the_default(monkeypatch):

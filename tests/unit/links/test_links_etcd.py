@@ -36,6 +36,14 @@ pytestmark = pytest.mark.patient
 KEYS = (f"/{time.time_ns()}/{number}" for number in range(10**6))
 
 
+def obstacles_in(findings):
+    return [finding.line for finding in findings if finding.prevents]
+
+
+def notes_in(findings):
+    return [finding.line for finding in findings if not finding.prevents]
+
+
 @pytest.fixture(autouse=True, params=etcd_bed.SUITES)
 def debian(request, monkeypatch):
     """Every test is made with the etcd of each Debian."""
@@ -450,7 +458,7 @@ def test_full_etcd_database_is_reported(ends, etcd_of):
         writer.write(make_slot(link))
     with pytest.raises(OSError, match="its database is full"):
         writer.check_writable()
-    [obstacle] = check_etcd([link], NODES[0], NO_ACCESS, ()).obstacles
+    [obstacle] = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
     assert "its database is full" in obstacle
 
 
@@ -512,25 +520,25 @@ def test_check_reports_nodes_that_never_wrote_to_etcd(ends):
     """Nothing while both have; each node that has not, by name."""
     first, second = line(), line(node=NODES[1])
     new = check_etcd([first, second], NODES[0], NO_ACCESS, ())
-    assert (new.obstacles, "has no heartbeat of this node yet" in new.notes[-1]) == ([], True)
+    assert (obstacles_in(new), "has no heartbeat of this node yet" in notes_in(new)[-1]) == ([], True)
     ends(first, LinkRole.SENDER).write(make_slot(first))
     found = check_etcd([first, second], NODES[0], NO_ACCESS, ())
-    [obstacle] = found.obstacles
+    [obstacle] = obstacles_in(found)
     assert f"has nothing of {NODES[1]} ({second.address}): start its daemon" in obstacle
     ends(second, LinkRole.SENDER).write(make_slot(second))
-    assert check_etcd([first, second], NODES[0], NO_ACCESS, ()).obstacles == []
+    assert obstacles_in(check_etcd([first, second], NODES[0], NO_ACCESS, ())) == []
 
 
 def test_check_reports_etcd_servers_that_are_unreachable_or_of_another_etcd_cluster(etcd_of, nobody):
     """What the daemon will not use is found before it is needed."""
     urls = [etcd_of(name).ready().url for name in ("one", "two")]
     link = line(",".join(urls))
-    said = check_etcd([link], NODES[0], NO_ACCESS, ()).obstacles
+    said = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
     what = "an etcd of 1 member, while 2 URLs are named: all must be members of one, or both nodes may win"
     page = "; what to do: docs/witness.md"
     assert said == [f"etcd: {url}: {what}{page}" for url in urls]
     away = line(nobody, timeout_s=1.0)
-    [silent] = check_etcd([away], NODES[0], NO_ACCESS, ()).obstacles
+    [silent] = obstacles_in(check_etcd([away], NODES[0], NO_ACCESS, ()))
     assert silent == f"etcd: {nobody}: Connection refused{page}"
 
 
@@ -540,7 +548,7 @@ def test_check_warns_about_etcd_running_on_a_cluster_node():
 
     def notes(*hosts):
         urls = [f"http://{host}:2379" for host in hosts]
-        return "\n".join(placement_notes(urls, links, NODES[0], NO_ACCESS, ("192.0.2.1",)))
+        return "\n".join(notes_in(placement_notes(urls, links, NODES[0], NO_ACCESS, ("192.0.2.1",))))
 
     assert "runs on this node: if that dies, etcd dies with it" in notes("192.0.2.1")
     assert "runs on one of the nodes: if that dies" in notes("192.0.2.2")
@@ -554,7 +562,7 @@ def test_check_warns_about_etcd_without_compaction(monkeypatch):
     link = line()
     for value in (b"1", b"2", b"3"):
         etcd_bed.shared().put(link.address, value)
-    notes = check_etcd([link], NODES[0], NO_ACCESS, ()).notes
+    notes = notes_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
     assert any("keeps every beat for ever" in note for note in notes)
 
 

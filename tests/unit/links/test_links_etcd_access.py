@@ -123,7 +123,7 @@ def test_etcd_is_reached_by_tls_with_client_certificate(secured, tmp_path):
         return str(failed.value)
 
     etcd.wait(lambda: ends(link, access))
-    soon = [note for note in check_etcd([link], "n1", access, ()).notes if " ends on " in note]
+    soon = [note.line for note in check_etcd([link], "n1", access, ()) if " ends on " in note.line]
     assert [name in note for name, note in zip((str(authority.path), str(certificate), etcd.url), soon)] == [
         True
     ] * 3, "all of these last for a day"

@@ -137,7 +137,7 @@ class _ConfigChecker:
         config = self._with_fence_limits(config, files.settings)
         wait_note = configured_wait_note(config)
         if wait_note is not None:
-            self._add(Level.HINT if wait_note.is_hint else Level.NOTE, [wait_note.text])
+            self._rated.append(rate_own(wait_note))
         self._add(Level.HINT, relation_warnings(config))
         if not self._check_machine:
             return
@@ -181,8 +181,7 @@ class _ConfigChecker:
             from opensvc_hb.links.etcd.check import check_etcd, local_addresses
 
             etcd = check_etcd(cluster_files.links, self._node, cluster_files.settings.etcd, local_addresses())
-            self._add(Level.OBSTACLE, etcd.obstacles)
-            self._add(Level.NOTE, etcd.notes)
+            self._rated += map(rate_own, etcd)
 
     def _check_fences(self, settings: Settings, services: tuple[Service, ...], config: Config) -> None:
         """Report devices that could not power a node off, or were never tested."""
@@ -193,10 +192,8 @@ class _ConfigChecker:
             errors = config_errors(fence)
             self._add(Level.OBSTACLE, errors)
             test = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errors else None
-            if test is not None and test.text:
-                note_level = Level.HINT if test.is_hint else Level.NOTE
-                line = f"{fence.location}: {fence.section}: {test.text}"
-                self._add(Level.OBSTACLE if test.is_bad else note_level, [line])
+            if test is not None:
+                self._rated.append(rate_own(test.with_facts(place=fence.location)))
 
     def _check_node(self, declarations: Declarations) -> None:
         """Report missing prerequisites, and programs that interfere."""

@@ -32,7 +32,7 @@ from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_fil
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
-from opensvc_hb.fencing.tried import DeviceWarning, FenceLog, first_level_devices, is_still_heard
+from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
 from opensvc_hb.fencing.worker import perform
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import find_agent_service, services_path
@@ -247,12 +247,13 @@ def _check_device(context: GuardContext, device: Device, is_first_level: bool) -
     if fence_log.fault(device):
         return _failed_result(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
     text = "the command is there" if device.command else text
-    no_warning = DeviceWarning("", is_bad=False)
-    test_warning = fence_log.warning(device, context.config) if is_first_level else no_warning
-    if test_warning.is_bad:
-        return _failed_result(test_warning.text, took_s=took_s)
+    finding = fence_log.warning(device, context.config) if is_first_level else None
+    if finding is not None and finding.prevents:
+        return _failed_result(finding.line, took_s=took_s)
+    if finding is not None:
+        text += f"; {finding.line}"
     # We suggest no command here, because an operator might run it and power the node off.
-    return GuardResult(GuardVerdict.PASSES, "; ".join(filter(None, (text, test_warning.text))), took_s=took_s)
+    return GuardResult(GuardVerdict.PASSES, text, took_s=took_s)
 
 
 # -- check scripts of OpenHA, which may refuse a start ---------------------------------------------

@@ -339,7 +339,8 @@ def _setup_obstacles(root: Root, staging_root: Root, node: str) -> list[str]:
     files = read_cluster_files(staging_root, node)
     obstacles = [alarm.line for alarm in openha_warnings(root, running_daemons(), is_locked(str(root.lock)))]
     obstacles += disk_obstacles(staging_root, files, node)
-    obstacles += check_etcd(files.links, node, files.settings.etcd, local_addresses()).obstacles
+    etcd_findings = check_etcd(files.links, node, files.settings.etcd, local_addresses())
+    obstacles += [finding.line for finding in etcd_findings if finding.prevents]
     return obstacles + [line for fence in files.settings.fences for line in config_errors(fence)]
 
 
