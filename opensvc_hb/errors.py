@@ -46,7 +46,10 @@ class ActionError(HbError):
 
 
 class ConfigurationError(HbError):
-    """A configuration file is invalid; nothing was started or changed."""
+    """A problem in a configuration file. If it is raised, nothing was started or changed.
+
+    A problem that is accepted, such as a repeated key, is only listed as a notice.
+    """
 
     exit_code = ExitCode.CONFIGURATION
 

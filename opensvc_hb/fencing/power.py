@@ -48,6 +48,8 @@ class PowerState:
     took_s: float = 0.0
     # by device name: the seconds that a power-off may take according to its agent's timeouts
     needs_s: Mapping[str, float] = field(default_factory=dict)
+    failures: Mapping[str, str] = field(default_factory=dict)  # why a device has failed, by its name
+    has_wrong_settings: bool = False  # `detail` has a line for each error that the agents found in hb.conf
 
 
 def with_limits(devices: Sequence[Device], off_timeouts_s: Mapping[str, float]) -> list[Device]:
@@ -149,6 +151,7 @@ class Switch:
             is_known=all(state.is_known for state in failures),
             is_on=any(state.is_on for state in failures),
             is_able=can_fence,
+            failures=self._failures,
             says=self._off_reports,
             took_s=self._busy_s,
         )

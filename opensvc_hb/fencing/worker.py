@@ -42,7 +42,7 @@ def perform(operation: str, devices: Sequence[Device], token: Optional[CancelTok
         errors: list[str] = []
         for device in devices:
             errors += config_errors(device)
-        return PowerState(False, "\n".join(errors), is_known=not errors)
+        return PowerState(False, "\n".join(errors), is_known=not errors, has_wrong_settings=bool(errors))
     if operation != "check":
         return switch.is_off()
     power_state = switch.query(config_errors)

@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
-from opensvc_hb.core.model.guardian_schedule import RESET_CANCELLED, RESET_NOTICE, RESET_WARNING, GuardOrder
+from opensvc_hb.core.model.edge import RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.linux.tracking.holdings import describe
 
 

@@ -6,16 +6,14 @@ status, a report or an answer leaves it. Adapting a document again changes nothi
 
 from __future__ import annotations
 
-import re
 from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.node.finding.checks import CHECK_VARIANTS
+from opensvc_hb.node.finding.edge import replace_commands
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
 from opensvc_hb.node.paths import Root
 
 _LOG_FOLDER = "/var/log/opensvc/"
-# The beginning of a command inside a text. A program that has its path already does not match.
-_COMMAND = re.compile(rf"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail {_LOG_FOLDER}\S*)")
 
 
 def reword(root: Root, agent: Optional[InstalledAgent], document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -49,7 +47,7 @@ class _Wording(NamedTuple):
 
     def _of_value(self, value: Any) -> Any:
         if isinstance(value, str):
-            return _COMMAND.sub(lambda match: " ".join(self._of_words(match[0].split())), value)
+            return replace_commands(value, self._of_words)
         if isinstance(value, dict):
             return self.of_document(value)
         if isinstance(value, (list, tuple)):

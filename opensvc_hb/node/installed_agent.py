@@ -26,8 +26,6 @@ AGENT_DIRS = ("usr/share/opensvc", "opt/opensvc")
 # The suffix of a file next to the node's flag. Our hook creates it if agent 2.1, not a person, froze the
 # node.
 AUTO_SUFFIX = ".by-itself"
-# The phrase in the error about an agent that did not answer in time and may still start services.
-TOO_SLOW_TEXT = "needs more than"
 AUTO_S = 5.0  # a freeze flag set within this time of our hook's is agent 2.1's, not an operator's
 # This file in `var/lib` names the installed agent that last ran the services. If that agent is removed, no
 # other agent may act on the services, because they may still be running.

@@ -71,18 +71,6 @@ class Entry(NamedTuple):
         return self.key.partition("@")[2]
 
 
-class Notice(NamedTuple):
-    """A warning about something that is accepted, such as a repeated key or a keyword without effect."""
-
-    path: str
-    line: int
-    where: str
-    what: str
-
-    def __str__(self) -> str:
-        return f"{self.path}:{self.line}: {self.where}: {self.what}"
-
-
 class Repeat(NamedTuple):
     """A key that appears twice in one section."""
 
@@ -124,7 +112,7 @@ class Configuration:
         path: str,  # the file's path as shown in messages
         sections: Mapping[str, Mapping[str, Entry]],  # entries by section and key
         section_lines: Mapping[str, int],  # 1-based line of each section's first header
-        notices: tuple[Notice, ...] = (),  # warnings about repeated keys and sections
+        notices: tuple[ConfigurationError, ...] = (),  # warnings about repeated keys and sections
         repeated_keys: tuple[Repeat, ...] = (),  # the keys that appear twice in a section
     ) -> None:
         self.path = path
@@ -143,7 +131,7 @@ class Configuration:
         return frozenset(keywords)
 
     @property
-    def conflicting_repeats(self) -> tuple[Notice, ...]:
+    def conflicting_repeats(self) -> tuple[ConfigurationError, ...]:
         """Return notices of keys that are repeated with different values."""
         line_numbers = {repeated_key.line for repeated_key in self.repeated if repeated_key.differs}
         return tuple(notice for notice in self.notices if notice.line in line_numbers)
@@ -321,7 +309,7 @@ class _Parser:
         self.known = known_keys
         self.sections: dict[str, dict[str, Entry]] = {}
         self.section_lines: dict[str, int] = {}
-        self.notices: list[Notice] = []
+        self.notices: list[ConfigurationError] = []
         self.repeated: list[Repeat] = []
         self.header_line = 0  # the line of the current section's last header
         self.errors: list[ConfigurationError] = []
@@ -361,7 +349,7 @@ class _Parser:
         if line.section in self.sections:
             first_line = self.section_lines[line.section]
             problem_text = f"stands twice (also on line {first_line}): both count, as one section"
-            self.notices.append(Notice(self.path, line.number, f"[{line.section}]", problem_text))
+            self.notices.append(ConfigurationError(self.path, line.number, f"[{line.section}]", problem_text))
         self.header_line = line.number
         self.sections.setdefault(line.section, {})
         self.section_lines.setdefault(line.section, line.number)
@@ -371,7 +359,7 @@ class _Parser:
         qualified_key = f"{line.section}.{line.key}"
         if line.key in entries:
             problem_text = f"stands twice (also on line {entries[line.key].line}): this one, the last, holds"
-            self.notices.append(Notice(self.path, line.number, qualified_key, problem_text))
+            self.notices.append(ConfigurationError(self.path, line.number, qualified_key, problem_text))
             earlier = entries[line.key]
             differs = earlier.value != line.text
             is_split = earlier.line < self.header_line
@@ -380,7 +368,7 @@ class _Parser:
             self.parts.pop((line.section, line.key), None)
         elif line.is_indented:
             problem_text = f"is indented: read as a keyword, not as more of {self.previous_key}"
-            self.notices.append(Notice(self.path, line.number, qualified_key, problem_text))
+            self.notices.append(ConfigurationError(self.path, line.number, qualified_key, problem_text))
         error_text = text_file.character_error(line.key)
         if error_text:
             self.errors.append(ConfigurationError(self.path, line.number, "", f"this keyword {error_text}"))

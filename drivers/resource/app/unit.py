@@ -194,9 +194,9 @@ class UnitApp(ExternallyManagedResource):
         if not occasion.is_thorough:
             return
         properties = self.managed.properties()
-        problem_text = systemd_unit.load_error(self.managed.name, properties)
-        if problem_text:
-            yield Finding.from_message(problem_text, keyword="unit")
+        problem = systemd_unit.load_problem(self.managed.name, properties)
+        if problem is not None:
+            yield Finding(*problem, keyword="unit")
         elif occasion is Occasion.CHECK:
             yield from self._drop_in_advice(properties)
             yield from self._start_advice(properties)

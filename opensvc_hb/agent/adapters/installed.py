@@ -53,8 +53,9 @@ from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
 from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.edge import TOO_SLOW_TEXT
 from opensvc_hb.node.finding.record import ERROR, Finding
-from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent, find_agent
+from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import DEFAULT, read

@@ -12,10 +12,10 @@ from opensvc_hb.agent.adapters.installed_commands import config_suffix
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import Configuration, Entry, Notice, read
+from opensvc_hb.parsing.ini import Configuration, Entry, read
 from opensvc_hb.parsing.values import Kind, parse_value
 
 FALSE_WORDS = ("", "false", "no", "off", "0", "n", "f")
@@ -40,7 +40,7 @@ _CLUSTER_KEYWORDS = {
 }
 
 
-def ignored_key_notices(root: Root, agent: Optional[InstalledAgent]) -> Iterator[Notice]:
+def ignored_key_notices(root: Root, agent: Optional[InstalledAgent]) -> Iterator[ConfigurationError]:
     """Yield these lines; an installed `agent` alone manages the services without [hb#N]."""
     for _, file, hb_section in _service_files(root):
         for section in file.sections if hb_section or agent is None else ():
@@ -48,7 +48,9 @@ def ignored_key_notices(root: Root, agent: Optional[InstalledAgent]) -> Iterator
                 behaviour = _effect_of(entry, agent)
                 value = parse_value(entry.value, Kind.WORD).text.lower()
                 if behaviour and value not in _DEFAULT_VALUES.get(entry.keyword, FALSE_WORDS):
-                    yield Notice(file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {behaviour}")
+                    yield ConfigurationError(
+                        file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {behaviour}"
+                    )
 
 
 def _effect_of(entry: Entry, agent: Optional[InstalledAgent]) -> str:
@@ -70,12 +72,14 @@ def _supports_keyword(agent: InstalledAgent, keyword: str) -> bool:
     return False
 
 
-def failover_notices(root: Root, reason: str) -> Iterator[Notice]:
+def failover_notices(root: Root, reason: str) -> Iterator[ConfigurationError]:
     """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`reason`)."""
     for svcname, config_file, hb_section in _service_files(root):
         if hb_section and find_script_service(root, svcname) is None:
             problem_text = f"{svcname} has no failover: {reason}; what to do: docs/agents.md, Version 3"
-            yield Notice(config_file.path, config_file.section_lines[hb_section], hb_section, problem_text)
+            yield ConfigurationError(
+                config_file.path, config_file.section_lines[hb_section], hb_section, problem_text
+            )
 
 
 def _service_files(root: Root) -> Iterator[tuple[str, Configuration, str]]:

@@ -30,7 +30,7 @@ from opensvc_hb.agent.service.model import (
 )
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
-from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.text_file import find_lookalike_char
 from opensvc_hb.parsing.values import Kind, parse_value
 
@@ -82,7 +82,7 @@ class ServiceBuilder:
         self.environment = environment
         self.errors: dict[str, ConfigurationError] = {}
         self.unknown: list[ConfigurationError] = []
-        self.notices: list[Notice] = list(file.notices)
+        self.notices: list[ConfigurationError] = list(file.notices)
         self.inherited: set[str] = set()
         self.resources: list[Resource] = []  # the enabled resources, once the service is assembled
         self.config = ResolvedConfig(file, name, node, cluster_nodes)
@@ -176,7 +176,7 @@ class ServiceBuilder:
         type_entry = self.config.entry(section, TYPE)
         if type_entry is None and family == "disk" and not self.file.sections[section]:
             problem_text = "says nothing, and makes no resource"
-            self.notices.append(Notice(self.file.path, line, section, problem_text))
+            self.notices.append(ConfigurationError(self.file.path, line, section, problem_text))
             return None
         type_name = self._convert_value(TYPE, type_entry) if type_entry else self._implied_type(section)
         if type_name is None:
@@ -424,7 +424,9 @@ class ServiceBuilder:
         self.errors.setdefault(str(error), error)
 
     def _add_notice(self, entry: Entry, problem_text: str) -> None:
-        self.notices.append(Notice(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem_text))
+        self.notices.append(
+            ConfigurationError(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem_text)
+        )
 
 
 def _sets_in_subsets(members: list[ServiceResource], subsets: set[str]) -> frozenset[str]:

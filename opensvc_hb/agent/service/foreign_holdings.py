@@ -12,8 +12,9 @@ from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 from opensvc_hb.agent.service.foreign_resource import still_active
 from opensvc_hb.agent.service.holdings import all_holdings, belongings_of, file_holdings
 from opensvc_hb.agent.service.model import Service
+from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import ALARM_PREFIX, ProbeResult
+from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.tracking.belongings import Belongings

@@ -26,7 +26,7 @@ from opensvc_hb.agent.support.log import ERROR, INFO, WARNING, ServiceLog, write
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import Configuration, Notice, parse, read
+from opensvc_hb.parsing.ini import Configuration, parse, read
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ class ValidationResult(NamedTuple):
     """A file's errors and notices, and the service if this node can build it."""
 
     errors: list[ConfigurationError]
-    notices: list[Notice]
+    notices: list[ConfigurationError]
     service: Optional[Service] = None
 
 
@@ -208,7 +208,7 @@ class Loader:
             problem_text = f"service {service.name} type {service.service_type}"
             raise NotAllowedHereError(f"{problem_text} is not allowed to run on this node (host mode PRD)")
 
-    def validate(self, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
+    def validate(self, svcname: str) -> tuple[list[ConfigurationError], list[ConfigurationError]]:
         """Validate a service's file as each of its nodes would read it; return errors and notices."""
         result = self.check_file(svcname)
         if result.service is None:
@@ -247,7 +247,7 @@ class Loader:
 
         services: list[Service] = []
         errors: dict[str, ConfigurationError] = {}
-        notices: dict[str, Notice] = {}
+        notices: dict[str, ConfigurationError] = {}
         nodes_by_error: dict[str, list[str]] = {}
         config = ResolvedConfig(file, svcname, self.node, self.cluster_nodes)
         for node in (*config.nodes, *config.drpnodes) or (self.node,):

@@ -11,8 +11,8 @@ from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.resource import Resource
-from opensvc_hb.errors import HbError
-from opensvc_hb.parsing.ini import Notice, section_name
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.parsing.ini import section_name
 
 # The resource type of SCSI reservations. Each action handles them in a step apart from the other disks.
 SCSIRESERV_TYPE = "disk.scsireserv"
@@ -80,7 +80,7 @@ class Service(NamedTuple):
     parallel_sets: frozenset[str]
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
     config: ResolvedConfig  # the file from which the service was built
-    notices: tuple[Notice, ...] = ()
+    notices: tuple[ConfigurationError, ...] = ()
     fences: tuple[tuple[str, ...], ...] = ()  # the fence commands, one for each [stonith#N]
     checks: tuple[Check, ...] = ()
 

@@ -226,5 +226,5 @@ def _host(named: Named) -> Optional[Finding]:
 def _unit(named: Named) -> Optional[Finding]:
     if not named.name.endswith((".service", ".socket", ".timer", ".path", ".target")):
         return None  # a mount or a device needs no file
-    problem = systemd_unit.file_error(named.name)
-    return Finding.from_message(problem)._replace(is_sendable=True) if problem else None
+    problem = systemd_unit.load_problem(named.name, {"LoadState": systemd_unit.file_state(named.name)})
+    return None if problem is None else Finding(*problem)

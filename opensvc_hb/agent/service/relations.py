@@ -14,7 +14,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.core.model.relations import CYCLE_ERROR, NEEDS, Relation, RelationKind, make_graph
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.services_table import read_checked, services_path
-from opensvc_hb.parsing.ini import DEFAULT, Notice
+from opensvc_hb.parsing.ini import DEFAULT
 
 
 def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
@@ -117,7 +117,7 @@ def relation_findings(config: ResolvedConfig) -> Iterator[Finding]:
             yield Finding(cause, "", severity, kind.value, is_advisory=severity is Severity.WARNING)
 
 
-def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iterator[Notice]:
+def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iterator[ConfigurationError]:
     """Yield the related services that this node does not have; raises ConfigurationError.
 
     They are no errors: such a service may be created next, or exist only on other nodes. The daemon, which
@@ -130,7 +130,9 @@ def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iter
         effect = "a takeover would wait for it" if kind in NEEDS else "it is ignored"
         advice = f"did you mean {similar}?" if similar else f"unless another node has it, {effect}"
         text = f"this node has no service {other}: {advice}"
-        yield Notice(config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text)
+        yield ConfigurationError(
+            config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text
+        )
 
 
 def _heartbeat_names(loader: Loader) -> Iterator[str]:
@@ -149,7 +151,7 @@ def _line_of(config: ResolvedConfig, keyword: str) -> int:
 
 def validate_with_relations(
     index: ServiceIndex, svcname: str
-) -> tuple[list[ConfigurationError], list[Notice]]:
+) -> tuple[list[ConfigurationError], list[ConfigurationError]]:
     """Return the errors for which a change of the file would be refused, and all notices."""
     loader = index.loader
     errors, notices = loader.validate(svcname)
@@ -159,6 +161,8 @@ def validate_with_relations(
         config = loader.read_config(svcname)
         for finding in relation_findings(config):
             line = _line_of(config, finding.keyword)
-            notices.append(Notice(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause))
+            notices.append(
+                ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
+            )
         notices += unknown_service_notices(index, config)
     return errors, notices

@@ -15,7 +15,7 @@ from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.config.sections import subset_name
 from opensvc_hb.agent.service.model import Service, ServiceResource, subset_names
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.parsing.ini import DEFAULT, Configuration, Notice
+from opensvc_hb.parsing.ini import DEFAULT, Configuration
 
 # File system types whose `dev` may be mounted more than once, because it is not an exclusive device.
 SHARED_DEVICE_TYPES = ("tmpfs", "bind", "none", "nfs", "nfs4", "cifs", "btrfs", "proc", "sysfs")
@@ -104,12 +104,12 @@ def _unknown_nodes(
 
 def lint_notes(
     file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str] = ()
-) -> list[Notice]:
+) -> list[ConfigurationError]:
     """Return notices on settings that are valid but probably mistakes; `services` must not be empty."""
-    notices: list[Notice] = []
+    notices: list[ConfigurationError] = []
     if not any(service.of_group("hb") for service in services):
         for line, problem_text in _unknown_nodes(file, services, cluster_nodes):
-            notices.append(Notice(file.path, line, f"{DEFAULT}.nodes", problem_text))
+            notices.append(ConfigurationError(file.path, line, f"{DEFAULT}.nodes", problem_text))
     resources: list[ServiceResource] = []
     for service in services:
         resources += service.members
@@ -118,17 +118,21 @@ def lint_notes(
     for name in services[0].autostart_nodes:
         if config_entry is not None and name.lower() not in (*services[0].nodes, *services[0].drpnodes):
             problem_text = f"'{name}' is no node of this service: nothing starts there"
-            notices.append(Notice(file.path, config_entry.line, f"{DEFAULT}.autostart_node", problem_text))
+            notices.append(
+                ConfigurationError(file.path, config_entry.line, f"{DEFAULT}.autostart_node", problem_text)
+            )
     for key in ("scsireserv", "scsi_reserve"):
         config_entry = file.own(DEFAULT, key)
         has_reservation = any(member.resource.type_name == "disk.scsireserv" for member in resources)
         if config_entry is not None and boolean(config_entry.value) and not has_reservation:
             problem_text = "no resource of this service is on disks: nothing is reserved"
-            notices.append(Notice(file.path, config_entry.line, f"{DEFAULT}.{key}", problem_text))
+            notices.append(ConfigurationError(file.path, config_entry.line, f"{DEFAULT}.{key}", problem_text))
     return notices
 
 
-def _empty_subset_notices(file: Configuration, resources: Sequence[ServiceResource]) -> Iterator[Notice]:
+def _empty_subset_notices(
+    file: Configuration, resources: Sequence[ServiceResource]
+) -> Iterator[ConfigurationError]:
     used_names: set[str] = set()
     for member in resources:
         used_names.update(subset_names(member))
@@ -140,7 +144,7 @@ def _empty_subset_notices(file: Configuration, resources: Sequence[ServiceResour
         problem_text = "no resource is in this subset: it has no effect"
         if name in group_by_subset:
             problem_text += f": write [subset#{group_by_subset[name]}:{name}]"
-        yield Notice(file.path, line, section, problem_text)
+        yield ConfigurationError(file.path, line, section, problem_text)
 
 
 def _autostart_errors(locator: Locator, service: Service) -> Iterator[ConfigurationError]:

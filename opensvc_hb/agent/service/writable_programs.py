@@ -15,7 +15,8 @@ from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.service.model import Service
-from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 
 _MAX_SYMLINKS = 40
 _SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
@@ -24,16 +25,16 @@ _SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_
 _PASSWORD = re.compile(rf"{_SENSITIVE_KEY}=[^\s,;{{$]|--[\w-]*{_SENSITIVE_KEY}\s+[^\s{{$-]", re.IGNORECASE)
 
 
-def permission_notices(service: Service, config_file: Configuration) -> Iterator[Notice]:
+def permission_notices(service: Service, config_file: Configuration) -> Iterator[ConfigurationError]:
     """Yield a notice if other users can change a service's file or programs, or read a password in it."""
     problem_text = writable_warning(config_file.path)
     if problem_text:
-        yield Notice(config_file.path, 1, DEFAULT, problem_text)
+        yield ConfigurationError(config_file.path, 1, DEFAULT, problem_text)
     password_entry = find_password(config_file)
     reader = non_root_reader(config_file.path) if password_entry is not None else ""
     if password_entry is not None and reader:
         problem_text = f"{reader} can read this password: chmod 600 {config_file.path}, on each node"
-        yield Notice(
+        yield ConfigurationError(
             config_file.path,
             password_entry.line,
             f"{password_entry.section}.{password_entry.keyword}",
@@ -45,7 +46,7 @@ def permission_notices(service: Service, config_file: Configuration) -> Iterator
         if problem_text:
             config_entry = config_file.lookup(section, keyword, tuple(scopes))
             line = config_file.section_lines.get(section, 0) if config_entry is None else config_entry.line
-            yield Notice(config_file.path, line, f"{section}.{keyword}", problem_text)
+            yield ConfigurationError(config_file.path, line, f"{section}.{keyword}", problem_text)
 
 
 def find_password(config_file: Configuration) -> Optional[Entry]:

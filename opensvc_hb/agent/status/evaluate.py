@@ -237,7 +237,7 @@ def _probe_status(member: ServiceResource) -> Status:
     if not member.with_alarms or member.standby:
         return status
     for danger in _danger_texts(member):
-        from opensvc_hb.core.queries.health import ALARM_PREFIX
+        from opensvc_hb.core.model.edge import ALARM_PREFIX
 
         resource.say(f"{ALARM_PREFIX}{danger}")
     return status
@@ -247,9 +247,9 @@ def _alarms(probed: ResourceStatus) -> tuple[str, ...]:
     """Return the alarms of an application that is shown as n/a, as its service does not run here."""
     if not probed.messages:
         return ()
-    from opensvc_hb.core.queries.health import ALARM_PREFIX  # imported late for speed
+    from opensvc_hb.core.model.edge import is_danger  # imported late for speed
 
-    return tuple(message for message in probed.messages if message.startswith(ALARM_PREFIX))
+    return tuple(message for message in probed.messages if is_danger(message))
 
 
 def _danger_texts(member: ServiceResource) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ from opensvc_hb.agent.actions.run import is_refused
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
-from opensvc_hb.agent.config.sync_schedule import TOO_SOON, last_sent_name, stamp_name
+from opensvc_hb.agent.config.sync_schedule import last_sent_name, stamp_name
 from opensvc_hb.agent.resource import ActionError, Peer, Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -40,6 +40,7 @@ from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.errors import HbError
 from opensvc_hb.node import unsent_files
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.finding.edge import is_too_soon
 
 # For each action: the lists of nodes that receive the files, in this order.
 TARGETS_OF_ACTION: Mapping[str, tuple[str, ...]] = {
@@ -176,7 +177,7 @@ class _SyncRun:
         skip_reasons: list[str] = []
         if not self.options.force:
             not_due_text = resource.held_back()
-            if not_due_text and not not_due_text.startswith(TOO_SOON) and resource.rest is Status.UP:
+            if not_due_text and not is_too_soon(not_due_text) and resource.rest is Status.UP:
                 not_due_text += ": --force sends it now"
             skip_reasons = [not_due_text]
         if not any(skip_reasons):
@@ -187,7 +188,7 @@ class _SyncRun:
             elif self.service.node in self.service.drpnodes:
                 skip_reasons.append("service up on drp node, sync disabled")
         reasons = [skip_reason for skip_reason in skip_reasons if skip_reason]
-        self._was_refused = self._was_refused or any(not reason.startswith(TOO_SOON) for reason in reasons)
+        self._was_refused = self._was_refused or any(not is_too_soon(reason) for reason in reasons)
         if not self.quiet:
             for skip_reason in reasons:
                 resource.context.info(skip_reason)

@@ -39,6 +39,7 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.edge import DRILL_REASON, is_of_drill
 from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.clock import wait_until
@@ -47,7 +48,6 @@ from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, states_of
 
-REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a move back within this time counts as part of the same drill
 PORTS_LIMIT_S = 30.0
 VERSION_LIMIT_S = 60.0
@@ -132,7 +132,13 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
     tested = {port for port, _address in ports}
 
     def switch_to(node: str) -> None:
-        message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
+        message = {
+            "request": "command",
+            "verb": "switch",
+            "services": [name],
+            "to": node,
+            "reason": DRILL_REASON,
+        }
         query(root, message, COMMAND_LIMIT_S)
         left = peer if node == source else source
         excused = _await_ports(ports, node, left, procedure, lambda: _require_up(root, members, node))
@@ -278,12 +284,13 @@ def drill_outages(root: Root, name: str) -> Sequence[Outage]:
     """
     history = local_histories(root.log / "hb.journal").get(name)
     outages = history.outages if history is not None else ()
-    drill_indexes = {index for index, outage in enumerate(outages) if REASON in outage.cause.why}
+    drill_indexes = {index for index, outage in enumerate(outages) if is_of_drill(outage.cause.why)}
     for index, (move_out, move_back) in enumerate(zip(outages, outages[1:])):
         is_planned = all(move.cause.is_planned or not move.cause.why for move in (move_out, move_back))
         is_way_back = (move_out.source, move_out.target) == (move_back.target, move_back.source)
         follows_soon = move_out.end is not None and move_back.begin.at_s - move_out.end.at_s <= BACK_WITHIN_S
-        if is_way_back and follows_soon and is_planned and REASON in move_out.cause.why + move_back.cause.why:
+        has_reason = is_of_drill(move_out.cause.why) or is_of_drill(move_back.cause.why)
+        if is_way_back and follows_soon and is_planned and has_reason:
             drill_indexes |= {index, index + 1}
     return [outages[index] for index in sorted(drill_indexes)]
 

@@ -5,7 +5,6 @@ Pure. Called by all that hbmgr shows to people.
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Mapping
 
@@ -22,7 +21,6 @@ LIVENESS_TEXTS: Mapping[str, str] = {
     "not listened to": "not heard, but this node could not listen",
     "unknown": "silent on every link",
 }
-_LIVENESS_CHANGE = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
 
 
 def peer_text(liveness: str) -> str:
@@ -32,11 +30,11 @@ def peer_text(liveness: str) -> str:
 
 def readable_record(record: JournalRecord) -> JournalRecord:
     """Return a journal entry in which a peer's state is replaced by its readable wording."""
-    if record.kind != "peer":
+    from opensvc_hb.core.model.node_state import Liveness  # imported late: `status` does not need it
+
+    facts = record.facts
+    is_change = {facts.before, facts.after} <= {liveness.value for liveness in Liveness}
+    if record.kind != "peer" or not is_change:
         return record
-    return replace(record, text=_reword_liveness(record.text), reason=_reword_liveness(record.reason))
-
-
-def _reword_liveness(text: str) -> str:
-    match = _LIVENESS_CHANGE.fullmatch(text)
-    return text if match is None else f"{match['head']}{peer_text(match['liveness'])}"
+    text = f"{facts.node} is {peer_text(facts.after)}"
+    return replace(record, text=text, reason=f"was {peer_text(facts.before)}")

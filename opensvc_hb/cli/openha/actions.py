@@ -10,7 +10,6 @@ Source: OpenHA's actions, pre-state to post-state, and its messages. Where OpenH
 from __future__ import annotations
 
 import enum
-import re
 import threading
 from dataclasses import dataclass
 from typing import Callable, Optional, Sequence
@@ -20,6 +19,7 @@ from opensvc_hb.cli.openha.view import ServiceView
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.finding.edge import offers_force, script_result
 
 
 class Action(enum.Enum):
@@ -106,12 +106,6 @@ def _is_stop(action: Action, target: ServiceSnapshot) -> bool:
 
 def _is_start(action: Action, target: ServiceSnapshot) -> bool:
     return action is Action.START or (action is Action.FREEZE_START and target.own is State.STOPPED)
-
-
-def script_result(detail_text: str) -> str:
-    """Return how a script ended, in OpenHA's words; any other text is returned unchanged."""
-    exit_phrases = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail_text)
-    return exit_phrases[-1] if exit_phrases else detail_text
 
 
 @dataclass(frozen=True)
@@ -216,7 +210,7 @@ class ActionRunner:
         has_changed = target.own is not state or current_view.peer_state(self.node) not in _PEER_ALLOWS_START
         if _is_start(action, target) and state is State.STOPPED and has_changed:
             return self._report_rollback(action, target, current_view)
-        hint = f" (hbmgr {action.value} {current_view.name} --force)" if "--force" in error_text else ""
+        hint = f" (hbmgr {action.value} {current_view.name} --force)" if offers_force(error_text) else ""
         self.console.print_error(f"{error_text}{hint}")
         return EXIT_FAILED
 

@@ -29,12 +29,6 @@ DEVICE_ANSWER_SHARE = 0.94  # until then the reset waits, if only the answer abo
 # In case the guardian hangs: the node is reset unless the guardian has reported by then that all is stopped.
 HUNG_RESET_SHARE = 0.95
 
-# Text in the guardian's notice of a reset; the daemon of the next boot searches for it.
-RESET_NOTICE = "this node is about to be reset"
-# Start of the line that the guardian logs if resources are still active after it has killed a service.
-RESET_WARNING = "this node will be reset"
-RESET_CANCELLED = "the node is not reset"  # text of a later log line, if the reset was not needed
-
 POLLS_PER_TIMEOUT = 50
 POLL_MAX_S = 0.2
 

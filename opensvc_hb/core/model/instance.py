@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.edge import NO_RESULT
 from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
-from opensvc_hb.core.model.messages import NO_RESULT
 from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.model.target import TargetOrder, one_line
@@ -119,6 +119,7 @@ class Waiter:
     verb: Verb
     note: str = ""  # why the service was stopped while the command waited; added to the reply
     deadline: float = math.inf  # the time when the command is answered, whatever its outcome
+    wanted_node: str = ""  # the node that a switch has named; set when the hand-over begins
 
 
 @dataclass(frozen=True)
@@ -147,6 +148,7 @@ class PendingStop:
     final_state: Optional[State] = None
     retry_until: Optional[float] = None  # until when the failed stop of a planned move is retried
     why_stayed: str = ""  # the reason why a planned move was given up; set only in STARTED
+    blames_member: bool = False  # whether `why_stayed` names another member of the group as the cause
     stops_children: bool = False  # whether the children on all nodes stop first; set only in STOPPING
     loser_has_run: bool = True  # whether the last stop after a double start met more than a mere attempt
     is_recovery: bool = False  # whether programs get only a short grace; set only in STOPPING and STOP_FAILED
@@ -194,6 +196,7 @@ class Switchover:
     answered: tuple[tuple[str, int], ...] = ()  # (peer, sequence) of the switch requests last answered
     group: tuple[str, ...] = ()  # all members of the last move; () for a service that is tied to none
     failure: str = ""  # the reason why the last hand-over failed; "" if it has not
+    blames_member: bool = False  # whether `failure` names another member of the group as the cause
     must_return: bool = False  # whether the move has failed halfway, and the service is to be asked back
     epoch: int = 0  # the highest epoch when our stop ended; a higher one is that of a later start
     needs_trial: bool = False  # whether the service must stay up there for a while, because this node goes

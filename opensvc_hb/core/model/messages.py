@@ -11,6 +11,7 @@ import zlib
 from dataclasses import dataclass, field
 from typing import Iterable, Optional
 
+from opensvc_hb.core.model.edge import is_about_check
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import PERMISSIVE, UP, State
@@ -34,7 +35,6 @@ UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 PROBING = "?"
 # Prefix in `Entry.switch_request`: the rest is the reason why a move was given up. Older releases ignore it.
 STAYED = "- "
-NO_RESULT = "has no result yet"  # the end of an `Entry.unproven_check` whose check has not run
 
 
 @dataclass(frozen=True)
@@ -80,7 +80,7 @@ class Entry:
     @property
     def failed_check(self) -> str:
         """The check that fails on the sender, if the sender reports nothing worse; "" for none."""
-        return self.problem if self.file_digest == CANNOT_START and self.problem.startswith("check#") else ""
+        return self.problem if self.file_digest == CANNOT_START and is_about_check(self.problem) else ""
 
 
 Table = tuple[Entry, ...]  # entries sorted by service name

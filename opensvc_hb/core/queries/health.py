@@ -81,8 +81,6 @@ def _avail_of(probes: list[ResourceProbe], was_started: Optional[bool]) -> Avail
     return Avail.DOWN if needed_statuses <= {AgentStatus.DOWN, AgentStatus.NOTHING} else Avail.UNKNOWN
 
 
-# A resource's message with this prefix raises an alarm on the node, but does not affect the status.
-ALARM_PREFIX = "alarm: "
 CHECK_RESULTS = {"up": "passes", "down": "fails", "unknown": "cannot be run"}  # text for each probe status
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import enum
 from typing import Collection, NamedTuple, Optional
 
+from opensvc_hb.core.model.edge import has_not_run
 from opensvc_hb.core.model.instance import is_switching
-from opensvc_hb.core.model.messages import NO_RESULT
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import HARD, RelationKind
 from opensvc_hb.core.model.states import ACTIVE, RUNS_OR_CHANGES, State
@@ -179,7 +179,7 @@ def _fitness(state: NodeState, name: str, node: str) -> Fitness:
     if failed_check(state, name, node):
         return Fitness.UNFIT
     doubt = unproven_check(state, name, node)
-    return Fitness.UNPROVEN if doubt and not doubt.endswith(NO_RESULT) else Fitness.FIT
+    return Fitness.UNPROVEN if doubt and not has_not_run(doubt) else Fitness.FIT
 
 
 def _about_member(group: Group, name: str, reason: str) -> str:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Mapping, Optional, Sequence, TypedDict, cast
 
+from opensvc_hb.core.model.edge import split_resource_log
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.states import Cause, ProbeStatus
-from opensvc_hb.core.queries.health import ALARM_PREFIX, AgentStatus, ResourceProbe
+from opensvc_hb.core.queries.health import AgentStatus, ResourceProbe
 from opensvc_hb.errors import HbError, plain_text
 
 _STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
@@ -71,7 +72,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
     monitored = []
     dangers = []
     for rid, resource in document["resources"].items():
-        messages, danger_texts = _split_log(resource.get("log", ""))
+        messages, danger_texts = split_resource_log(resource.get("log", ""))
         dangers += [(rid, text) for text in danger_texts]
         if resource.get("disable"):
             continue
@@ -104,16 +105,3 @@ def _read_checks(rows: Optional[Sequence[Sequence[str]]]) -> Optional[tuple[Reso
     if rows is None:
         return None
     return tuple(ResourceReport(rid, ProbeStatus(result), text) for rid, result, text in rows)
-
-
-def _split_log(log: str) -> tuple[list[str], list[str]]:
-    """Return the messages and the dangers in the agents' format of a log: `LEVEL: TEXT` on each line."""
-    messages = []
-    dangers = []
-    for line in log.split("\n"):
-        text = line.partition(": ")[2]
-        if text.startswith(ALARM_PREFIX):
-            dangers.append(text.removeprefix(ALARM_PREFIX))
-        else:
-            messages.append(text)
-    return messages, dangers

@@ -13,6 +13,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Mapping, NamedTuple, Optional, Sequence
 
+from opensvc_hb.core.model.edge import with_writer_named
 from opensvc_hb.core.model.journal_entry import (
     BOOTED,
     HEARD,
@@ -428,7 +429,7 @@ class HistoryBuilder:
         facts = record.facts
         node = record.node
         is_planned = record.kind != "alarm"
-        why = record.reason.replace("this node", node)
+        why = with_writer_named(record.reason, node)
         if is_planned and record.rule == "D1" and service.last_order:
             why = service.last_order
         if why == service.last_order:

@@ -41,9 +41,10 @@ LEASE_EXPIRED_RULES: tuple[Rule, ...] = (
     Rule(
         "L4",
         Verdict.HOLD,
-        "this node's lease expired and what ran here has not ended: nothing is started here before it has",
+        "this node's lease expired and what ran here has not ended",
         Condition(own=IDLE, liveness=ANY_PEER, lease_expired=True),
         alarm=True,
+        outcome="nothing is started here before it has",
     ),
 )
 
@@ -52,9 +53,10 @@ STANDBY_RULES: tuple[Rule, ...] = (
     Rule(
         "Y3",
         Verdict.HOLD,
-        "no other node runs it or can take it, and this node is in standby: it starts nothing",
+        "no other node runs it or can take it, and this node is in standby",
         Condition(own=IDLE, standby=True, stranded=True),
         alarm=True,
+        outcome="it starts nothing",
     ),
     Rule("Y2", Verdict.HOLD, "this node is in standby: it starts nothing", Condition(own=IDLE, standby=True)),
 )

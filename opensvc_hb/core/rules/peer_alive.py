@@ -12,7 +12,7 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
     Rule(
         "W1",
         Verdict.HOLD,
-        "it was switched away: the peer goes first",
+        "it was switched away: {peer} goes first",
         Condition(
             own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS_OR_CHANGES, switching_over=True
         ),
@@ -20,13 +20,13 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
     Rule(
         "Q1",
         Verdict.HOLD,
-        "the peer comes first in the list and can start it: this node waits one timeout",
+        "{peer} comes first in the list and can start it: this node waits one timeout",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.STOPPED, State.START_READY), peer_first=True),
     ),
     Rule(
         "S1",
         Verdict.OFFER,
-        "the peer is alive and has it stopped: announce START_READY",
+        "{peer} is alive and has it stopped: announce START_READY",
         Condition(own=IDLE, liveness=HEARD, peer=PERMISSIVE),
     ),
     Rule(
@@ -38,40 +38,42 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
     Rule(
         "S3",
         Verdict.HOLD,
-        "the peer announces START_READY: it goes first",
+        "{peer} announces START_READY: it goes first",
         Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
     ),
     Rule(
         "S4",
         Verdict.HOLD,
-        "the peer is alive and runs it",
+        "{peer} is alive and runs it",
         Condition(own=IDLE, liveness=HEARD, peer=RUNS_OR_CHANGES),
     ),
     Rule(
         "W2",
         Verdict.OFFER,
-        "its start failed on the peer and left nothing there: this node tries it",
+        "its start failed on {peer} and left nothing there: this node tries it",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED), released=True),
     ),
     Rule(
         "S5",
         Verdict.HOLD,
-        "its start or stop failed on the peer, where part of it may be active: repair it there, then retry",
+        "its start or stop failed on {peer}, where part of it may be active",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED, State.STOP_FAILED)),
         alarm=True,
+        outcome="repair it there, then retry",
     ),
     Rule(
         "S6",
         Verdict.HOLD,
-        "the peer is alive and does not report the service's state: nothing starts",
+        "{peer} is alive and does not report the service's state: nothing starts",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.UNKNOWN, State.FORCE_STOP)),
     ),
     Rule(
         "S7",
         Verdict.HOLD,
-        "the peer is heard but does not hear this node: it is alive, so there is no takeover",
+        "{peer} is heard but does not hear this node",
         Condition(own=IDLE, liveness=frozenset({Liveness.ONE_WAY})),
         alarm=True,
+        outcome="it is alive, so there is no takeover",
     ),
 )
 
@@ -80,25 +82,25 @@ START_REQUESTED_RULES: tuple[Rule, ...] = (
     Rule(
         "N1",
         Verdict.START,
-        "the peer acknowledged our offer and has it stopped: start",
+        "{peer} acknowledged our offer and has it stopped: start",
         Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=True),
     ),
     Rule(
         "C1",
         Verdict.START,
-        "the peer runs the C program and kept it stopped while our offer stood for 5 s: start",
+        "{peer} runs the C program and kept it stopped while our offer stood for 5 s: start",
         Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, offer_matured=True),
     ),
     Rule(
         "N2",
         Verdict.WAIT,
-        "our offer waits for the peer's acknowledgement",
+        "our offer waits for {peer}'s acknowledgement",
         Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=False),
     ),
     Rule(
         "N3",
         Verdict.WAIT,
-        "both offered, the primary goes first: waiting to read that the peer withdrew",
+        "both offered, the primary goes first: waiting to read that {peer} withdrew",
         Condition(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
     ),
     Rule(
@@ -110,13 +112,13 @@ START_REQUESTED_RULES: tuple[Rule, ...] = (
     Rule(
         "W3",
         Verdict.START,
-        "its start failed on the peer and left nothing there, and the peer acknowledged our offer: start",
+        "its start failed on {peer} and left nothing there, and {peer} acknowledged our offer: start",
         Condition(own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=True, released=True),
     ),
     Rule(
         "W4",
         Verdict.WAIT,
-        "its start failed on the peer, which has not acknowledged our offer yet: wait",
+        "its start failed on {peer}, which has not acknowledged our offer yet: wait",
         Condition(
             own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=False, released=True
         ),
@@ -124,13 +126,13 @@ START_REQUESTED_RULES: tuple[Rule, ...] = (
     Rule(
         "N5",
         Verdict.WITHDRAW,
-        "the peer is alive and no longer stopped: withdraw",
+        "{peer} is alive and no longer stopped: withdraw",
         Condition(own=OFFERING, liveness=HEARD),
     ),
     Rule(
         "N6",
         Verdict.WITHDRAW,
-        "the peer is not heard in both directions and not known to be gone: withdraw",
+        "{peer} is not heard in both directions and not known to be gone: withdraw",
         Condition(own=OFFERING),
     ),
 )

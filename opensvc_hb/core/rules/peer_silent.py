@@ -28,145 +28,148 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
     Rule(
         "U20",
         Verdict.HOLD,
-        "the peer is silent, and may have other files in /etc/opensvc and run the service "
-        "without asking this node: confirm it dead, or start it with the same files",
+        "{peer} is silent, and may have other files in /etc/opensvc and run the service without asking this "
+        "node",
         Condition(own=IDLE, liveness=OVERDUE_OR_LEFT, config_mismatch=True),
         alarm=True,
+        outcome="confirm it dead, or start it with the same files",
     ),
     Rule(
         "U21",
         Verdict.WITHDRAW,
-        "the peer is silent, and may have other files in /etc/opensvc: withdraw",
+        "{peer} is silent, and may have other files in /etc/opensvc: withdraw",
         Condition(own=OFFERING, liveness=OVERDUE_OR_LEFT, config_mismatch=True),
     ),
     Rule(
         "U1",
         Verdict.HOLD,
-        "the peer has not been silent for the timeout since this daemon started or woke",
+        "{peer} has not been silent for the timeout since this daemon started or woke",
         Condition(own=IDLE, liveness=frozenset({Liveness.UNPROVEN})),
     ),
     Rule(
         "U2",
         Verdict.HOLD,
-        "the peer was not heard since this daemon started: waiting for it (wait_for_peer)",
+        "{peer} was not heard since this daemon started: waiting for it (wait_for_peer)",
         Condition(own=IDLE, liveness=frozenset({Liveness.WAITING}), proof=ProofState.NONE),
     ),
     Rule(
         "U14",
         Verdict.HOLD,
-        "the peer is alive, but this node cannot read its heartbeats: give both nodes the same "
-        "key and protocol",
+        "{peer} is alive, but this node cannot read its heartbeats",
         Condition(own=IDLE, liveness=frozenset({Liveness.NOT_UNDERSTOOD})),
         alarm=True,
+        outcome="give both nodes the same key and protocol",
     ),
     Rule(
         "U15",
         Verdict.HOLD,
-        "the peer is not heard, but this node could not listen for the timeout, which proves nothing: "
-        "repair the link (hbmgr links)",
+        "{peer} is not heard, but this node could not listen for the timeout, which proves nothing",
         Condition(own=IDLE, liveness=frozenset({Liveness.NOT_LISTENED}), proof=ProofState.NONE),
         alarm=True,
+        outcome="repair the link (hbmgr links)",
     ),
     Rule(
         "U3",
         Verdict.HOLD,
-        "the peer's daemon restarts, and the time that it announced has not passed: wait, or confirm the "
-        "node dead if you know that it is off",
+        "{peer}'s daemon restarts, and the time that it announced has not passed: wait, or confirm the node "
+        "dead if you know that it is off",
         Condition(own=IDLE, liveness=frozenset({Liveness.RESTARTING})),
     ),
     Rule(
         "U4",
         Verdict.START,
-        "the peer left cleanly and had it stopped: start at once",
+        "{peer} left cleanly and had it stopped: start at once",
         Condition(own=IDLE | OFFERING, liveness=frozenset({Liveness.LEFT}), peer=PERMISSIVE),
     ),
     Rule(
         "U5",
         Verdict.HOLD,
-        "the peer left cleanly, but it may still run there",
+        "{peer} left cleanly, but it may still run there",
         Condition(own=IDLE, liveness=frozenset({Liveness.LEFT})),
         alarm=True,
     ),
     Rule(
         "U6",
         Verdict.HOLD,
-        "the peer is silent, and last reported that the service stays there (frozen while "
-        "started, or not stopped when the node left): check that node first",
+        "{peer} is silent, and last reported that the service stays there (frozen while started, or not "
+        "stopped when the node left)",
         Condition(own=IDLE, liveness=OVERDUE, maintenance=True),
         alarm=True,
+        outcome="check that node first",
     ),
     Rule(
         "U7",
         Verdict.HOLD,
-        "the peer is silent and takeover = ask: start it by hand",
+        "{peer} is silent and takeover = ask",
         Condition(own=IDLE, liveness=OVERDUE, manual=True),
         alarm=True,
+        outcome="start it by hand",
     ),
     Rule(
         "U8",
         Verdict.START,
-        "the peer has been silent for the timeout: take over",
+        "{peer} has been silent for the timeout: take over",
         _takeover_condition(ProofState.NONE, PEER_UNKNOWN),
     ),
     Rule(
         "U9",
         Verdict.HOLD,
-        "the peer is silent, but its lease may not have expired: wait until it has been silent, "
-        "and its slot unchanged, for the longest timeout",
+        "{peer} is silent, but its lease may not have expired: wait until it has been silent, and its slot "
+        "unchanged, for the longest timeout",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.EARLY),
     ),
     Rule(
         "U10",
         Verdict.CLAIM,
-        "the peer has been silent for the timeout: claim its lease",
+        "{peer} has been silent for the timeout: claim its lease",
         _takeover_condition(ProofState.WANTED),
     ),
     Rule(
         "U11",
         Verdict.WAIT,
-        "the peer has been silent for the timeout: its lease is being claimed",
+        "{peer} has been silent for the timeout: its lease is being claimed",
         _takeover_condition(ProofState.PENDING),
     ),
     Rule(
         "U12",
         Verdict.START,
-        "the peer has been silent for the timeout and its lease has expired: take over",
+        "{peer} has been silent for the timeout and its lease has expired: take over",
         _takeover_condition(ProofState.PASSED),
     ),
     Rule(
         CLAIM_REFUSED,
         Verdict.HOLD,
-        "the peer is silent and its lease cannot be acquired, so it may still run there: repair the disk "
-        "or etcd, then it is tried again",
+        "{peer} is silent and its lease cannot be acquired, so it may still run there",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.REFUSED),
         alarm=True,
+        outcome="repair the disk or etcd, then it is tried again",
     ),
     Rule(
         LEASE_WAIVED,
         Verdict.HOLD,
-        "the peer is silent, and may run it without a lease because this node was confirmed dead there: "
-        "repair the peer's networks, or confirm the peer dead if it is off",
+        "{peer} is silent, and may run it without a lease because this node was confirmed dead there",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.WAIVED),
         alarm=True,
+        outcome="repair {peer}'s networks, or confirm {peer} dead if it is off",
     ),
     Rule(
         "U16",
         Verdict.CLAIM,
-        "the peer has been silent for the timeout: have it powered off",
+        "{peer} has been silent for the timeout: have it powered off",
         _takeover_condition(ProofState.FENCE),
     ),
     Rule(
         "U17",
         Verdict.WAIT,
-        "the peer has been silent for the timeout: waiting until it is off",
+        "{peer} has been silent for the timeout: waiting until it is off",
         _takeover_condition(ProofState.FENCING),
     ),
     Rule(
         NOT_FENCED,
         Verdict.HOLD,
-        "the peer is silent and not known to be off, so it may still run there: repair its fencing "
-        "device, then it is tried again",
+        "{peer} is silent and not known to be off, so it may still run there",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.NOT_OFF),
         alarm=True,
+        outcome="repair its fencing device, then it is tried again",
     ),
 )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.edge import has_not_run
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.messages import NO_RESULT
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.relations import SOFT, Relation, RelationKind
 from opensvc_hb.core.model.replace import replace
@@ -23,7 +23,7 @@ RULE_SENTENCES = {
     "R2": "it starts only where the service that it follows is up",
     "R3": "it does not start next to a service that it must avoid",
     "R4": "the other service chooses its node first, so this one waits one timeout",
-    "R5": "its soft relations prefer the peer, so this node waits one timeout",
+    "R5": "its soft relations prefer {peer}, so this node waits one timeout",
     "R6": "a relation no longer allows the start, so the offer is withdrawn",
     "R9": "an operator has forced one start without regard to its relations",
     "R14": "it waits until a parent that moves has stopped",
@@ -45,8 +45,8 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
         other_busy = nodes_in(state, relation.other, TRANSITIONAL) or _starting_nodes(state, relation.other)
         able_peers = (node for node in state.peers if could_take(state, name, node, even_unfit=True))
         may_become_met = other_busy or any(not unmet(state, name, node) for node in able_peers)
-        sentence = f"{rule.sentence}: to start it anyway: hbmgr start {name} --force"
-        return replace(rule, sentence=sentence, alarm=rule.id in timed_out or not may_become_met)
+        outcome = f"to start it anyway: hbmgr start {name} --force"
+        return replace(rule, outcome=outcome, alarm=rule.id in timed_out or not may_become_met)
     if instance.state is State.START_READY:
         return None
     parent = moving_parent(state, name)
@@ -91,9 +91,7 @@ def _awaits_reports(state: NodeState, name: str) -> bool:
     has_preferences = len(group) > 1 or service.required_checks or state.config.relations.named(name, *SOFT)
     if not has_preferences and not state.instances[name].health.missing_prerequisite:
         return False
-    is_unchecked = any(
-        unproven_check(state, member, state.config.node).endswith(NO_RESULT) for member in group
-    )
+    is_unchecked = any(has_not_run(unproven_check(state, member, state.config.node)) for member in group)
     peers = [peer for peer in listed_peers(state, name) if peer.liveness is Liveness.ALIVE]
     if any(name in peer.table and peer.table[name].switchover_to == state.config.node for peer in peers):
         return False

@@ -25,33 +25,34 @@ PERMISSION_LOST_RULES: tuple[Rule, ...] = (
     Rule(
         "P1",
         Verdict.END,
-        "the other node has taken it over while this node was paused, or restored from a "
-        "snapshot: it is stopped here at once",
+        "{peer} has taken it over while this node was paused, or restored from a snapshot",
         Condition(own=ACTIVE, lease_loss=LeaseLoss.TAKEN_OVER),
         alarm=True,
+        outcome="it is stopped here at once",
     ),
     Rule(
         "L1",
         Verdict.END,
-        "this node's lease has expired (no heartbeat was acknowledged, no slot written): it is "
-        "stopped here before the peer may start it",
+        "this node's lease has expired (no heartbeat was acknowledged, no slot written)",
         Condition(own=ACTIVE, lease_loss=LeaseLoss.LEASE),
         alarm=True,
+        outcome="it is stopped here before {peer} may start it",
     ),
     Rule(
         "L2",
         Verdict.END,
-        "this node was stalled, and the peer may take over soon: it is stopped here",
+        "this node was stalled, and {peer} may take over soon",
         Condition(own=ACTIVE, lease_loss=LeaseLoss.STALLED),
         alarm=True,
+        outcome="it is stopped here",
     ),
     Rule(
         "K1",
         Verdict.END,
-        "another node has taken the disks of this service, which refuse this node's writes: it is stopped "
-        "here",
+        "another node has taken the disks of this service, which refuse this node's writes",
         Condition(own=ACTIVE, lease_loss=LeaseLoss.DISKS_TAKEN),
         alarm=True,
+        outcome="it is stopped here",
     ),
 )
 
@@ -60,40 +61,42 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
     Rule(
         "H1",
         Verdict.YIELD,
-        "both nodes run it and the other side has the higher claim (resources up, then epoch, then "
-        "primary): this side stops",
+        "both nodes run it and the other side has the higher claim (resources up, then epoch, then primary)",
         Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.LOWER),
         alarm=True,
+        outcome="this side stops",
     ),
     Rule(
         "H2",
         Verdict.HOLD,
-        "both nodes run it and this side has the higher claim: it stays, the other side stops when it "
-        "hears us",
+        "both nodes run it and this side has the higher claim",
         Condition(own=UP, peer=UP, liveness=HEARD_ANY_WAY, precedence=Precedence.HIGHER),
         alarm=True,
+        outcome="it stays, the other side stops when it hears us",
     ),
     Rule(
         "H3",
         Verdict.HOLD,
-        "it runs or starts on both nodes, and the peer runs OpenHA's C program, which never stops it: stop "
-        "one of them by hand",
+        "it runs or starts on both nodes, and {peer} runs OpenHA's C program, which never stops it",
         Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
         alarm=True,
+        outcome="stop one of them by hand",
     ),
     Rule(
         "H4",
         Verdict.HOLD,
-        "it runs here, and the peer tries to start it: it stays here during that attempt",
+        "it runs here, and {peer} tries to start it",
         Condition(own=UP, peer=states(State.STARTING), liveness=HEARD_ANY_WAY, precedence=Precedence.HIGHER),
         alarm=True,
+        outcome="it stays here during that attempt",
     ),
     Rule(
         "H5",
         Verdict.YIELD,
-        "a start has met another node's instance, and the peer has the higher claim: this side stops",
+        "a start has met another node's instance, and {peer} has the higher claim",
         Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.LOWER),
         alarm=True,
+        outcome="this side stops",
     ),
 )
 
@@ -102,24 +105,26 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
     Rule(
         "O17",
         Verdict.HOLD,
-        "part of it is down here, and all of it is up on the peer, because somebody started it "
-        "there by hand: nothing more is started here",
+        "part of it is down here, and all of it is up on {peer}, because somebody started it there by hand",
         Condition(own=states(State.STARTED), app_health=ResourceHealth.MOVED),
         alarm=True,
+        outcome="nothing more is started here",
     ),
     Rule(
         "O9",
         Verdict.HOLD,
-        "it runs here, but not all of it: repair what is down, or switch the service",
+        "it runs here, but not all of it",
         Condition(own=states(State.STARTED), app_health=ResourceHealth.DOWN),
         alarm=True,
+        outcome="repair what is down, or switch the service",
     ),
     Rule(
         "O10",
         Verdict.HOLD,
-        "it runs here, but whether all of it is up is unknown: fix its check",
+        "it runs here, but whether all of it is up is unknown",
         Condition(own=states(State.STARTED), app_health=ResourceHealth.UNKNOWN),
         alarm=True,
+        outcome="fix its check",
     ),
     Rule("O1", Verdict.HOLD, "it runs here", Condition(own=states(State.STARTED))),
     Rule("O2", Verdict.HOLD, "its start action is running here", Condition(own=states(State.STARTING))),
@@ -170,16 +175,18 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
     Rule(
         RETRY_LATER_ID,
         Verdict.HOLD,
-        "its start failed here: it is retried after a pause, or soon if what it needs has changed",
+        "its start failed here",
         Condition(own=states(State.START_FAILED), retry=RetryTiming.LATER),
         alarm=True,
+        outcome="it is retried after a pause, or soon if what it needs has changed",
     ),
     Rule(
         "O6",
         Verdict.HOLD,
-        "its start failed here: repair what failed, then retry; until then this node does not take it over",
+        "its start failed here",
         Condition(own=states(State.START_FAILED)),
         alarm=True,
+        outcome="repair what failed, then retry; until then this node does not take it over",
     ),
     Rule(
         "O12",
@@ -198,9 +205,10 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
     Rule(
         "O7",
         Verdict.HOLD,
-        "its stop failed here and resources may be up: end them or repair their stop, then retry",
+        "its stop failed here and resources may be up",
         Condition(own=states(State.STOP_FAILED)),
         alarm=True,
+        outcome="end them or repair their stop, then retry",
     ),
     Rule(
         "O8",

@@ -189,6 +189,15 @@ class Rule:
 
     id: str  # stable name, shown in the journal and in `hbmgr status`
     verdict: Verdict
-    sentence: str  # the reason, as shown to operators
+    statement: str  # the reason, as shown to operators; {peer} stands for the other node
     when: Condition
     alarm: bool = False  # whether the row raises an alarm
+    outcome: str = ""  # what follows from an alarm, or what to do; an output may give a command instead
+    peer: str = "the peer"  # the words for {peer}
+
+    @property
+    def sentence(self) -> str:
+        return self.filled(f"{self.statement}: {self.outcome}" if self.outcome else self.statement)
+
+    def filled(self, template: str) -> str:
+        return template.replace("{peer}", self.peer)  # not `format`: a script's output may have braces

@@ -27,17 +27,19 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
     Rule(
         "D3",
         Verdict.HOLD,
-        "the service's target is off, but an operator froze it while started here: unfreeze lets it stop",
+        "the service's target is off, but an operator froze it while started here",
         Condition(own=states(State.FROZEN_START), target=OFF, by_target=False, stopping=False),
         alarm=True,
+        outcome="unfreeze lets it stop",
     ),
     Rule(
         "D12",
         Verdict.HOLD,
-        "the service's target is off, but this node's agent refuses to act on it, because it is "
-        "frozen or disabled there: it stops when that ends",
+        "the service's target is off, but this node's agent refuses to act on it, because it is frozen or "
+        "disabled there",
         Condition(own=ACTIVE, target=OFF, refused=True, stopping=False),
         alarm=True,
+        outcome="it stops when that ends",
     ),
     Rule(
         "D4",
@@ -54,17 +56,19 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
     Rule(
         "D6",
         Verdict.HOLD,
-        "the service must not be started, and whether it runs here is unknown: fix its check",
+        "the service must not be started, and whether it runs here is unknown",
         Condition(own=states(State.UNKNOWN), target=OFF | HELD),
         alarm=True,
+        outcome="fix its check",
     ),
     Rule(
         "D13",
         Verdict.HOLD,
-        "its stop failed here, and this node's agent refuses to act on it, because it is frozen or "
-        "disabled there: thaw or enable it first",
+        "its stop failed here, and this node's agent refuses to act on it, because it is frozen or disabled "
+        "there",
         Condition(own=states(State.STOP_FAILED), refused=True, stopping=False),
         alarm=True,
+        outcome="thaw or enable it first",
     ),
     Rule(
         "D7",
@@ -88,9 +92,10 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         "D10",
         Verdict.HOLD,
         "the service's target is on, but it stays held until this node has its lease, without which it "
-        "would be stopped here: repair the networks, the disk or etcd",
+        "would be stopped here",
         Condition(own=states(State.FROZEN_START), target=ON, by_target=True, leased=False),
         alarm=True,
+        outcome="repair the networks, the disk or etcd",
     ),
     Rule(
         "D11",

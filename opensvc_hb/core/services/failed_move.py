@@ -91,15 +91,18 @@ def _start_here_again(turn: Turn, instance: Instance, detail: str) -> None:
 
 def call_off(turn: Turn, instance: Instance, reason: str) -> None:
     """Give up a switch whose stop has not begun, because another member of its group cannot move."""
-    for waiter in _revert_to_started(turn, instance, "B4", reason):
+    for waiter in _revert_to_started(turn, instance, "B4", reason, blames_member=True):
         turn.reply(waiter.command_id, ExitCode.FAILED, f"{instance.service}: {waiter.note}")
 
 
-def _revert_to_started(turn: Turn, instance: Instance, rule_id: str, detail: str) -> list[Waiter]:
+def _revert_to_started(
+    turn: Turn, instance: Instance, rule_id: str, detail: str, blames_member: bool = False
+) -> list[Waiter]:
     """Make an instance STARTED again; take off and return the commands that wait for the move."""
     reason = f"{RULES[rule_id]}: {detail}" if detail else RULES[rule_id]
     other_waiters = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
-    new_instance = replace(pending_stop.note_failure(instance, stay_reason=reason), pending=other_waiters)
+    noted = pending_stop.note_failure(instance, stay_reason=reason, blames_member=blames_member)
+    new_instance = replace(noted, pending=other_waiters)
     change_state(turn, new_instance, State.STARTED, reason, rule_id)
     return [replace(waiter, note=reason) for waiter in instance.pending if waiter not in other_waiters]
 

@@ -237,11 +237,11 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
                 for node in (state.config.node, prior_peer.node)
             )
             if rule.when.peer_first and peer_unmet < own_unmet_prefs:
-                rule = replace(rule, id="R5", sentence=RULE_SENTENCES["R5"])
+                rule = replace(rule, id="R5", statement=RULE_SENTENCES["R5"])
             error = instance.health.missing_prerequisite
             if rule.when.peer_first and error:
                 sentence = f"{prior_peer.node} may start it first, because this node has an error ({error})"
-                return replace(rule, sentence=sentence)
+                return replace(rule, statement=sentence)
             return _with_node_name(rule, prior_peer.node)
     return rule
 
@@ -249,7 +249,7 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
 def _with_node_name(rule: Rule, node: str) -> Rule:
     """Return a rule whose sentence names the other node instead of "the peer"."""
     name = node if rule.when.lease_loss is None else "another node"  # any peer may have taken our lease
-    return replace(rule, sentence=rule.sentence.replace("the peer", name).replace("the other node", name))
+    return replace(rule, peer=name)
 
 
 def apply_verdict(turn: Turn, name: str) -> None:

@@ -40,7 +40,6 @@ from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.errors import ExitCode
 
 TRIAL_S = 5.0  # the length of the trial, unless the heartbeat timeout is shorter
-_MEMBER_FAILED = " must move with it: "
 
 
 def is_up_on_peer(peer: Peer, service: str) -> bool:
@@ -123,12 +122,12 @@ def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     """Block the service here after its stop, for as long as the target node may need to start it."""
     others = [name for name in instance.switchover.group if name != instance.service]
     limit_s = turn.config.services[instance.service].start_limit_s + move_limit_s(turn.config, others)
-    dest_note = _wanted_text(instance.switchover.to) if instance.switchover.to else ""
+    to = instance.switchover.to
+    dest_note = f"it was to go to {to}" if to else ""
     waiters = tuple(
-        replace(waiter, note=dest_note) if waiter.verb is Verb.SWITCH else waiter
+        replace(waiter, note=dest_note, wanted_node=to) if waiter.verb is Verb.SWITCH else waiter
         for waiter in instance.pending
     )
-    to = instance.switchover.to
     if not others:  # a member must not choose another node than its group
         to = _next_node(turn, instance.service, to)
     until = turn.now + limit_s + turn.config.longest_timeout_s
@@ -172,7 +171,7 @@ def track_switchover(turn: Turn, name: str) -> None:
     if instance.state is not State.UNKNOWN and not has_released(instance):
         _end_move(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif member_failure:
-        _end_move(turn, instance, ExitCode.FAILED, member_failure)
+        _end_move(turn, instance, ExitCode.FAILED, member_failure, blames_member=True)
     elif instance.switchover.trial_on:
         _track_trial(turn, instance)
     elif running_nodes:
@@ -273,23 +272,28 @@ def group_failure(state: NodeState, instance: Instance) -> str:
             continue
         name = member.service
         reason = member.pending_stop.why_stayed or member.switchover.failure
+        source = member.pending_stop if member.pending_stop.why_stayed else member.switchover
+        if reason and source.blames_member:
+            return reason
         if not reason and not state.peers.keys() & nodes_in(state, name):
             reason = f"it is {member.state.name} here"
         if reason:
-            return reason if _MEMBER_FAILED in reason else f"{name}{_MEMBER_FAILED}{reason}"
+            return f"{name} must move with it: {reason}"
     return ""
 
 
-def _wanted_text(node: str) -> str:
-    """Return the phrase that names the requested node, for the answer if the service went elsewhere."""
-    return f"it was to go to {node}"
-
-
-def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: Sequence[str] = ()) -> None:
+def _end_move(
+    turn: Turn,
+    instance: Instance,
+    code: ExitCode,
+    text: str,
+    runs_on: Sequence[str] = (),
+    blames_member: bool = False,
+) -> None:
     """End the hand-over and answer the waiting operators; a start on the wrong node counts as failure."""
     for waiter in instance.pending:
         if waiter.verb is Verb.SWITCH:
-            is_wrong_node = bool(runs_on and waiter.note) and waiter.note not in map(_wanted_text, runs_on)
+            is_wrong_node = bool(runs_on and waiter.note) and waiter.wanted_node not in runs_on
             exit_code = ExitCode.FAILED if is_wrong_node else code
             note_suffix = f", but {waiter.note}" if is_wrong_node else ""
             turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{note_suffix}")
@@ -302,6 +306,6 @@ def _end_move(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on
     may_run_there = len(group) > 1 or bool(instance.switchover.trial_on)
     must_return = bool(failure) and may_run_there and not returns_with_leader
     switchover = replace(instance.switchover, to="", until=None, failure=failure, must_return=must_return)
-    switchover = replace(switchover, needs_trial=False, trial_on="")
+    switchover = replace(switchover, blames_member=blames_member, needs_trial=False, trial_on="")
     instance = replace(instance, switchover=switchover, pending=others)
     (turn.announce if is_announced else turn.put)(instance)

@@ -23,8 +23,15 @@ def request(instance: Instance, state: State) -> Instance:
     return replace(instance, pending_stop=replace(instance.pending_stop, requested_state=state))
 
 
-def note_failure(instance: Instance, retry_until: Optional[float] = None, stay_reason: str = "") -> Instance:
-    pending_stop = replace(instance.pending_stop, retry_until=retry_until, why_stayed=stay_reason)
+def note_failure(
+    instance: Instance,
+    retry_until: Optional[float] = None,
+    stay_reason: str = "",
+    blames_member: bool = False,
+) -> Instance:
+    pending_stop = replace(
+        instance.pending_stop, retry_until=retry_until, why_stayed=stay_reason, blames_member=blames_member
+    )
     return replace(instance, pending_stop=pending_stop)
 
 

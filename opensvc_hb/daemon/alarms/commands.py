@@ -74,9 +74,8 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
     instance = state.instances[name]
     peers = rivals(state, instance)
     silent_node = next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), "")
-    problem, _, outcome = rule.sentence.partition(": ")
-    if rule.id in _RULES_WITH_ADVICE:
-        outcome = ""
+    problem = rule.filled(rule.statement)
+    outcome = "" if rule.id in _RULES_WITH_ADVICE else rule.filled(rule.outcome)
     alarm = _advised(alarm, "", None, problem=problem, outcome=outcome, detail=detail, peer=silent_node)
     for peer in peers:
         refused = _refused_proof_alarm(alarm, peer, rule)

@@ -19,7 +19,8 @@ def is_for_third_node(state: NodeState, link: Link) -> bool:
     peer_link = peer.links.get(link.id) if peer is not None else None
     if not state.config.reaches_one_peer(link) or peer_link is None or peer_link.heard_at is not None:
         return False
-    return not peer_link.error or peer_link.error.endswith(f"interface {link.device} does not exist")
+    # A missing interface does not make a listener deaf: this node need not be in that network.
+    return not (peer_link.error and peer_link.is_deaf)
 
 
 def failing_link_alarms(inputs: AlarmInput) -> Iterator[Finding]:

@@ -28,9 +28,9 @@ from opensvc_hb.core.services.negotiation import retry_blocker, unmonitored_prob
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, matched_rules
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.daemon.alarms.causes import failure_cause
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
+from opensvc_hb.node.finding.edge import failure_cause
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 
 ALARM_DELAY_S = 10.0  # an alarm waits this long, so that a repeated probe can answer first

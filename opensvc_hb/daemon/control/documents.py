@@ -261,7 +261,8 @@ def service_document(
     service = state.config.services[instance.service]
     cause_text = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
     if rule is not None and instance.action is not None and instance.action.awaited_child:
-        rule = replace(rule, id="R12", sentence=f"its child stops first: {instance.action.awaited_child}")
+        statement = f"its child stops first: {instance.action.awaited_child}"
+        rule = replace(rule, id="R12", statement=statement, outcome="")
     instances = {}
     for node in (*service.nodes, *(peer.node for peer in unlisted_owners(state, instance))):
         if node == state.config.node:

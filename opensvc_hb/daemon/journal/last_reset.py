@@ -11,8 +11,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Optional
 
+from opensvc_hb.core.model.edge import RESET_NOTICE, RESET_WARNING, announced_reset, ends_announced_reset
 from opensvc_hb.core.model.events import GuardianActed
-from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE, RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
+from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE
 from opensvc_hb.daemon.journal.format import decode_record
 from opensvc_hb.daemon.journal.reader import tail_lines
 
@@ -28,24 +29,22 @@ def last_reset(journal_path: Path, guardian_log: Path, timeout_s: float) -> Opti
 
 def _reset_in_journal(journal_path: Path, timeout_s: float) -> Optional[str]:
     records = [record for record in map(decode_record, tail_lines(journal_path)) if record is not None]
-    reset_notices = [record for record in records if record.text.startswith(RESET_NOTICE)]
-    if not reset_notices or records[-1].at_s - reset_notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
-        return None
-    return f"{reset_notices[-1].wall}: {reset_notices[-1].text.partition(': ')[2]}"
+    for record in reversed(records):
+        reason = announced_reset(record.text, RESET_NOTICE)
+        if reason is not None:
+            has_lived_on = records[-1].at_s - record.at_s > (1.0 - NOTICE_SHARE) * timeout_s
+            return None if has_lived_on else f"{record.wall}: {reason}"
+    return None
 
 
 def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
     """Return when and why the guardian reset the node, according to its log; None if it did not."""
     lines = [line.decode(errors="replace").rstrip("\n") for line in tail_lines(guardian_log)]
-    texts = [line[_TIMESTAMP_LENGTH + 1 :] for line in lines]
-    index = next(
-        (index for index in reversed(range(len(texts))) if texts[index].startswith(RESET_WARNING)), None
-    )
-    if index is None or any(RESET_CANCELLED in text or _is_start_line(text) for text in texts[index + 1 :]):
-        return None
-    return f"{lines[index][:_TIMESTAMP_LENGTH]}: {texts[index].partition(': ')[2]}"
-
-
-def _is_start_line(text: str) -> bool:
-    """Tell whether a log line marks a guardian's start; any reset before it was already reported."""
-    return text.startswith("the guardian of ") and " begins, process " in text
+    for line in reversed(lines):
+        text = line[_TIMESTAMP_LENGTH + 1 :]
+        reason = announced_reset(text, RESET_WARNING)
+        if reason is not None:
+            return f"{line[:_TIMESTAMP_LENGTH]}: {reason}"
+        if ends_announced_reset(text):
+            break
+    return None

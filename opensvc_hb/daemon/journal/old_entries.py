@@ -1,6 +1,6 @@
 """Extracts facts from the text of journal entries that an earlier release wrote.
 
-This is the only module that parses these texts; all others use `JournalRecord.facts`. Pure.
+Other modules use `JournalRecord.facts`, or ask `core/model/edge.py` for what the facts lack. Pure.
 """
 
 from __future__ import annotations

@@ -66,9 +66,9 @@ def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
     """Return the errors that the fence agents find in the devices' settings, one line each."""
     if not devices:
         return ()
-    # Keep only the lines about a device, because a crash of the worker is not an error in the settings.
-    prefixes = tuple(f"{device.location}: " for device in devices)
-    return tuple(line for line in perform("judge", devices).detail.splitlines() if line.startswith(prefixes))
+    answer = perform("judge", devices)
+    # A crash of the worker is not an error in the settings.
+    return tuple(answer.detail.splitlines()) if answer.has_wrong_settings else ()
 
 
 def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> tuple[Device, ...]:

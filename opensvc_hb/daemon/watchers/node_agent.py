@@ -20,7 +20,8 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.advice.heartbeat_lines import down_link_names, heartbeat_warnings
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 from opensvc_hb.node.atomic_file import WriteError
-from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, choose_agent, record_choice
+from opensvc_hb.node.finding.edge import is_slow_status
+from opensvc_hb.node.installed_agent import choose_agent, record_choice
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("configuration")
@@ -58,13 +59,13 @@ class NodeAgent:
 
     def failure_text(self, status_error: str) -> str:
         """Return why an installed agent can start nothing here; "" if it can."""
-        if self._agent is None or not status_error or TOO_SLOW_TEXT in status_error:
+        if self._agent is None or not status_error or is_slow_status(status_error):
             return ""
         return f"{self._agent.name} tells of no service: {status_error}"
 
     def slow_status_text(self, status_error: str) -> str:
         """Return `status_error` if it reports that an installed agent is slow; otherwise ""."""
-        return status_error if self._agent is not None and TOO_SLOW_TEXT in status_error else ""
+        return status_error if self._agent is not None and is_slow_status(status_error) else ""
 
     def watch_frozen_flags(self, services: Mapping[str, Service]) -> None:
         """Report which of these services are frozen, by hb name, now and after each change."""

@@ -23,6 +23,7 @@ from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BLOCKS, SLOT_MAG
 DISK_HEAD = Extent(0, (1 << 20) // BLOCK_BYTES)
 _SEARCH_MARGIN_BLOCKS = packet.SLOT_BLOCKS
 
+FOREIGN_SLOT = "a slot of another cluster, or of this one under an earlier key"
 ReadBlocks = Callable[[Extent], bytes]  # reads a range of blocks; the result is shorter at the disk's end
 
 
@@ -62,7 +63,7 @@ def foreign_data_at(read: ReadBlocks, target: Extent, others: Sequence[Extent], 
     if is_our_slot and all(_slots_at(read, other, node, tag) or _is_zeroed(read(other)) for other in others):
         return ""
     if not is_our_slot and any(slot.extent.end > target.start for slot in found_slots):
-        return "a slot of another cluster, or of this one under an earlier key"
+        return FOREIGN_SLOT
     disk_head = read(DISK_HEAD)
     slots = list(slots_in(disk_head, 0, node, tag))
     is_heartbeat_disk = any(slot.is_ours for slot in slots) or not foreign_extents(disk_head, 0, slots)

@@ -16,7 +16,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Callable, Mapping, Sequence
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in
@@ -70,7 +70,7 @@ _TIME_SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
 _SECONDS_PER_UNIT = {"y": 31557600, "month": 2629800, "w": 604800, "d": 86400, "h": 3600, "min": 60, "s": 1}
 _LOAD_ERRORS = {
     "not-found": "is not on this node: install its package",
-    "masked": "is masked on this node: systemctl unmask {name}",
+    "masked": "is masked on this node",
     "bad-setting": "has a file that systemd refuses: systemd-analyze verify {name}",
     "error": "has a file that systemd cannot read: systemctl status {name}",
 }
@@ -301,20 +301,31 @@ def was_stopped(props: Mapping[str, str]) -> bool:
     return 0 < inactive_us < exit_us or inactive_us == exit_us == 0 or (inactive_us > 0 and runs_no_program)
 
 
-def load_error(name: str, properties: Mapping[str, str]) -> str:
-    problem_text = _LOAD_ERRORS.get(properties.get("LoadState", ""), "")
-    if problem_text:
-        return f"{name} {problem_text.format(name=name)}"
+def load_problem(name: str, properties: Mapping[str, str]) -> Optional[tuple[str, str]]:
+    """Return why a unit cannot be used, and the command that repairs it, if there is one."""
+    state = properties.get("LoadState", "")
+    if state in _LOAD_ERRORS:
+        fix = f"systemctl unmask {name}" if state == "masked" else ""
+        return f"{name} {_LOAD_ERRORS[state].format(name=name)}", fix
     canonical_name = properties.get("Id") or name
-    return "" if canonical_name == name else f"{name} is another name of {canonical_name}: write that"
+    return None if canonical_name == name else (f"{name} is another name of {canonical_name}: write that", "")
+
+
+def load_error(name: str, properties: Mapping[str, str]) -> str:
+    problem = load_problem(name, properties)
+    return "" if problem is None else ": ".join(filter(None, problem))
+
+
+def file_state(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
+    """Return the `LoadState` that a unit's file shows, without asking systemd."""
+    for path in _unit_files(name, folders):
+        return "masked" if os.path.realpath(path) == os.devnull else "loaded"
+    return "not-found"
 
 
 def file_error(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
     """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
-    for path in _unit_files(name, folders):
-        is_masked = os.path.realpath(path) == os.devnull
-        return f"{name} {_LOAD_ERRORS['masked'].format(name=name)}" if is_masked else ""
-    return f"{name} {_LOAD_ERRORS['not-found']}"
+    return load_error(name, {"LoadState": file_state(name, folders)})
 
 
 def timespan_s(text: str) -> float:

@@ -1,13 +1,14 @@
-"""Turns the sentences of older releases and of sites' drivers into values.
+"""Turns sentences into values: those of older releases, of sites' drivers, and of the agents' logs.
 
-The phrases here are those that were released, so they never follow a change of `texts.py`. The entries of old
-journals need the core's types, and are read in `daemon/journal/old_entries.py`. Pure.
+The phrases here are those that were released, so they never follow a change of `texts.py`. The core's formats
+are read in `core/model/edge.py`, and the entries of old journals in `daemon/journal/old_entries.py`. Pure.
 """
 
 from __future__ import annotations
 
+import os
 import re
-from typing import Any, Mapping, Optional
+from typing import Any, Callable, Mapping, Optional
 
 from opensvc_hb.node.finding.file_errors import (
     file_error,
@@ -19,6 +20,17 @@ _FINAL_COMMAND = (
     r"(.*): ((?:(?:apt|dnf) install|chmod|drbdadm adjust|vgimport|systemctl (?:unmask|enable))"
     r"(?: [\w@./+-]+){1,2})"
 )
+# The beginning of a command inside a text. A program that has its path already does not match.
+_AGENT_COMMAND = r"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail /var/log/opensvc/\S*)"
+_EXIT_STATUS = r"(?s)exit status \d+: (?P<said>.+)"
+# A line of an agent's log: `SHOP.APP:WORKERS#W2 start done ...`.
+_LOG_LINE = r"(?s)\S+\.(?P<family>[A-Z]+)(?::[^\s#]+)?#(?P<number>\S+) (?P<said>.+)"
+_SCRIPT_RESULT = (
+    r"(?s)(?P<verb>\w+) done in \S+ - ret (?P<status>-?\d+) - logs in (?P<log>[^\s,]+)"
+    r"(?:, which ends with: (?P<said>.+))?"
+)
+# The mark of a status that has timed out. It is no field: a daemon refuses unknown fields of a runner.
+TOO_SLOW_TEXT = "needs more than"
 
 
 def fix_of_line(line: str, node: str = "") -> Optional[Fix]:
@@ -60,3 +72,44 @@ def split_driver_message(message: str) -> tuple[str, str]:
     """Return the cause and the command of a driver's line that may end in a command."""
     match = re.fullmatch(_FINAL_COMMAND, message)
     return (str(message), "") if match is None else (match[1], match[2])
+
+
+def failure_cause(detail_text: str, svcname: str) -> str:
+    """Turn the detail of a failed action into a readable cause, with the resource first."""
+    exit_match = re.fullmatch(_EXIT_STATUS, detail_text)
+    message = exit_match["said"] if exit_match else detail_text
+    log_match = re.fullmatch(_LOG_LINE, message)
+    if not log_match:
+        return message.removeprefix(f"{svcname.upper()} ")
+    rid = f"{log_match['family']}#{log_match['number']}".lower()
+    message = log_match["said"]
+    script_run = re.fullmatch(_SCRIPT_RESULT, message)
+    if not script_run:
+        return f"{rid}: {message}"
+    cause_parts = [f"{rid}: {script_run['verb']} exited with {script_run['status']}", script_run["said"]]
+    log_hint = "its output was lost" if script_run["log"] == os.devnull else f"see {script_run['log']}"
+    return f"{': '.join(filter(None, cause_parts))}, {log_hint}"
+
+
+def script_result(detail_text: str) -> str:
+    """Return how a script ended, in OpenHA's words; any other text is returned unchanged."""
+    exit_phrases = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail_text)
+    return exit_phrases[-1] if exit_phrases else detail_text
+
+
+def is_slow_status(reason: str) -> bool:
+    return TOO_SLOW_TEXT in reason
+
+
+def is_too_soon(reason: str) -> bool:
+    """Tell whether a driver's `held_back` only says that its last sync is recent."""
+    return reason.startswith("skip sync: too soon")
+
+
+def offers_force(refusal: str) -> bool:
+    return "--force" in refusal
+
+
+def replace_commands(text: str, adapt: Callable[[list[str]], list[str]]) -> str:
+    """Return a text in which the words of each command of the embedded agent are adapted."""
+    return re.sub(_AGENT_COMMAND, lambda match: " ".join(adapt(match[0].split())), text)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, NOTICE_SHARE, RESET_NOTICE, GuardOrder
+from opensvc_hb.core.model.edge import RESET_NOTICE
+from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, NOTICE_SHARE, GuardOrder
 from opensvc_hb.daemon.journal.format import encode_record
 from opensvc_hb.daemon.journal.last_reset import last_reset
 from opensvc_hb.daemon.journal.writer import JournalRecord

@@ -241,9 +241,9 @@ def test_fence_alarm_says_whether_takeover_is_at_risk(look, text):
 def test_validation_worker_crash_is_not_reported_as_config_error(tmp_path, monkeypatch):
     """Else a reload would be refused since the machine is short of memory."""
     device = card(tmp_path)
-    said = [f"{device.location}: fence#1: no plug", "exit status 1: MemoryError"]
-    monkeypatch.setattr(
-        fences_module, "perform", lambda *_: PowerState(False, "\n".join(said), is_known=False)
-    )
-    assert fences_module.validate_devices([device]) == (said[0],)
+    refusal = PowerState(False, "hb.conf:1: fence#1: no plug", is_known=False, has_wrong_settings=True)
+    answers = [refusal, PowerState(False, "exit status 1: MemoryError", is_known=False)]
+    monkeypatch.setattr(fences_module, "perform", lambda *_: answers.pop(0))
+    assert fences_module.validate_devices([device]) == (refusal.detail,)
+    assert fences_module.validate_devices([device]) == ()
     assert fences_module.validate_devices([]) == ()

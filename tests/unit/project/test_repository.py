@@ -497,3 +497,81 @@ def test_no_new_public_name_uses_a_banned_word():
     }
     lines = (TOP / "tests/data/promised-names.txt").read_text(encoding="utf-8").splitlines()
     assert found == {name for line in lines for name in line.partition("#")[0].split()}
+
+
+EDGE_MODULES = (
+    "opensvc_hb/core/model/edge.py",
+    "opensvc_hb/daemon/journal/old_entries.py",
+    "opensvc_hb/node/finding/edge.py",
+)
+NO_MESSAGES_OF_OURS = {
+    "# Made by opensvc-hb for the service ": "the mark of our drop-in files",
+    "hbmgr replica": "a command in DRBD's configuration",
+    "mounted on ": "the format of a flag file",
+    "permission denied": "etcd's words",
+    "service sync ": "the name of a request",
+    "the mount point": "a key of a dictionary",
+    "write exclusive, registrants only": "sg_persist's words",
+}
+MEMBERSHIP_TESTS = (ast.In, ast.NotIn)  # codespell:ignore notin
+SEARCH_METHODS = re.compile(r"(starts|ends)with|remove(pre|suf)fix|r?(partition|split|find)|replace|search")
+PHRASE = re.compile(r"[a-z]{2}:? [a-z]{2}")
+
+
+def _sought_by(node):
+    """The expressions for which a node of a syntax tree searches a text."""
+    if isinstance(node, ast.Compare) and isinstance(node.ops[0], MEMBERSHIP_TESTS):
+        return list(ast.walk(node.left))
+    is_method = isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute)
+    if is_method and node.args and SEARCH_METHODS.fullmatch(node.func.attr):
+        return list(ast.walk(node.args[0]))
+    return []
+
+
+def _is_phrase(node):
+    return isinstance(node, ast.Constant) and isinstance(node.value, str) and PHRASE.search(node.value)
+
+
+def _own_phrases_sought(nodes):
+    """The phrases that this code both writes and searches for. It seldom writes those of other programs."""
+    constants = {}
+    sought = set()
+    unwritten = set()  # docstrings, and the definitions of constants
+    for node in nodes:
+        sought.update(_sought_by(node))
+        if isinstance(node, ast.Expr):
+            unwritten.add(node.value)
+        elif isinstance(node, ast.Assign) and node.col_offset == 0 and _is_phrase(node.value):
+            constants[ast.unparse(node.targets[0])] = node.value.value
+            unwritten.update((node.targets[0], node.value))
+    phrases = {}
+    for node in nodes:
+        if _is_phrase(node):
+            phrases[node] = node.value
+        elif isinstance(node, ast.Name) and node.id in constants:
+            phrases[node] = constants[node.id]
+    written = "\n".join(phrases[node] for node in phrases.keys() - sought - unwritten)
+    return {phrases[node] for node in phrases.keys() & sought if phrases[node] in written}
+
+
+def test_only_the_edge_modules_search_for_a_phrase_of_ours():
+    """The simulator is left out: it is a judge, and reads what an operator would see."""
+    nodes = []
+    for path in _sources("opensvc_hb", "drivers/resource"):
+        if _name(path) in EDGE_MODULES:
+            nodes += [node for node in _nodes(path) if isinstance(node, ast.Assign)]
+        elif "sim" not in path.relative_to(TOP).parts:
+            nodes += _nodes(path)
+    assert _own_phrases_sought(nodes) - NO_MESSAGES_OF_OURS.keys() == set()
+
+
+@pytest.mark.parametrize(
+    ("source", "found"),
+    [
+        ('say(f"{name} is too slow"); "too slow" in text', {"too slow"}),
+        ('SLOW = "too slow"; say(f"{name} is {SLOW}"); text.endswith(SLOW)', {"too slow"}),
+        ('GONE = "no such container"; GONE in result.stderr', set()),
+    ],
+)
+def test_search_for_a_phrase_counts_only_if_we_write_that_phrase(source, found):
+    assert _own_phrases_sought(list(ast.walk(ast.parse(source)))) == found

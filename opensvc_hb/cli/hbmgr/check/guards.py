@@ -234,11 +234,8 @@ def _check_device(context: GuardContext, device: Device, is_first_level: bool) -
     power_info = perform("check", [device])
     took_s = power_info.took_s
     node = device.node
-    text = power_info.detail.replace(f"{device.name} says that it is", f"{device.node} is")
-    section_label = f"{device.location}: {device.section}"
-    for prefix in (f"{device.name}: ", f"{section_label}: ", f"{section_label}."):
-        text = text.replace(prefix, "")
     if not power_info.is_known:
+        text = power_info.failures.get(device.name, power_info.detail)
         location = device.location if device.line else f"[stonith#N] in the file of {device.path}"
         return _failed_result(text, f"see {location}", f"hbmgr fence test {node}", took_s=took_s)
     fence_log = FenceLog(context.root.var)
@@ -246,7 +243,8 @@ def _check_device(context: GuardContext, device: Device, is_first_level: bool) -
     fence_log.record([device], power_info, partial(is_still_heard, read_heard_at))
     if fence_log.fault(device):
         return _failed_result(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
-    text = "the command is there" if device.command else text
+    power = "off" if power_info.is_off else "on"
+    text = "the command is there" if device.command else f"{node} is {power}"
     finding = fence_log.warning(device, context.config) if is_first_level else None
     if finding is not None and finding.prevents:
         return _failed_result(finding.line, took_s=took_s)

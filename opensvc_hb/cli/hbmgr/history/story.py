@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import readable_record
+from opensvc_hb.core.model.edge import reports_no_change, without_outcome
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
 from opensvc_hb.core.reporting.history import Moment, Outage, build_histories
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
@@ -162,7 +163,7 @@ class _StoryBuilder:
         if record.kind == "peer state" and record.facts.node in self._journal_nodes:
             return False  # a duplicate: that node's own journal records the change
         if is_this_service:  # entries that report no change are skipped
-            is_unchanged = record.text.startswith("stays ") and record.rule not in RULE_SENTENCES
+            is_unchanged = reports_no_change(record.text) and record.rule not in RULE_SENTENCES
             return record.kind != "resources" and not is_unchanged
         return not record.service and record.kind in _NODE_KINDS
 
@@ -207,7 +208,7 @@ class _StoryBuilder:
         for entry in entries:
             is_wait = entry.record.node == self._outage.target and entry.record.rule in RULE_SENTENCES
             if is_wait and entry.at_s <= self._start_s:
-                reason = entry.record.reason.partition(":")[0]
+                reason = without_outcome(entry.record.reason)
                 return [MovePhase(self._start_s - entry.at_s, f"of that: {reason}")]
         return []
 

@@ -23,6 +23,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     FormerService,
 )
 from opensvc_hb.errors import HbError
+from opensvc_hb.links.disk.content_check import FOREIGN_SLOT
 from opensvc_hb.links.host_check import STABLE_DIRS, device_facts
 from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import parse_properties, timespan_s
@@ -181,7 +182,7 @@ def disk_facts(disk: str) -> DiskFacts:
     problem = ""
     usage = not fs_type and (facts.in_use_by or props.get("TYPE") or disk_content(dev) or props.get("PTTYPE"))
     if usage:
-        usage = "a heartbeat's slot" if usage.startswith("a slot") else usage
+        usage = "a heartbeat's slot" if usage == FOREIGN_SLOT else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"
     label = props.get("LABEL", "").replace("\\", "")
     return DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"))

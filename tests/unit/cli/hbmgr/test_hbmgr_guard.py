@@ -25,6 +25,10 @@ from opensvc_hb.node.paths import Root
 
 NETWORKS = "n1 unicast lo 127.0.0.1 5001 10\nn2 unicast lo 127.0.0.1 5002 10\n"
 NODES = ("n1", "n2")
+NO_ROUTE = PowerState(
+    False, "fence#1 (fence_card): no route", is_known=False, failures={"fence#1 (fence_card)": "no route"}
+)
+NO_IP = "hb.conf:1: fence#1: ip is missing"
 SAYS_ON = PowerState(
     False, "fence#1 (fence_card) says that it is on", is_on=True, says={"fence#1 (fence_card)": False}
 )
@@ -176,8 +180,8 @@ def test_lease_check_gives_up_on_hung_disk_after_timeout(node, monkeypatch):
         (SAYS_ON, True, "PASSES", f"n2 is on; {NEVER}"),
         (SAYS_OFF, False, "PASSES", f"n2 is off; {NEVER}"),
         (SAYS_OFF, True, "FAILS", "it calls n2 off, which is heard: another one's plug, address or name?"),
-        (PowerState(False, "fence#1 (fence_card): no route", is_known=False), True, "FAILS", "no route"),
-        (PowerState(False, "PLACE: fence#1: ip is missing", is_known=False), True, "FAILS", "ip is missing"),
+        (NO_ROUTE, True, "FAILS", "no route"),
+        (PowerState(False, NO_IP, is_known=False), True, "FAILS", NO_IP),
     ],
 )
 def test_fence_device_that_reports_live_node_as_off_fails_check(
@@ -189,7 +193,7 @@ def test_fence_device_that_reports_live_node_as_off_fails_check(
 
     def perform(do, devices):
         asked.append((do, [device.node for device in devices]))
-        return PowerState(**{**vars(power), "detail": power.detail.replace("PLACE", devices[0].location)})
+        return power
 
     monkeypatch.setattr(guards, "is_still_heard", lambda _heard_at: is_heard)
     monkeypatch.setattr(guards, "perform", perform)

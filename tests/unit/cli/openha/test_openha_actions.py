@@ -8,11 +8,12 @@ import itertools
 import pytest
 from openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
-from opensvc_hb.cli.openha.actions import Action, ServiceSnapshot, refusal_text, script_result
+from opensvc_hb.cli.openha.actions import Action, ServiceSnapshot, refusal_text
 from opensvc_hb.cli.openha.console import Console
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.view import ServiceView
 from opensvc_hb.core.model.states import State
+from opensvc_hb.node.finding.edge import script_result
 from opensvc_hb.node.paths import Root
 
 ALL = [state for state in State if state is not State.FROZEN_START]

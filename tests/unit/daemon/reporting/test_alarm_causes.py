@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.daemon.alarms.causes import failure_cause
+from opensvc_hb.node.finding.edge import failure_cause
 
 LOGGED = "start done in 0:00:01.010190 - ret 3 - logs in /var/tmp/opensvc/svc_shop_w2.log"
 

@@ -448,19 +448,20 @@ def test_network_link_never_heard_is_reported_with_its_udp_port():
 
 
 @pytest.mark.parametrize(
-    ("nodes", "error", "is_said"),
+    ("nodes", "error", "is_deaf", "is_said"),
     [
-        ((*NODES, "n3"), "interface {} does not exist", False),
-        ((*NODES, "n3"), "Address already in use", True),
-        (NODES, "interface {} does not exist", True),
+        ((*NODES, "n3"), "interface {} does not exist", False, False),
+        ((*NODES, "n3"), "Address already in use", True, True),
+        (NODES, "interface {} does not exist", False, True),
     ],
 )
-def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, error, is_said):
+def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, error, is_deaf, is_said):
     """That node may have other names for its interfaces, or a network that this node is not in."""
     config = make_config(links=("unicast",), nodes=nodes)
     (link,), peer = config.links_from(THERE), make_peer(config)
     error = error.format(link.device)
-    peer = replace(peer, links={link.id: replace(peer.links[link.id], heard_at=None, error=error)})
+    failed = replace(peer.links[link.id], heard_at=None, error=error, is_deaf=is_deaf)
+    peer = replace(peer, links={link.id: failed})
     counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
     found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
     assert any("DOWN here, and is being retried" in alarm.line for alarm in found) == is_said

@@ -1,0 +1,71 @@
+"""Reads the phrases that are part of a released format: of heartbeats, statuses, journals and logs.
+
+Writer and reader may be of different releases, so these phrases never change. This is the part of
+`node/finding/edge.py` that belongs to the core, which cannot import that module. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+NO_RESULT = "has no result yet"  # ends an `Entry.unproven_check` whose check has not run
+ALARM_PREFIX = "alarm: "  # begins a resource's message that raises an alarm, whatever the status
+RESET_NOTICE = "this node is about to be reset"  # begins the guardian's report to the daemon
+RESET_WARNING = "this node will be reset"  # begins the earlier line in the guardian's log
+RESET_CANCELLED = "the node is not reset"  # ends a later line, if the reset was not needed
+DRILL_REASON = "hbmgr drill"  # the reason that a drill gives for its moves
+
+
+def is_about_check(problem: str) -> bool:
+    """Tell whether the `Entry.problem` of a node that cannot start a service is a failed check."""
+    return problem.startswith("check#")
+
+
+def has_not_run(unproven_check: str) -> bool:
+    return unproven_check.endswith(NO_RESULT)
+
+
+def is_danger(message: str) -> bool:
+    return message.startswith(ALARM_PREFIX)
+
+
+def split_resource_log(log: str) -> tuple[list[str], list[str]]:
+    """Return the messages and the dangers in the agents' format of a log: `LEVEL: TEXT` on each line."""
+    messages = []
+    dangers = []
+    for line in log.split("\n"):
+        text = line.partition(": ")[2]
+        if is_danger(text):
+            dangers.append(text.removeprefix(ALARM_PREFIX))
+        else:
+            messages.append(text)
+    return messages, dangers
+
+
+def announced_reset(text: str, phrase: str) -> Optional[str]:
+    """Return the reason in a guardian's `RESET_NOTICE` or `RESET_WARNING`; None for any other text."""
+    return text.partition(": ")[2] if text.startswith(phrase) else None
+
+
+def ends_announced_reset(text: str) -> bool:
+    """Tell whether a line of the guardian's log cancels a reset, or is the first one of a later guardian."""
+    return RESET_CANCELLED in text or (text.startswith("the guardian of ") and " begins, process " in text)
+
+
+def with_writer_named(reason: str, node: str) -> str:
+    """Return the reason of a node's journal entry for a reader on any node."""
+    return reason.replace("this node", node)
+
+
+def reports_no_change(text: str) -> bool:
+    """Tell whether a journal entry only says that a rule keeps a service in its state."""
+    return text.startswith("stays ")
+
+
+def without_outcome(reason: str) -> str:
+    """Return the statement of the rule that a journal entry gives as its reason."""
+    return reason.partition(":")[0]
+
+
+def is_of_drill(reason: str) -> bool:
+    return DRILL_REASON in reason
