@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 
 import pytest
@@ -81,3 +82,15 @@ def test_paused_passive_node_does_not_take_over_on_resume(lab):
     n2.resume()
     lab.hold(lambda: [span.node for span in lab.spans("web")] == ["n1"], 3 * TIMEOUT_S, "web stays on n1")
     lab.wait_states(n2, "web", {"n1": "STARTED", "n2": "STOPPED"})
+
+
+def test_lab_pauses_a_node_in_the_middle_of_a_vfork(lab):
+    """The child blocks on a pipe before its exec, so its parent cannot reach the state of a stop."""
+    n1 = lab.node("n1")
+    n1.run(["mkfifo", "/run/pipe"]).check()
+    opens_pipe = "[(os.POSIX_SPAWN_OPEN, 0, '/run/pipe', os.O_RDONLY, 0)]"
+    program = f"import os; os.posix_spawn('/bin/true', ['true'], {{}}, file_actions={opens_pipe})"
+    n1.spawn([sys.executable, "-c", program])
+    lab.wait(lambda: sorted(n1.machine.processes().values()) == ["D", "S"], "the parent waits")
+    n1.pause()
+    lab.wait(lambda: sorted(n1.machine.processes().values()) == ["D", "T"], "the child is stopped")
