@@ -12,11 +12,8 @@ ENGINE_BY_KIND = {"docker image": "docker", "podman image": "podman"}
 REQUIREMENT_KINDS = ("package of", "gid of", "group", "uid of", "user", "groups of")
 # Where an account has files on a spare node. In /var/lib its number may stand for a container's user.
 _OWNED_FOLDERS = "/etc /var/log /var/cache"
-_SYNCED_KINDS = ("file", "directory", "program", "unit", "permissions of", *ENGINE_BY_KIND)
-_ADVICE = {
-    "port": "stop the program that `ss -ltunp sport = {number}` shows",
-    "system file": "install the package that has it on the running node (dpkg -S, rpm -qf), or copy it",
-}
+_SYNCED_KINDS = ("file", "system file", "directory", "program", "unit", "permissions of", *ENGINE_BY_KIND)
+_ADVICE = {"port": "stop the program that `ss -ltunp sport = {number}` shows"}
 
 
 def is_synced(fact: DescribedFact) -> bool:
@@ -37,7 +34,8 @@ def package_command(version: str, again: bool = False) -> str:
     """Return what installs a package, given as dpkg's "NAME VERSION" or as rpm's one word."""
     name, _, number = version.partition(" ")
     if not number:
-        return shlex.join(["dnf", "reinstall" if again else "install", name])
+        verbs = ("install", "reinstall") if again else ("install",)
+        return " && ".join(shlex.join(["dnf", verb, name]) for verb in verbs)
     options = ["--reinstall"] if again else []
     return shlex.join(["apt", "install", *options, f"{name}={number}"])
 

@@ -112,7 +112,10 @@ class Prerequisites:
         except DRIVER_ERRORS as error:  # a driver may raise anything
             self._loader.log(self._service.name).trace(traceback.format_exc())
             findings.append(Finding(f"its driver fails: {format_fault(error)}", severity=Severity.UNKNOWN))
-        return list(dict.fromkeys(findings))
+        unique: dict[Finding, Finding] = {}
+        for finding in findings:  # a driver may repeat what a keyword's check has found
+            unique.setdefault(finding._replace(is_sendable=False), finding)
+        return list(unique.values())
 
     def obstacle(self, member: ServiceResource) -> str:
         """Return why the start of a resource would fail, as far as that is cheap to know; else ""."""

@@ -8,7 +8,8 @@ from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, Severity, command
 
 HINT = "hint"  # the ID of advice that `hbmgr check` shows even without --all
-CHECK_VARIANTS = ("check", "check-with-fix", "check-with-sync")
+SYNC_VARIANT = "check-with-sync"
+CHECK_VARIANTS = ("check", "check-with-fix", SYNC_VARIANT)
 
 _BY_SEVERITY = {
     Severity.DANGER: Finding("resource-danger", Severity.DANGER),
@@ -49,7 +50,7 @@ def with_sync_fix(finding: Finding, svcname: str, of_running_node: Sequence[Find
     """Give a spare node's finding `hbmgr sync` as its fix, if that would end it."""
     if "sendable" not in finding.facts or any(other.subject == finding.subject for other in of_running_node):
         return finding
-    return finding.with_facts(acceptance="")._replace(fix=sync_fix(svcname), variant="check-with-sync")
+    return finding.with_facts(acceptance="")._replace(fix=sync_fix(svcname), variant=SYNC_VARIANT)
 
 
 def without_fix(finding: Finding) -> Finding:

@@ -97,13 +97,23 @@ class SyncRun:
     def plan(self, service: str, source: str, nodes: Iterable[str], draft: str = "") -> None:
         for node in nodes:
             with self.noting_failure():
-                offer = self.query(source, "offer", SyncRequest(service, text=draft, node=node), Offer)
-                found = self.query(node, "compare", SyncRequest(service, offer=offer), Comparison)
+                request = SyncRequest(service, text=draft, node=node)
+                offer, found = self._compare(source, request)
+                if found.missing_system_files:  # it would take too long to find the packages of all of them
+                    offer, found = self._compare(
+                        source, replace(request, further_files=found.missing_system_files)
+                    )
                 self.deliveries.append(
                     Delivery(service, source, node, list(found.changes), found.is_unfinished)
                 )
                 self.left += [f"on {node}: {line}" for line in found.manual]
                 self.notes += offer.notes
+
+    def _compare(self, source: str, request: SyncRequest) -> tuple[Offer, Comparison]:
+        offer = self.query(source, "offer", request, Offer)
+        return offer, self.query(
+            request.node, "compare", SyncRequest(request.service, offer=offer), Comparison
+        )
 
     def settle_shared_files(self) -> None:
         """Send a file of several services once. If their sources disagree, only the newest version counts."""

@@ -8,7 +8,7 @@ from typing import Collection, Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.daemon.advice.failure_forecast import Forecast
 from opensvc_hb.node.finding.causes import TIES, degraded_node
-from opensvc_hb.node.finding.checks import CHECK_VARIANTS, HINT
+from opensvc_hb.node.finding.checks import CHECK_VARIANTS, HINT, SYNC_VARIANT
 from opensvc_hb.node.finding.entries import make_entries
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
 from opensvc_hb.node.status_types import VerdictStatus
@@ -90,9 +90,11 @@ def with_daemon_findings(
     twins = {finding.key: finding for finding in of_daemon}
     joined = []
     for level, finding in own:
-        twin_facts = twins.get(finding.key, finding).facts
-        ties = {name: twin_facts[name] for name in TIES if name in twin_facts}
-        joined.append(Rated(level, finding.with_facts(**ties)))
+        twin = twins.get(finding.key, finding)
+        ties = {name: twin.facts[name] for name in TIES if name in twin.facts}
+        # Only the daemon knows whether the running node has what this node lacks.
+        is_synced = twin.variant == SYNC_VARIANT and twin.facts.get("reason") == finding.facts.get("reason")
+        joined.append(Rated(level, twin if is_synced else finding.with_facts(**ties)))
     own_keys = {finding.key for _, finding in own}
     checked = {(each.node, each.id, each.service) for _, each in own if each.variant in CHECK_VARIANTS}
     for finding in of_daemon:

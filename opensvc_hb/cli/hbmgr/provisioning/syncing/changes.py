@@ -43,6 +43,7 @@ def compare_offer(root: Root, node: str, request: SyncRequest) -> Comparison:
     return Comparison(
         changes=tuple(with_users(changes, services, request.service)),
         manual=tuple(dict.fromkeys((*_unmet_requirements(offer), *finder.manual))),
+        missing_system_files=tuple(path for path in offer.system_files if not Path(path).is_file()),
         is_unfinished=incoming_folder(root, request.service).exists(),
     )
 

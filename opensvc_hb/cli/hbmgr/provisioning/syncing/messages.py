@@ -58,6 +58,7 @@ class Offer:
     trees: tuple[str, ...] = ()  # the directories in which the other node is to have nothing else
     units: tuple[str, ...] = ()  # the units for which the other node is to have no further files
     absent: tuple[str, ...] = ()  # the compared files that the source lacks
+    system_files: tuple[str, ...] = ()  # libraries and their like, which only have to exist
     images: tuple[Image, ...] = ()
     requirements: tuple[DescribedFact, ...] = ()  # the packages and accounts
     skipped: tuple[str, ...] = ()  # mount points, `node_paths` and their like
@@ -100,6 +101,7 @@ class Comparison:
 
     changes: tuple[Change, ...] = ()
     manual: tuple[str, ...] = ()  # the differences that a person must end, each with its remedy
+    missing_system_files: tuple[str, ...] = ()
     is_unfinished: bool = False  # True if an earlier sync was interrupted on this node
 
 
@@ -138,6 +140,7 @@ class SyncRequest:
     text: str = ""  # the file of a service that `add` has not written yet
     node: str = ""  # the receiving node
     folder: str = ""  # its directory for files that have arrived
+    further_files: tuple[str, ...] = ()  # the system files that are to be offered like any other file
     offer: Offer = field(default_factory=Offer)
     changes: tuple[Change, ...] = ()
     image: Optional[Image] = None

@@ -34,7 +34,7 @@ def make_offer(root: Root, node: str, request: SyncRequest) -> Offer:
     accepted = services.accepted(svcname, request.node)
     collector = _Collector(root, Scope(root, skipped, accepted))
     for fact in services.facts(svcname, request.node):
-        collector.add_fact(fact)
+        collector.add_fact(fact._replace(kind="file") if fact.name in request.further_files else fact)
     notes = []
     if not request.text:
         collector.add_service_files(Path(services.loader.file(svcname).path))
@@ -56,6 +56,7 @@ class _Collector:
         self._trees: list[str] = []
         self._needed_folders: set[Path] = set()
         self._units: list[str] = []
+        self._system_files: list[str] = []
         self._absent: list[str] = []
         self._images: dict[tuple[str, str], Image] = {}
         self._requirements: list[DescribedFact] = []
@@ -65,6 +66,7 @@ class _Collector:
             entries=tuple(map(self._offered_entry, self._entries)),
             trees=tuple(self._trees),
             units=tuple(self._units),
+            system_files=tuple(self._system_files),
             absent=tuple(self._absent),
             images=tuple(image for image in self._images.values() if image.id),
             requirements=(*self._requirements, *self._owner_facts()),
@@ -87,6 +89,8 @@ class _Collector:
             self._images[engine, fact.name] = Image(engine, fact.name, image_id(engine, fact.name))
         elif fact.kind in REQUIREMENT_KINDS:
             self._requirements.append(fact)
+        elif fact.kind == "system file":
+            self._system_files.append(fact.name)
         elif fact.kind == "unit":
             self._add_unit(fact.name)
         elif fact.name.startswith("/") and self._scope.has(Path(fact.name)):

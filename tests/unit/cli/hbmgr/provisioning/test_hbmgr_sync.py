@@ -15,6 +15,7 @@ from opensvc_hb.agent.service.exclusions import is_node_identity
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.sync import SyncCommand
 from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.check.report import rate_own, with_daemon_findings
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning import node_steps
 from opensvc_hb.cli.hbmgr.provisioning.syncing import offer, steps, users
@@ -29,6 +30,7 @@ from opensvc_hb.node.comparison_records import (
     encode_document,
 )
 from opensvc_hb.node.finding.checks import as_sendable, check_finding, sync_fix, with_sync_fix
+from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.finding.record import ERROR
 from opensvc_hb.node.paths import Root
 
@@ -333,6 +335,15 @@ def test_program_of_a_package_is_named_and_not_sent(cluster, monkeypatch):
     assert cluster.files("n2") == {}
 
 
+def test_system_file_of_no_package_is_sent_only_if_it_is_missing(cluster, monkeypatch):
+    facts = [DescribedFact("system", "system file", f"{cluster.disk}/{name}") for name in ("a.so", "b.so")]
+    monkeypatch.setattr(offer.Services, "facts", lambda *_: facts)
+    cluster.differ("a.so")
+    cluster.write("n1", "b.so", "new")
+    assert cluster.sync() is ExitCode.DONE
+    assert cluster.files("n2") == {"a.so": "old", "b.so": "new"}
+
+
 def test_image_counts_as_sent_only_when_its_id_is_there(cluster):
     cluster.configure("[container#1]\ntype = podman\nimage = localhost/shop:1")
     cluster.write("bin", "n1.image", "bbbb")
@@ -430,3 +441,6 @@ def test_missing_image_names_the_sync_only_if_the_running_node_has_it():
     finding = as_sendable(check_finding("web", "container#1.image", ERROR, "it is missing", "podman pull a"))
     assert with_sync_fix(finding, "web", []).line.endswith(": hbmgr sync web")
     assert with_sync_fix(finding, "web", [finding]).command == "podman pull a"
+    of_daemon = decode_status(encode_status(with_sync_fix(finding, "web", [])))
+    (shown_by_check,) = with_daemon_findings([rate_own(finding)], [of_daemon], ())
+    assert shown_by_check.finding.command == "hbmgr sync web"
