@@ -81,6 +81,7 @@ monkey: venv ## random use of two real nodes, judged from outside (root; a minut
 
 test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
 	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py tests/lab/sweep
+	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab -m any_agent)
 
 vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*

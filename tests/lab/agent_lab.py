@@ -10,13 +10,15 @@ outside. There is no OSVC_ROOT, as on a real node.
 
 from __future__ import annotations
 
-import re
+import sys
+import uuid
 from pathlib import Path
 from typing import Sequence
 
 from lab import Lab, Node
 from lab_config import ProbeService
 from machine import Result
+from programs import node_devices
 
 from opensvc_hb.node.installed_agent import Family, find_agent
 
@@ -41,13 +43,6 @@ class AgentNode(Node):
         command = f"/{agent.command.relative_to(self.root)}"
         names = [svcname] if agent.family is Family.V2 else ["-s", svcname]
         return self.run([command, *names, *words], timeout_s)
-
-    def shown(self, svcname: str, rid: str = "hb#0") -> str:
-        """Return the status of a resource in the agent's own output."""
-        text = self.agent(svcname, "print", "status").out
-        found = re.search(rf"{rid}\s+[.\w/]+\s+(\S+)", text)
-        assert found, f"the agent shows no {rid}:\n{text}"
-        return found.group(1)
 
     def install_driver(self) -> None:
         """Give the agent its Python and the folders that its package's scripts make, and then our driver."""
@@ -123,3 +118,35 @@ class AgentLab(Lab):
                 (etc / f"{service.name}.env").rename(etc / f"{service.name}.conf")
             if self.kind.family is Family.V1:
                 (etc / service.name).symlink_to(f"/{self.kind.command.relative_to(self.agent)}")
+
+
+class RealAgentLab(AgentLab):
+    """Stands in for `Lab` in a test with the mark `any_agent`: the agent is set up with the daemons."""
+
+    @property
+    def by_hand(self) -> str:
+        return "--local" if self.kind.family is Family.V2 else "--cluster"
+
+    def boot(self, name: str) -> None:
+        """The agent gets a /dev without the machine's disks."""
+        super().boot(name)
+        self.node(name).run([sys.executable, node_devices.__file__]).check()
+
+    def add_service(self, service: ProbeService) -> None:
+        """Keep the agent from control groups, which are the whole machine's, and from editing the file."""
+        super().add_service(service)
+        defaults = f"[DEFAULT]\ncreate_pg = false\nid = {uuid.uuid4()}\n"
+        for node in self.nodes:
+            path = node.service_file(service.name)
+            path.write_text(path.read_text().replace("[DEFAULT]\n", defaults))
+
+    def start_daemons(self) -> None:
+        for node in self.nodes:
+            node.write("etc/hosts", "127.0.0.1 localhost\n10.101.0.1 n1\n10.101.0.2 n2\n")
+            (node.root / "etc/resolv.conf").unlink(missing_ok=True)  # it may be a link out of the node
+            node.write("etc/resolv.conf", "nameserver 127.0.0.1\n")
+            if not Path("/sbin/udevadm").exists():  # agent 1.8 calls it, and these nodes have no udev
+                node.write("usr/sbin/udevadm", "#!/bin/sh\n", 0o755)
+            node.install_driver()
+            node.start_agent()
+        super().start_daemons()

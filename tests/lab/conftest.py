@@ -9,6 +9,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from agent_lab import RealAgentLab
+from agents.trees import REAL
 from evidence import copy_files, on_failure
 from installed_lab import SUITE
 from lab import BaseLab, Lab
@@ -56,7 +58,8 @@ def needs_root():
 @pytest.fixture
 def lab(workdir, needs_root, request):
     """Two nodes, booted, nothing configured."""
-    with Lab(workdir) as made:
+    has_real_agent = REAL and request.node.get_closest_marker("any_agent")
+    with RealAgentLab(workdir, Path(REAL)) if has_real_agent else Lab(workdir) as made:
         request.node.stash[LABS] = made
         yield made
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 import shutil
 import signal
 import socket
@@ -35,6 +36,7 @@ from shared_disk import SharedDisk
 from switch import Switch
 
 import opensvc_hb
+from opensvc_hb.agent.config.names import service_file
 from opensvc_hb.client import DaemonError, request
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring
@@ -123,6 +125,20 @@ class Node:
     def svcmgr(self, *words: str, timeout_s: float = LIMIT_S) -> Result:
         """Run `svcmgr WORDS` on the node."""
         return self.run([sys.executable, "-m", "opensvc_hb.cli.svcmgr", *words], timeout_s)
+
+    def agent(self, svcname: str, *words: str, timeout_s: float = LIMIT_S) -> Result:
+        """Do as a person does with the agent's command for services."""
+        return self.svcmgr("-s", svcname, *words, timeout_s=timeout_s)
+
+    def service_file(self, svcname: str) -> Path:
+        return service_file(Root(self.root), svcname)
+
+    def shown(self, svcname: str, rid: str = "hb#0") -> str:
+        """Return the status of a resource in the agent's own output."""
+        text = self.agent(svcname, "print", "status").out
+        found = re.search(rf"{rid}\s+[.\w/]+\s+(\S+)", text)
+        assert found, f"the agent shows no {rid}:\n{text}"
+        return found.group(1)
 
     def svcmon(self, *words: str, timeout_s: float = LIMIT_S) -> Result:
         """Run `svcmon WORDS` on the node."""
@@ -223,6 +239,8 @@ class BaseLab:
 
     interfaces: tuple[str, ...] = ()
     node_class = Node
+    by_hand = "--cluster"
+    """The option with which the agent itself acts on a resource of this node."""
 
     def __init__(self, workdir: Path, nodes: Sequence[str] = ("n1", "n2")) -> None:
         self.workdir = Path(workdir).resolve()

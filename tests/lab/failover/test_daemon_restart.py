@@ -33,6 +33,7 @@ def ready(lab, timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
+@pytest.mark.any_agent
 def test_service_keeps_running_through_clean_daemon_restart(lab):
     """SIGTERM, a wait of twice the timeout, a new start: no takeover, and the new daemon owns web."""
     ready(lab)

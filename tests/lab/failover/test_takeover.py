@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 
 import pytest
@@ -22,6 +23,7 @@ def now():
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
+@pytest.mark.any_agent
 def test_peer_takes_over_service_after_node_loses_power(lab):
     """n1 runs web, with an address and a file system; its power is cut; n2 runs web soon after the timeout.
 
@@ -54,9 +56,13 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
     assert f" {web.address}/24 " in n2.run(["ip", "addr", "show", "eth1"]).out
     told = n2.hbmgr("events", "web", "--all").check().out
     assert "STARTED" in told
-    status = n2.svcmgr("-s", "web", "print", "status").out
-    for resource in ("app#1", "fs#1", "ip#1", "hb#0"):
-        assert f"{resource:14} .... up " in status, status
+    rids = ("app#1", "fs#1", "ip#1", "hb#0")
+
+    def shows_all_up():
+        status = n2.agent("web", "print", "status").out
+        return all(re.search(rf"{rid} +[./]+ +up ", status) for rid in rids)
+
+    lab.wait(shows_all_up, "the agent shows each resource up")
 
 
 @pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])

@@ -197,15 +197,10 @@ def test_service_of_same_name_in_another_namespace_is_managed_separately(lab):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_stop_fails_if_active_ip_address_was_removed_from_service_file(lab):
-    """The agent no longer removes it. The operator does, and then the service moves."""
-    n1, _ = lab.nodes
+def test_active_ip_address_that_was_removed_from_service_file_is_released_by_a_switch(lab):
     _edit(lab, "10.99.99.1", "10.99.99.3")
-    switched = n1.hbmgr("switch", "web")
-    assert (switched.status, "address 10.99.99.1" in " ".join(switched.err.split())) == (1, True), switched
-    lab.wait_state("n1", "web", "STARTED")
-    n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
-    n1.hbmgr("switch", "web").check()
+    lab.node("n1").hbmgr("switch", "web").check()
+    assert _runs_on(lab) == []
 
 
 @pytest.mark.nightly

@@ -8,8 +8,8 @@ from lab_config import ProbeService
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 SCRIPT = """#!/bin/sh
-ready=$0.$OSVC_NODENAME
-case $1:$OSVC_NODENAME in
+ready=$0.$(uname -n)
+case $1:$(uname -n) in
 start:n2) setsid sleep 1 >/dev/null 2>&1 & ;;
 start:*) touch $ready ;;
 stop:*) rm -f $ready ;;
@@ -19,6 +19,7 @@ esac
 
 
 @pytest.mark.parametrize(("command", "exit_status"), [("switch web", 1), ("standby", 5), ("leave", 1)])
+@pytest.mark.any_agent
 def test_service_comes_back_without_waiting_for_ready_timeout(lab, command, exit_status):
     """The kernel shows that no process of the start is left."""
     script = lab.workdir / "exits-on-n2"

@@ -8,7 +8,6 @@ from lab_config import ProbeService
 pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 4.0
-ENV = "etc/opensvc/web.env"
 
 
 def alarms(node):
@@ -16,24 +15,27 @@ def alarms(node):
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_briefly_invalid_service_file_does_not_disturb_running_service(lab):
     """Empty, cut and away on both nodes; a copy beside it on both: each takes over, and boots, as ever."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    right = (n1.root / ENV).read_text()
+    suffix = n1.service_file("web").suffix
+    path = f"etc/opensvc/web{suffix}"
+    right = (n1.root / path).read_text()
     for wrong in ("", right[: right.index("[hb#")], None):
         for node in lab.nodes:
-            (node.root / ENV).unlink() if wrong is None else node.write(ENV, wrong)
+            (node.root / path).unlink() if wrong is None else node.write(path, wrong)
             lab.wait(lambda node=node: "it stays as it was" in alarms(node), "the file is missed")
         lab.wait_states(n1, "web", {"n1": "STARTED", "n2": "STOPPED"})
         assert "it stays as it was" in " ".join(n1.hbmgr("status", "web").check().out.split())
         for node in lab.nodes:
-            node.write(ENV, right)
+            node.write(path, right)
             lab.wait(lambda node=node: "it stays as it was" not in alarms(node), "the file is back")
     for node in lab.nodes:
-        node.write("etc/opensvc/backup-web.env", right)
+        node.write(f"etc/opensvc/backup-web{suffix}", right)
         lab.wait(lambda node=node: "web goes on as ever; backup-web" in alarms(node), "the copy is named")
     assert len(lab.spans("web")) == 1
     assert n1.hbmgr("status", "wbe").status == 3

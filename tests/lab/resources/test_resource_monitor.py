@@ -30,6 +30,7 @@ def texts(lab, node, rule):
     return [entry["text"] for entry in lab.node(node).events("web") if entry["rule"] == rule]
 
 
+@pytest.mark.any_agent
 def test_an_application_that_dies_is_restarted_where_it_ran(lab):
     """Its process is killed; a new one runs on the same node, and nothing has moved."""
     lab.configure(TIMEOUT_S, [watched(restarts=2)], more=PACE)
@@ -45,6 +46,7 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_node(lab):
     """No restart is allowed: freeze-stop here, takeover there; the frozen side says why."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
@@ -61,6 +63,7 @@ def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     """The service is frozen on the other node: it stays here, with an alarm; unfrozen there, it moves."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
@@ -97,6 +100,7 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
     """The cable of its interface is out, and the nodes hear each other by the other one. Then both are."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
@@ -116,6 +120,7 @@ def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_address_without_link_is_not_restarted_before_its_service_moves(lab):
     """A restart brings no cable back."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
@@ -204,6 +209,7 @@ def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link
 
 
 @pytest.mark.nightly
+@pytest.mark.any_agent
 def test_retry_fails_while_the_address_has_no_link(lab):
     """Nothing can be started, and users still do not reach the service."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"

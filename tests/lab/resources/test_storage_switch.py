@@ -8,6 +8,7 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 10.0
 
 
+@pytest.mark.any_agent
 def test_switch_unmounts_file_system_despite_bind_mounts_and_containers_using_it(lab):
     """Its mount point is a link; it is bound elsewhere, and a container has it: n1 has none of it after."""
     web = ProbeService("web", fs_image=str(lab.workdir / "web.img"), fs_mount="/srv/link")
@@ -25,7 +26,7 @@ def test_switch_unmounts_file_system_despite_bind_mounts_and_containers_using_it
     lab.wait_state("n2", "web", "STARTED")
     assert n1.run(["sh", "-c", mounted]).out == "0\n"
     assert container.running, "it had nothing open"
-    assert "fs#1           .... up " in n2.svcmgr("-s", "web", "print", "status").out
+    assert n2.shown("web", "fs#1") == "up"
     assert not lab.overlaps()
 
 
