@@ -10,6 +10,7 @@ outside. There is no OSVC_ROOT, as on a real node.
 
 from __future__ import annotations
 
+import subprocess
 import sys
 import uuid
 from pathlib import Path
@@ -19,6 +20,7 @@ from lab import Lab, Node
 from lab_config import ProbeService
 from machine import Result
 from programs import node_devices
+from shared_disk import SharedDisk
 
 from opensvc_hb.node.installed_agent import Family, find_agent
 
@@ -123,6 +125,23 @@ class AgentLab(Lab):
 class RealAgentLab(AgentLab):
     """Stands in for `Lab` in a test with the mark `any_agent`: the agent is set up with the daemons."""
 
+    def __init__(self, workdir: Path, agent: Path) -> None:
+        self._data_disks: dict[str, SharedDisk] = {}
+        super().__init__(workdir, agent)
+
+    def close(self) -> None:
+        super().close()
+        for disk in self._data_disks.values():
+            disk.detach()
+
+    def _device_lines(self, image: str) -> str:
+        """Give each node a device for an image: with the file, agent 2.1 would look for the disk below it."""
+        if image not in self._data_disks:
+            self._data_disks[image] = SharedDisk(Path(image), Path(f"{image}.disk"), size=16 << 20)
+            subprocess.run(["mkfs.ext4", "-qF", image], check=True)
+        disk = self._data_disks[image]
+        return "".join(f"dev@{node.name} = {disk.device_of(node.name)}\n" for node in self.nodes)
+
     @property
     def by_hand(self) -> str:
         return "--local" if self.kind.family is Family.V2 else "--cluster"
@@ -134,11 +153,13 @@ class RealAgentLab(AgentLab):
 
     def add_service(self, service: ProbeService) -> None:
         """Keep the agent from control groups, which are the whole machine's, and from editing the file."""
+        devices = self._device_lines(service.fs_image) if service.fs_image else ""
         super().add_service(service)
         defaults = f"[DEFAULT]\ncreate_pg = false\nid = {uuid.uuid4()}\n"
         for node in self.nodes:
             path = node.service_file(service.name)
-            path.write_text(path.read_text().replace("[DEFAULT]\n", defaults))
+            text = path.read_text().replace("[DEFAULT]\n", defaults)
+            path.write_text(text.replace(f"dev = {service.fs_image}\n", devices))
 
     def start_daemons(self) -> None:
         for node in self.nodes:

@@ -212,7 +212,7 @@ class InstalledAdapter(Agent):
         exit_code = self._stop_by_agent(svcname)
         service = loader.service(svcname)
         programs = installed_recovery.applications(service.enabled)
-        if exit_code != 0 and any(program.processes() for program in programs):
+        if exit_code != 0 and any(program.is_running() for program in programs):
             return exit_code  # a trigger may have refused the stop, and the programs need their storage
         left = [*programs, *(member.resource for member in (*service.of_group("earlier"), *removed))]
         if not installed_recovery.stop_each(left, stop_by):

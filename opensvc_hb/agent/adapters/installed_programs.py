@@ -74,6 +74,10 @@ class AgentProgram(ForeignResource):
             process for process in processes if self.is_only_program or mark in _environment(process)
         )
 
+    def is_running(self) -> bool:
+        """Tell whether the script has a process, or its unit is active."""
+        return bool(self.processes() or super().held())
+
     def held(self) -> tuple[str, ...]:
         """Once the other resources are down, the agent no longer asks a script whose stop has failed."""
         names = [*super().held(), *_described(self.processes() if self.is_application else ())]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from dataclasses import replace
 
@@ -72,7 +73,7 @@ def test_copy_with_the_same_disk_is_started_neither_by_the_heartbeat_nor_by_hand
     lab.wait(lambda: lab.all_frozen("blog"), "the copy is probed")
     refused = n2.agent("blog", "start", "--rid", "fs#1", lab.by_hand)
     assert refused.status != 0
-    assert web.fs_image in refused.out + refused.err
+    assert re.search("is the device of web|belongs to the service web", refused.out + refused.err)
     assert n2.hbmgr("on", "blog").status != 0
     assert "/srv/blog" not in n2.run(["cat", "/proc/mounts"]).out
     assert n1.hbmgr("health").status != 0

@@ -162,7 +162,7 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/daemon/watchers/silence_history.py": "the hour of a silence",
     "opensvc_hb/agent/adapters/node.py": "the time of a status document",
     "opensvc_hb/agent/adapters/declaration.py": "the age of a file, for the text of an alarm",
-    "opensvc_hb/agent/adapters/embedded.py": "the time of a status document",
+    "opensvc_hb/agent/adapters/agent.py": "the time of a status document",
     "opensvc_hb/agent/monitoring/background_status.py": "the time of a status document",
     "opensvc_hb/node/services_table.py": "files have their times by it; a jump costs a reading",
     "opensvc_hb/agent/service/node_named_data.py": "files have their times by it; the result only warns",
