@@ -68,6 +68,7 @@ nav:
   - "Recipes: migrate":
       - coming-from.md
       - migration.md
+      - openha-docker.md
       - agents.md
   - Explanations:
       - how-it-works.md

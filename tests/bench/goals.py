@@ -90,6 +90,8 @@ def _bound_of(figure: Figure) -> Optional[Bound]:
     if figure.what == CRASH:
         managed = "a unit" if figure.case == "a start script" else figure.case  # a script has no manager
         return Bound(MANAGER, row=f"{managed}: {CRASH}", margin=0.5)
+    if figure.what == POWER_CUT and figure.software != OURS:
+        return Bound(OURS, margin=2.0)
     if figure.what == ONLY_WAITS:
         return Bound(figure.software, row=f"{figure.case}: {POWER_CUT}", margin=1.0)
     if _is_outage(figure) or figure.row == f"100 services: {MOVE_OF_MANY}":

@@ -119,6 +119,11 @@ def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
     assert [figure.target for figure in goals.with_goals([alone, script])] == [None, Target(0.75)]
 
 
+def test_power_cut_may_cost_two_seconds_more_with_an_installed_agent():
+    embedded = Figure("faults", "a unit", goals.POWER_CUT, "s", figures.OURS, (5.5,))
+    assert goals.with_goals([embedded, replace(embedded, software=figures.AGENT_1)])[1].target == Target(7.5)
+
+
 def test_client_that_gave_up_meets_no_goal_and_gets_no_time(tmp_path):
     """That also holds if the figure which gives the limit is infinite."""
     cut = Figure("faults", "a unit", goals.POWER_CUT, "s", figures.OURS, (math.inf,))

@@ -243,3 +243,9 @@ def test_openha_command_prints_usage_under_its_own_name(place, prefix, word):
     """`openha service` came with that layout: the old one's path is no word of it."""
     install(place)
     assert f"Usage: openha {word} [options]\n" in shell(place, f"{prefix}/bin/openha {word}").stderr
+
+
+def test_login_shell_gets_the_folder_of_the_services_commands_once_and_last():
+    profile = Path(__file__).parents[4] / "conf.d/profile/opensvc-hb-agent.sh"
+    argv = ["/bin/sh", "-c", '. "$0"; . "$0"; echo "$PATH"', profile]
+    assert subprocess.check_output(argv, env={"PATH": "/bin"}, text=True) == "/bin:/etc/opensvc\n"
