@@ -161,12 +161,12 @@ def seen(name, ask=DAEMON.instance):
     return "warn", [("warn", state_text)] + messages
 
 
-def forget_old_status(cache_path, rid, look):
-    """Delete the agent's cached status of a service unless it has the status and messages that `look` returns."""
+def forget_old_status(cache_path, rid, current):
+    """Delete the agent's cached status of a service unless it has the status and messages that `current` returns."""
     try:
         with open(cache_path) as file:
             cached_resource = json.load(file)["resources"][rid]
-        status, messages = look()
+        status, messages = current()
         log = cached_resource.get("log") or ""
         lines = log if isinstance(log, list) else log.splitlines()
         if (cached_resource.get("status"), lines) != (status, ["%s: %s" % message for message in messages]):

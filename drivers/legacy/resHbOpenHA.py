@@ -113,7 +113,7 @@ class Hb(resHb.Hb):
             self.cluster_files()
         except Exception:  # harmless: a concurrent status check may be creating the same links
             pass
-        status, messages = self.look()
+        status, messages = self.status_and_messages()
         for level, text in messages:
             try:
                 self.status_log(text, level)
@@ -121,7 +121,7 @@ class Hb(resHb.Hb):
                 self.status_log(text)
         return {"up": rcStatus.UP, "down": rcStatus.DOWN}.get(status, rcStatus.WARN)
 
-    def look(self):
+    def status_and_messages(self):
         """Return the status, and the messages for this agent."""
         try:
             status, messages = daemon.seen(self.cluster_name())
@@ -156,7 +156,7 @@ class Hb(resHb.Hb):
                 self.take_over_restarts()
             if IS_1_8:  # it caches the status of the whole service
                 cache_path = os.path.join(rcEnv.paths.pathvar, self.svc.svcname, "status.json")
-                daemon.forget_old_status(cache_path, self.rid, self.look)
+                daemon.forget_old_status(cache_path, self.rid, self.status_and_messages)
         except Exception as error:  # an error here must not hide the service
             self.problem = MISFIT % error
             self.svc.log.error(self.problem)
