@@ -26,6 +26,16 @@ server.login("alice", "secret")
 server.select()
 print(server.fetch("1:*", "(BODY[HEADER.FIELDS (SUBJECT)])"))
 """
+AMQP = """
+import pika, sys
+channel = pika.BlockingConnection(pika.URLParameters(f"amqp://shop:secret@{sys.argv[1]}")).channel()
+count = channel.queue_declare("items", durable=True).method.message_count
+channel.confirm_delivery()
+for item in sys.argv[2:]:
+    channel.basic_publish("", "items", item, pika.BasicProperties(delivery_mode=2))
+for _ in range(count):
+    print(channel.basic_get("items")[2])  # without an acknowledgement it stays in the queue
+"""
 UPLOAD_PAGE = """<?php
 $file = $_FILES["file"];
 http_response_code(move_uploaded_file($file["tmp_name"], "uploads/" . basename($file["name"])) ? 201 : 500);
@@ -67,4 +77,9 @@ CLIENTS = {
         "dig +short @$HOST items.example.com TXT",
     ),
     "proxy": _webdav(8000),
+    "queue": Client(f"timeout 30 python3 -c '{AMQP}' $HOST $ITEM", f"timeout 30 python3 -c '{AMQP}' $HOST"),
+    "print": Client(
+        "timeout 30 lp -h $HOST -U alice -d office -H hold -o raw /root/$ITEM",
+        "timeout 30 lpq -h $HOST -U alice -P office",
+    ),
 }

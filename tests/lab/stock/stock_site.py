@@ -1,4 +1,4 @@
-"""Two Debian 13 nodes with ten servers, their shared disks, and a client that is also their switch."""
+"""Two Debian 13 nodes with twelve servers, their shared disks, and a client that is also their switch."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from systemd_node import SystemdNode
 
 SERVERS = """
 postgresql-17 mariadb-server redis-server nginx php8.4-fpm apache2 postfix dovecot-core dovecot-imapd samba
-winbind mosquitto bind9 haproxy
+winbind mosquitto bind9 haproxy rabbitmq-server cups cups-daemon
 """
 PACKAGES = f"""
 systemd-sysv dbus libpam-systemd iproute2 procps e2fsprogs openssh-server openssh-client curl netbase rsync
 python3-cryptography python3-psutil python3-lxml postgresql php-fpm smbclient mosquitto-clients bind9-dnsutils
-{SERVERS}
+cups-bsd python3-pika {SERVERS}
 """
 REINSTALL = f"apt-get install -qq --no-install-recommends --reinstall {' '.join(SERVERS.split())}"
 DISK_BYTES = 512 << 20
@@ -93,7 +93,7 @@ class StockSite(contextlib.ExitStack):
     """The machines; they run from `boot` until the context is closed."""
 
     def boot(self, workdir: Path, disk_names: Iterable[str]) -> None:
-        first = CleanSystem(workdir / "n1", "trixie", PACKAGES, "servers")
+        first = CleanSystem(workdir / "n1", "trixie", PACKAGES, "twelve-servers")
         subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
         first.run(INSTALL)
         (first.root / "etc/hosts").write_text(HOSTS)

@@ -1,6 +1,6 @@
-"""Ten of Debian's servers are added by the manual's recipes, and lose nothing that they have acknowledged.
+"""Twelve of Debian's servers are added by the manual's recipes, and lose nothing that they have acknowledged.
 
-All ten share each switch and each fault, so this is one test.
+They share each switch and each fault, so this is one test.
 """
 
 from __future__ import annotations
@@ -240,7 +240,7 @@ STEPS = (
 
 
 @pytest.mark.timeout(2400)
-def test_ten_stock_applications_keep_all_that_they_have_acknowledged(workdir, needs_root):
+def test_stock_applications_keep_all_that_they_have_acknowledged(workdir, needs_root):
     """The verdict is green before each fault that is survived, and not green while a node is unfit."""
     with StockSite() as site:
         site.boot(workdir, DISKS)
