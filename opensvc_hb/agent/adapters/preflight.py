@@ -35,7 +35,7 @@ from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import permission_notices
 from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.core.queries.health import CHECK_RESULTS
-from opensvc_hb.errors import HbError
+from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
@@ -69,7 +69,9 @@ def round_findings(loader: Loader, svcname: str) -> list[Finding]:
     try:
         findings = _NodeChecker(loader, Occasion.ROUND).findings(svcname)
     except HbError as error:
-        return [check_finding(svcname, "file", Severity.ERROR, str(error).partition("\n")[0])]
+        finding = check_finding(svcname, "file", Severity.ERROR, str(error).partition("\n")[0])
+        is_invalid = isinstance(error, (ConfigurationError, ConfigurationErrors))
+        return [as_sendable(finding) if is_invalid else finding]
     return [finding for finding in findings if finding.severity not in (Severity.ADVICE, Severity.DANGER)]
 
 
