@@ -108,5 +108,5 @@ def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
     assert "confirm-dead deb2" in texts(node(liveness=Liveness.UNKNOWN))[0]
     assert texts(node(State.STOPPED, told=ReplicaReported("svc1", "its data are old")))[0].endswith("are old")
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
-    assert texts(node(told=split))[0].endswith("and what ends this: hbmgr replica split-brain")
+    assert texts(node(told=split))[0].endswith("and reconnect them: hbmgr replica split-brain")
     assert texts(node(told=ReplicaReported("svc1"))) == []
