@@ -21,7 +21,7 @@ from ssh_node import SshNodes
 
 from opensvc_hb.node.installed_agent import Family
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 
 PAGE = TREE / "docs/openha-docker.md"
 LIMIT_S = 180.0
