@@ -7,20 +7,16 @@ import socket
 from pathlib import Path
 from typing import Iterator, NamedTuple, Optional
 
-from opensvc_hb.agent.adapters.installed_commands import is_1_8
 from opensvc_hb.agent.adapters.unobeyed_keywords import FALSE_WORDS
 from opensvc_hb.agent.config.keywords import command, scoped
-from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import is_stated
-from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
 from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.tracking.application import Application
-from opensvc_hb.node.installed_agent import InstalledAgent, object_path
+from opensvc_hb.node.installed_agent import object_path
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
-from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import DEFAULT, read
+from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.values import Kind
 
 DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
@@ -33,7 +29,6 @@ _DISK_HOLDINGS = {
     "md": (HoldingKind.ARRAY, ("uuid",)),
     "drbd": (HoldingKind.REPLICATED_DISK, ("res",)),
 }
-HB_TYPE = "openha"
 
 
 class Volume(NamedTuple):
@@ -42,21 +37,6 @@ class Volume(NamedTuple):
     name: str
     path: str  # the agent's name for it, such as `test/vol/data`
     file: Path
-
-
-def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
-    """Report hb `type` spellings that agent 1.8 runs, but that make its `edit config` fail."""
-    for svcname in list_services(root) if is_1_8(agent) else ():
-        path = service_file(root, svcname)
-        try:
-            config_file = read(path)
-        except HbError:
-            continue  # reported elsewhere
-        for section in config_file.sections:
-            entry = config_file.own(section, "type") if section.partition("#")[0] == "hb" else None
-            if entry is not None and entry.value != HB_TYPE == entry.value.lower():
-                problem = f"{agent.name} refuses every 'edit config' for '{entry.value}': write {HB_TYPE}"
-                yield str(ConfigurationError(str(path), entry.line, f"{section}.type", problem))
 
 
 def value_of(config: ResolvedConfig, section: str, keyword: str, kind: Kind = Kind.WORD) -> str:

@@ -20,7 +20,6 @@ from opensvc_hb.agent.adapters.comparison import NodeComparison
 from opensvc_hb.agent.adapters.installed import AgentGone, InstalledAdapter
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
 from opensvc_hb.agent.adapters.installed_loader import IP_PROBE_S
-from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import round_findings
 from opensvc_hb.agent.resource import CommandResult
@@ -428,21 +427,6 @@ def test_slow_reply_from_agent_is_reported_as_slowness_and_not_as_failure(tmp_pa
     state = SimpleNamespace(config=SimpleNamespace(links=()), peers={})
     [alarm] = degraded_node_alarms(SimpleNamespace(problems=DaemonProblems(slow_agent=slow), state=state))
     assert f"the agent of this node is slow, and so are its starts and stops: {slow}" in alarm.line
-
-
-@pytest.mark.parametrize(
-    ("version", "written", "is_named"), [("1.8", "OpenHA", True), ("1.8", "openha", False)]
-)
-def test_config_line_that_makes_agent_1_8_refuse_edits_is_reported(tmp_path, version, written, is_named):
-    """The service itself runs with it."""
-    site = Site(tmp_path, version)
-    site.write()
-    path = site.root.etc / "web.conf"
-    path.write_text(path.read_text().replace("OpenHA", written))
-    what = "refuses every 'edit config' for 'OpenHA': write openha"
-    assert list(edit_config_errors(site.root, site.agent)) == (
-        [f"{path}:5: hb#0.type: OpenSVC agent 1.8-0 {what}"] if is_named else []
-    )
 
 
 def test_status_output_of_every_agent_version_is_parsed():

@@ -237,10 +237,6 @@ class _ConfigChecker:
         wrong_lines = {(finding.facts.get("file"), finding.facts.get("line")) for _, finding in self._rated}
         notices = ignored_key_notices(self._root, agent)
         self._add(Level.HINT, [each for each in notices if (each.path, str(each.line)) not in wrong_lines])
-        if agent is not None:
-            from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
-
-            self._add(Level.HINT, edit_config_errors(self._root, agent))
 
 
 def relation_warnings(config: Config) -> Iterator[str]:
