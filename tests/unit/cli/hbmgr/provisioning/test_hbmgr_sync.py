@@ -222,13 +222,14 @@ def test_script_that_the_file_names_only_for_the_running_node_is_not_sent(cluste
     assert cluster.files("n2") == {"one": "old", "two": "old"}
 
 
-def test_newer_files_need_consent_and_hold_no_other_file_back(cluster):
+def test_newer_files_need_consent_and_only_a_person_sends_a_part(cluster):
     cluster.differ("conf/a", "conf/b")
     for name in ("conf/b", "conf/c"):
         cluster.write("n2", name, "edited", is_newest=True)
     assert cluster.sync() is ExitCode.REFUSED
     assert "conf/b stays, because it is newer on n2; if n1 is right: hbmgr sync web --yes" in cluster.said
-    assert cluster.files("n2") == {"conf/a": "new", "conf/b": "edited", "conf/c": "edited"}
+    assert cluster.files("n2") == {"conf/a": "old", "conf/b": "edited", "conf/c": "edited"}
+    assert "n2 got nothing of web" in cluster.said
     assert cluster.sync(answers="y\n\n") is ExitCode.REFUSED
     assert cluster.files("n2") == {"conf/a": "new", "conf/b": "new", "conf/c": "edited"}
     assert cluster.sync("web --yes") is ExitCode.DONE
