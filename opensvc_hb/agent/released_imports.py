@@ -48,7 +48,7 @@ class ReleasedImports:
                 setattr(getattr(module, class_name), attribute_name, _RenamedAttribute(name))
             else:
                 source_module = (
-                    importlib.import_module(f"{NEW_PKG}.{new_module}") if new_module else current_module
+                    importlib.import_module(f".{new_module}", NEW_PKG) if new_module else current_module
                 )
                 vars(module).update(dict.fromkeys((old_name, name), getattr(source_module, name)))
 
