@@ -214,11 +214,12 @@ class InstalledAdapter(Agent):
         programs = installed_recovery.applications(service.enabled)
         if exit_code != 0 and any(program.is_running() for program in programs):
             return exit_code  # a trigger may have refused the stop, and the programs need their storage
-        left = [*programs, *(member.resource for member in (*service.of_group("earlier"), *removed))]
+        unreleased = [*installed_recovery.half_released(service), *removed]
+        left = [*programs, *(member.resource for member in (*service.of_group("earlier"), *unreleased))]
         if not installed_recovery.stop_each(left, stop_by):
             return exit_code or 1
-        # A removed file system may have kept the agent from releasing what lies below it.
-        return self._stop_by_agent(svcname) if exit_code != 0 and removed else exit_code
+        # Such a file system may have kept the agent from releasing what lies below it.
+        return self._stop_by_agent(svcname) if exit_code != 0 and unreleased else exit_code
 
     def _stop_by_agent(self, svcname: str) -> int:
         """Agent 1.5 exits with 0 even if a stop script has failed."""

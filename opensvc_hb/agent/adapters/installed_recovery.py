@@ -7,6 +7,7 @@ Runs in: a worker of the runner.
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from typing import Any, Callable, Iterable, Sequence
 
@@ -22,6 +23,8 @@ from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.process.terminate import end_after
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.ownership import HoldingKind
 
 KILL_AGAIN_S = 5.0  # a stop command that begins after the first kill may hang too
 
@@ -82,6 +85,19 @@ def removed_resources(service: Service) -> list[ServiceResource]:
     return sorted(
         removed, key=lambda member: STOP_ORDER.index(member.group) if member.group in STOP_ORDER else 0
     )
+
+
+def half_released(service: Service) -> list[ServiceResource]:
+    """Return the file systems that the agent has unmounted, but a bind mount or a namespace still has."""
+    members = []
+    for member in reversed(service.of_group("fs")):
+        if member.disable or member.standby:
+            continue
+        places = [holding for holding in member.resource.holds() if holding.kind is HoldingKind.MOUNT_POINT]
+        with contextlib.suppress(HbError):  # the proof of the stop reports what is unknown
+            if places and not NodeHoldings().still_held(places) and member.resource.held():
+                members.append(member)
+    return members
 
 
 def stop_removed_programs(removed: Sequence[ServiceResource], stop_by: float) -> None:
