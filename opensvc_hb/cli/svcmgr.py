@@ -233,7 +233,8 @@ class _SvcmgrCommand:
     def _start_conflicts(self, service: Service) -> bool:
         """Tell whether a manual start conflicts with another service on this node, and log the conflict."""
         is_start = self.line.action.startswith("start") or self.line.action in ("restart", "boot")
-        if not is_start or self.cluster or self.line.has("force"):
+        may_come_from_openha = self.cluster and not self.loader.root.socket.exists()
+        if not is_start or may_come_from_openha or self.line.has("force"):
             return False
         from opensvc_hb.agent.adapters.declare import conflict_text
         from opensvc_hb.linux.tracking.started_flag import is_started

@@ -10,6 +10,7 @@ import pytest
 from lab_config import ProbeService
 from lease_scene import alarms, places, ready, wait_for_takeover
 from ssh_node import SshNodes
+from test_sync_over_ssh import with_commands
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 
@@ -82,6 +83,7 @@ def test_copy_with_the_same_disk_is_started_neither_by_the_heartbeat_nor_by_hand
 
 def test_data_are_sent_only_from_the_node_that_runs_the_service(lab):
     sync = "[sync#1]\ntype = rsync\nsrc = /srv/up/\ndst = /srv/up/\ntarget = nodes\n"
+    with_commands(lab)
     ssh = SshNodes(lab)
     for node in lab.nodes:
         ssh.start(node)
