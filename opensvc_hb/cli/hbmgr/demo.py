@@ -119,7 +119,7 @@ def _transcript(node: Path, command: str) -> str:
     output = result.stdout + result.stderr
     if program == "svcmon" and sys.stdout.isatty():  # as svcmon itself does on a terminal
         output = fold_table(output, line_width(sys.stdout))
-    return f"{node.name}# {command}\n{output.rstrip()}\n"
+    return f"{node.name}# {command}\n{output.rstrip()}"
 
 
 def _program_on(node: Path, *argv: str, output: int = PIPE) -> Program:
