@@ -35,6 +35,8 @@ USE = "use"
 RELEASE = "release"
 DESTROY = "destroy"
 SEND = "send"  # this node's data replace those of other nodes
+SEND_FILES = "send files"  # the same for the service's own files
+SENDING = (SEND, SEND_FILES)
 RELEASING = "stop shutdown rollback boot scsirelease".split()
 NEUTRAL = """startstandby run presync postsync dns_update scsicheckreserv set_provisioned set_unprovisioned
     _pg_thaw""".split()
@@ -104,7 +106,9 @@ def patch(resource_class, owners_of, error_class):
                 check_others(others, effect, action_text, resource.svc.log)
                 check_owners(owners, effect, action_text, resource.svc.log)
         except DaemonError as error:
-            if effect == SEND:  # no failure: a scheduler asks for this on each node, and other syncs follow
+            if effect == SEND_FILES and getattr(resource.svc.options, "force", False):
+                COMMAND.was_refused = True  # a person must not believe that an edit was sent
+            if effect in SENDING:  # no error: a scheduler asks for this on each node, and other syncs follow
                 resource.svc.log.warning(refusal("%s is skipped" % action_text, error))
                 return None
             COMMAND.was_refused = True
@@ -125,10 +129,10 @@ def patch(resource_class, owners_of, error_class):
 def effect_of(resource, action):
     if str(resource.rid).startswith(("hb#", "stonith#")) or getattr(resource.svc.options, "dry_run", False):
         return NOTHING
-    # The agent's own sync#i0 sends the service's files, which a person may edit on any node.
-    has_data = getattr(resource, "target", None) and resource.rid not in ("sync#i0", "sync#i1")
+    # The agent's own sync#i1 sends each node's system files, wherever the service runs.
+    has_data = getattr(resource, "target", None) and resource.rid != "sync#i1"
     if has_data and action.replace("_", "") in SENDING_SYNCS:
-        return SEND
+        return SEND_FILES if resource.rid == "sync#i0" else SEND
     if action in NEUTRAL or (action.startswith("sync") and action not in OVERWRITING_SYNCS):
         return NOTHING
     if action == "start" and may_run_everywhere(resource):
@@ -263,7 +267,7 @@ def check_owners(owners, effect, action_text, log):
             log.warning(text)
             syslog.syslog(syslog.LOG_DAEMON | syslog.LOG_WARNING, "opensvc-hb: " + text)
             report_change(owner.name, overruled=action_text)
-        if effect != SEND:
+        if effect not in SENDING:
             COMMAND.changed_names.add(owner.name)
 
 
@@ -274,6 +278,9 @@ def check(owner, effect):
         return
     if effect == SEND:
         check_send(owner)
+        return
+    if effect == SEND_FILES:
+        check_send_files(owner)
         return
     instance = probed_instance(owner.name)
     state = instance.get("state")
@@ -300,6 +307,18 @@ def check_send(owner):
     if nodes and instance.get("state") not in RUNNING:
         problem = "%s does not run here, so the data on %s may be newer" % (owner.name, " and ".join(nodes))
         raise DaemonError("%s: type the command where it runs" % problem)
+
+
+def check_send_files(owner):
+    """The files of a running service stay. Without the daemon, as during a first setup, the agent decides."""
+    try:
+        instance = instance_of(owner.name)
+    except DaemonError:
+        return
+    nodes = sorted(node for node, state in instance.get("nodes", {}).items() if state in RUNNING)
+    if nodes and instance.get("state") not in RUNNING:
+        problem = "%s runs on %s, whose files would be replaced" % (owner.name, " and ".join(nodes))
+        raise DaemonError("%s: make the change there, and type the command there" % problem)
 
 
 def check_release(owner):

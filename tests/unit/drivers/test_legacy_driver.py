@@ -593,7 +593,8 @@ action, words = sys.argv[1], sys.argv[2:]
 permission.is_halting = lambda: "halting" in words
 permission.syslog.syslog = lambda level, text: sys.stdout.write("logged, ")
 class Service(object):
-    options = None
+    class options(object):
+        force = "force" in words
     class log(object):
         warning = staticmethod(len)
 class Resource(object):
@@ -609,6 +610,7 @@ Resource.type, Resource.device = "fs", "/dev/sdzy" if "own_disk" in words else "
 permission.patch(Resource, lambda service: [] if "copy" in words else [owner], LookupError)
 try:
     Resource().do_action(action)
+    sys.stdout.write("failed" if permission.COMMAND.was_refused else "")
 except LookupError:
     sys.stdout.write("refused")
 """
@@ -621,7 +623,11 @@ except LookupError:
         ("STOPPED STARTED", "of_a_later_release", "refused"),
         ("STOPPED STARTED", "sync_restore", "refused"),
         ("STOPPED STARTED", "sync_nodes sync#1", ""),
-        ("STOPPED STARTED", "sync_nodes sync#i0", "done"),
+        ("STOPPED STARTED", "sync_nodes sync#i0", ""),
+        ("STOPPED STARTED", "sync_nodes sync#i0 force", "failed"),
+        ("STARTED STOPPED", "sync_nodes sync#i0 force", "done"),
+        ("STOPPED STOPPED", "sync_nodes sync#i0 force", "done"),
+        ("DOWN UNKNOWN", "sync_nodes sync#i0 force", "done"),
         ("STARTED STOPPED", "sync_nodes sync#1", "done"),
         ("DOWN UNKNOWN", "sync_nodes sync#1", ""),
         ("DOWN UNKNOWN", "sync_nodes sync#1 marked", "done"),
