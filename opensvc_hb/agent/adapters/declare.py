@@ -155,7 +155,8 @@ class _Declarer:
         for config in self._without_heartbeat:
             claimants += _rival(self._loader, config, claims, None, self._history)
         for conflict in _conflicts(self._loader, claimants):
-            self._errors.append(file_error(conflict.svcname, conflict.text, conflict.refused))
+            error = file_error(conflict.svcname, conflict.text, conflict.refused)
+            self._errors.append(error.with_facts(copy=conflict.svcname) if conflict.is_copy else error)
             for svcname in conflict.refused:
                 declaration = self._declarations.get(svcname)
                 if declaration is not None and not declaration.obstacle:
@@ -307,7 +308,7 @@ def conflict_text(loader: Loader, service: Service, file: Optional[Configuration
 def is_duplicate(loader: Loader, service: Service) -> bool:
     """Tell whether this service duplicates the resources of another one that takes precedence here."""
     conflict = find_conflict(loader, service)
-    return conflict is not None and conflict.is_duplicate and conflict.refused == (service.name,)
+    return conflict is not None and conflict.is_copy
 
 
 def find_conflict(

@@ -74,6 +74,11 @@ class Conflict(NamedTuple):
     def text(self) -> str:
         return f"{self.problem}: {self.outcome}"
 
+    @property
+    def is_copy(self) -> bool:
+        """Whether `svcname` duplicates the resources of a service that takes precedence."""
+        return self.is_duplicate and self.refused == (self.svcname,)
+
 
 def make_claimant(
     file: Configuration,

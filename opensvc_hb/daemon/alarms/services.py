@@ -31,6 +31,7 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 from opensvc_hb.node.finding.edge import failure_cause
+from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 
 ALARM_DELAY_S = 10.0  # an alarm waits this long, so that a repeated probe can answer first
@@ -212,6 +213,7 @@ def unknown_status_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 
 def stopped_but_up_alarms(inputs: AlarmInput) -> Iterator[Finding]:
     """Report services that were started manually here, because another node will also start them."""
+    copies = refused_copies(inputs.problems.services)
     for name, instance in inputs.state.instances.items():
         is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED_STATES
         stray = inputs.problems.strays.get(name)
@@ -225,6 +227,8 @@ def stopped_but_up_alarms(inputs: AlarmInput) -> Iterator[Finding]:
             is_stopped and instance.resources in _UP_STATUSES and inputs.now >= instance.since + ALARM_DELAY_S
         ):
             svcname = inputs.state.config.services[name].svcname
+            if svcname in copies:  # its status shows the other service's resources; its strays are its own
+                continue
             extent = "all" if instance.resources is Avail.UP else "a part"
             fix = command("svcmgr", "-s", svcname, "--cluster", "stop")
             yield Finding.of("up-though-stopped", ERROR, fix, service=name, extent=extent, svcname=svcname)

@@ -45,6 +45,11 @@ def concerned_services(finding: Finding) -> list[str]:
     return finding.facts.get("svcnames", "").split()
 
 
+def refused_copies(findings: Iterable[Finding]) -> set[str]:
+    """Return the svcnames whose files name the resources of a service that takes precedence."""
+    return {finding.facts["copy"] for finding in findings if "copy" in finding.facts}
+
+
 def distinct_errors(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """Return each error once. The message of an error in a file names that file, so it is its identity."""
     distinct: dict[tuple[str, str], Finding] = {}

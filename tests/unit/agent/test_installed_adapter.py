@@ -34,6 +34,7 @@ from opensvc_hb.linux.locks import try_lock
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node import run_history
+from opensvc_hb.node.finding.file_errors import refused_copies
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -561,6 +562,7 @@ def test_copy_of_a_service_is_not_started_and_owns_nothing(tmp_path, section, ro
     blog, web = declared.services
     assert f"is {role} of web, too" in blog.obstacle
     assert web.obstacle == ""
+    assert refused_copies(declared.findings) == {"blog"}
     site.adapter.guard(declared)
     assert {row[0] for row in json.loads((site.root.run / "hb.claims").read_text())} == {"web"}
 

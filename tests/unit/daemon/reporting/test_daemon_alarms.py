@@ -101,6 +101,17 @@ def test_manually_started_resource_of_stopped_service_raises_alarm(state):
         assert not [text for text in told(replace(whole, instances={"svc1": other})) if "is up" in text]
 
 
+@pytest.mark.parametrize(("copy", "has_alarm"), [("svc1", False), ("other", True)])
+def test_no_stop_is_advised_for_a_copy_that_shows_the_resources_of_its_original(copy, has_alarm):
+    whole = pair(State.STOPPED)
+    seems_up = replace(whole.instances["svc1"], resources=Avail.UP, since=NOW - 60.0)
+    conflict = file_error(copy, "it has the address of web", [copy]).with_facts(copy=copy)
+    inputs = AlarmInput(
+        replace(whole, instances={"svc1": seems_up}), NOW, DaemonProblems(services=[conflict])
+    )
+    assert ("up-though-stopped" in {alarm.id for alarm in alarms(inputs)}) == has_alarm
+
+
 def test_node_reset_by_self_fencing_is_reported_for_an_hour_after_boot():
     """Nothing else says why the node was off."""
     state = replace(pair(State.STOPPED), started_at=NOW - 3000.0)
