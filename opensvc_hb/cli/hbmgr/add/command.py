@@ -13,7 +13,7 @@ import os
 import sys
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
-from typing import Container, Mapping, Sequence
+from typing import Container, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.support.daemon_link import compare_nodes
@@ -28,6 +28,7 @@ from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value, as_list
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import installed
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, run_ok, state_file
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
@@ -45,6 +46,7 @@ from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.installed_agent import InstalledAgent, choose_agent
 from opensvc_hb.node.paths import Root
 
 
@@ -417,8 +419,7 @@ class AddCommand:
     def _start(self) -> None:
         start_request = {"request": "command", "verb": "on", "services": [self._svc], "reason": "hbmgr add"}
         self._run.report(str(query(self._root, start_request, COMMAND_LIMIT_S).get("text", "")))
-        if not self._request.own_facts.dialect:  # installed agents sync by themselves
-            _sync_to_peers(self._svc)
+        _sync_to_peers(self._svc, choose_agent(self._root).active)
 
     def _report_differences(self) -> None:
         node_comparison = compare_nodes(self._root)
@@ -436,9 +437,12 @@ def _once_each(lines_by_node: Mapping[str, Sequence[str]]) -> list[str]:
     return [f"{' and '.join(nodes)}: {line}" for line, nodes in nodes_by_line.items()]
 
 
-def _sync_to_peers(service: str) -> None:
-    """Run `syncnodes` for the service now, without waiting for the timer."""
-    argv = (sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", service, "syncnodes", "--force")
+def _sync_to_peers(service: str, agent: Optional[InstalledAgent] = None) -> None:
+    """Run `syncnodes` for the service now, because sync#i0 warns until its first copy."""
+    if agent is not None and installed.dialect(agent) != "1.8":  # the others are left to their schedulers
+        return
+    svcmgr = [sys.executable, "-m", "opensvc_hb.cli.svcmgr"] if agent is None else [str(agent.command)]
+    argv = (*svcmgr, "-s", service, "syncnodes", "--force")
     if Program(argv, truncates_output=True).run(NO_TIME_LIMIT).status:
         command = f"svcmgr -s {service} syncnodes --force"
         print_text(

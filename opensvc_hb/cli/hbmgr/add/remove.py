@@ -89,7 +89,9 @@ def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
     yield f"{name} is removed, and its application is stopped"
     if parts.triggers:
         yield f"To start its socket and path units at boot: systemctl reenable {' '.join(parts.triggers)}"
-    if parts.mounts:
+    if parts.disk_sharers:
+        yield f"Its disk still belongs to {', '.join(parts.disk_sharers)}: do not mount it by hand"
+    elif parts.mounts:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
         yield from (f"    {command}" for command, _ in parts.mounts)
         for path in parts.drop_ins:

@@ -147,6 +147,7 @@ class Parts:
     drop_ins: tuple[str, ...]
     mounted_on: Optional[str] = None  # the node of `hbmgr mount`, or ""; None from a release without it
     triggers: tuple[str, ...] = ()  # the socket and path units that `add` has taken from the boot
+    disk_sharers: tuple[str, ...] = ()  # the other services that mount one of its devices
 
 
 @dataclass(frozen=True)

@@ -11,13 +11,13 @@ import re
 import shlex
 from functools import partial
 from pathlib import Path
-from typing import Callable, Mapping, Optional
+from typing import Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.adapters.installed_sections import value_of
 from opensvc_hb.agent.adapters.preflight import config_text_findings, round_findings
 from opensvc_hb.agent.config.keywords import scoped
-from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_file
+from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.resource import Finding as DriverFinding
@@ -288,7 +288,15 @@ def _measure_directories(root: Root, node: str, request: Request) -> Contents:
 def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
     """Return the command that mounts each file system of a service, with its mount point."""
     commands = []
-    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file gives no commands
+    for fs_type, device, mount_point in _file_systems(root, node, name):
+        mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
+        commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
+    return commands
+
+
+def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, str]]:
+    """Yield the type, the device and the mount point of each file system that has data of a service."""
+    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names none
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
         for section in config.file.sections:
             if not section.startswith("fs#"):
@@ -296,9 +304,16 @@ def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
             keywords = (scoped(item, "", kind=Kind.DEVICE) for item in ("type", "dev", "mnt"))
             fs_type, device, mount_point = (config.value(section, keyword) for keyword in keywords)
             if device and mount_point and fs_type != "tmpfs":
-                mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type or "auto"]
-                commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
-    return commands
+                yield fs_type or "auto", device, mount_point
+
+
+def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
+    def devices_of(svcname: str) -> set[str]:
+        file_systems = _file_systems(root, node, svcname)
+        return {device for fs_type, device, _ in file_systems if fs_type not in ("bind", "none")}
+
+    devices = devices_of(name)
+    return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))
 
 
 def _start_obstacles(root: Root, node: str, request: Request) -> Judgement:
@@ -331,6 +346,7 @@ def _describe_service(root: Root, node: str, request: Request) -> Parts:
         drop_ins=tuple(str(drop_ins.mounts_path(unit)) for unit in units),
         mounted_on=mount_flag.mounting_node(root, name),
         triggers=triggers,
+        disk_sharers=_disk_sharers(root, node, name),
     )
 
 

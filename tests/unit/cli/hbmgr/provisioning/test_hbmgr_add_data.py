@@ -401,6 +401,12 @@ def daemon(monkeypatch):
     monkeypatch.setattr(service_steps, "query", lambda *_: status)
 
 
+def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, daemon):
+    cluster.add_all()
+    (cluster.roots["n1"].etc / "shop.env").write_text("[fs#1]\ntype = ext4\ndev = /d\nmnt = /srv/shop\n")
+    assert removed(cluster).output[-1] == "Its disk still belongs to shop: do not mount it by hand"
+
+
 def test_adding_removed_service_with_different_empty_disk_is_refused(cluster, daemon):
     """The application would begin without its data, which are on the first disk."""
     cluster.add_all()

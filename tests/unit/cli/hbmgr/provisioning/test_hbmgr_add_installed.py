@@ -15,7 +15,9 @@ from test_hbmgr_add import Cluster
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.drivers import DriverFinder
+from opensvc_hb.cli.hbmgr.add import command
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
@@ -110,3 +112,16 @@ def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, version
     with pytest.raises(SetupRefused, match=said):
         cluster.add(*words)
     assert cluster.files() == {"n1": [], "n2": []}
+
+
+@pytest.mark.parametrize(("version", "typed"), [("1.8", "-s web syncnodes --force\n"), ("2.1", "")])
+def test_add_has_agent_1_8_make_its_first_sync(tmp_path, version, typed):
+    make_tree(tmp_path, version)
+    agent = find_agent(tmp_path)
+    calls = tmp_path / "calls"
+    calls.touch()
+    agent.command.unlink()
+    agent.command.write_text(f'#!/bin/sh\necho "$@" >{calls}\n')
+    agent.command.chmod(0o755)
+    command._sync_to_peers("web", agent)
+    assert calls.read_text() == typed
