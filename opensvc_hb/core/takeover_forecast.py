@@ -14,11 +14,11 @@ from typing import Collection, Mapping, Optional
 
 from opensvc_hb.core.lease.renewal import uses_lease
 from opensvc_hb.core.lease.waiver import is_waived
-from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Instance, NextStart, Switchover, obstacle
+from opensvc_hb.core.model.instance import Instance, NextStart, Switchover, obstacle
 from opensvc_hb.core.model.node_state import OVERDUE, Claim, Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.relations import NEEDS, RelationKind
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import TRANSITIONAL, UP, ProbeStatus, State
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, TRANSITIONAL, UP, ProbeStatus, State
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.core.queries.owners import listed_peers, rivals
 from opensvc_hb.core.queries.relations import nodes_in, unmet

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Optional, Sequence
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.finding.entries import Entry
 from opensvc_hb.node.findings import WELL, entries_of, verdict_of
@@ -245,8 +246,11 @@ def detail_texts(
 ) -> list[str]:
     """Return the details of a service; unless `shows_all`, only those that an ordinary service lacks."""
     own_instance = service["instances"][node]
+    freeze_order = own_instance.get("frozen")
+    # The rule's sentence names unfreeze, which does not end the agent's own freeze.
+    needs_thaw = freeze_order is not None and freeze_order["who"] == FROZEN_BY_AGENT
     needs_reason = shows_all or not (st.runs_on(service) or has_alarm)
-    rules = (service["rule"] if needs_reason else None, service.get("placement"))
+    rules = (service["rule"] if needs_reason and not needs_thaw else None, service.get("placement"))
     details = [rule["sentence"] for rule in rules if rule]
     origin = own_instance.get("origin")
     if shows_all and origin:
@@ -256,8 +260,9 @@ def detail_texts(
     target = service.get("wish")
     if target and (shows_all or target["word"] != "on"):
         details.append(f"target: {target['word']}{order_origin_text(target, zone)}")
-    freeze_order = own_instance.get("frozen")
-    if freeze_order and not _is_same_order(target, freeze_order):
+    if needs_thaw:
+        details.append(f"frozen in the agent of {node}: svcmgr -s {service['service']} thaw")
+    elif freeze_order and not _is_same_order(target, freeze_order):
         details.append(f"frozen{order_origin_text(freeze_order, zone)}")
     details += [
         f"{resource['rid']} {resource['answer']}: {resource['rule']['sentence']}"

@@ -172,7 +172,10 @@ class ActionRunner:
         service = target.service
         answer = send_order(self.query, action.value, service.name, service.is_script and action in _FORCED)
         if answer.get("code", 0 if answer.get("ok") else 1) == ExitCode.DONE:
-            self._report_success(action, target)
+            if action is Action.UNFREEZE and self._current_view(service).is_frozen_by_agent:
+                self.console.print_error(str(answer["text"]))  # it names the command that thaws
+            else:
+                self._report_success(action, target)
             return 0
         return self._show_failure(action, target, str(answer.get("error") or answer.get("text") or "failed"))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Optional
 
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, State
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_services, services_path
 from opensvc_hb.node.status_types import NodeStatus
@@ -33,6 +33,7 @@ class ServiceView:
     script: str = ""
     check_script: str = ""
     detail: str = ""  # the result text of the last action on this node
+    is_frozen_by_agent: bool = False  # True if only the agent's thaw ends its freeze on this node
 
     def own_state(self, node: str) -> State:
         return self.states[0] if node == self.primary else self.states[1]
@@ -87,6 +88,7 @@ def _view_from_status(name: str, status: NodeStatus) -> ServiceView:
         return State[instances[node]["state"]] if node in instances else State.UNKNOWN
 
     own_instance = instances.get(status["node"], {})
+    freeze = own_instance.get("frozen")
     return ServiceView(
         name=name,
         svcname=service["service"],
@@ -95,6 +97,7 @@ def _view_from_status(name: str, status: NodeStatus) -> ServiceView:
         states=(state_on(nodes[0]), state_on(nodes[1])),
         is_ours=status["node"] in nodes[:2],
         detail=str(own_instance.get("detail") or ""),
+        is_frozen_by_agent=freeze is not None and freeze["who"] == FROZEN_BY_AGENT,
     )
 
 

@@ -10,11 +10,21 @@ from __future__ import annotations
 from typing import Mapping, Optional
 
 from opensvc_hb.core.model.events import CommandGiven
-from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Instance, Waiter, obstacle
+from opensvc_hb.core.model.instance import Instance, Waiter, obstacle
 from opensvc_hb.core.model.messages import PROBING
 from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FAILED, FROZEN, RUNNING, TARGET_VERBS, TRANSITIONAL, UP, State, Verb
+from opensvc_hb.core.model.states import (
+    FAILED,
+    FROZEN,
+    FROZEN_BY_AGENT,
+    RUNNING,
+    TARGET_VERBS,
+    TRANSITIONAL,
+    UP,
+    State,
+    Verb,
+)
 from opensvc_hb.core.model.target import TargetState, next_target
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, unfreeze_words

@@ -11,7 +11,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.edge import NO_RESULT
 from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
 from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
-from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, ActionVerb, Avail, ProbeStatus, State, Verb
 from opensvc_hb.core.model.target import TargetOrder, one_line
 
 
@@ -57,8 +57,6 @@ class Replica:
         return f"{self.report.lacks}, since {self.problem_since}" if self.problem_since else self.report.lacks
 
 
-# The author recorded for a freeze that comes from this node's OpenSVC agent; shown in status and journal.
-FROZEN_BY_AGENT = "the agent"
 REPLICA_UNPROBED = "nobody has looked at its replicated disk yet"  # why a new daemon cannot start it
 
 

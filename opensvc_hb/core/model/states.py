@@ -142,3 +142,7 @@ class Avail(enum.Enum):
     MIXED = "mixed"  # some resources are up and others are down, or the status is `warn`
     NOT_EVALUATED = "n/a"  # the service has nothing to probe: only the exit status counts
     UNKNOWN = "unknown"  # the agent could not tell, or did not answer in time
+
+
+# The author recorded for a freeze that comes from this node's OpenSVC agent; shown in status and journal.
+FROZEN_BY_AGENT = "the agent"

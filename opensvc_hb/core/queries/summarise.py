@@ -11,20 +11,14 @@ from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model import messages
 from opensvc_hb.core.model.config import Protocol, Service
-from opensvc_hb.core.model.instance import (
-    FROZEN_BY_AGENT,
-    Freeze,
-    Instance,
-    check_without_result,
-    is_switching,
-    obstacle,
-)
+from opensvc_hb.core.model.instance import Freeze, Instance, check_without_result, is_switching, obstacle
 from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, PROBING, STAYED, Entry, Table
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import (
     FAILED,
+    FROZEN_BY_AGENT,
     PERMISSIVE,
     RUNS_OR_CHANGES,
     UP,

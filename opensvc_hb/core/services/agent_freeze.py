@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import AgentFlagsSeen
-from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Freeze, Instance
+from opensvc_hb.core.model.instance import Freeze, Instance
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, Avail, State
 from opensvc_hb.core.storage.reservations import keep_frozen
 from opensvc_hb.core.turn import Turn, change_state
 

@@ -115,8 +115,11 @@ class Causes:
         if alarm.id == "peer-degraded":
             return [fault for fault in self._found("", _NODE_FAULT_IDS) if fault.node == alarm.subject]
         if alarm.id == "cannot-start" and alarm.subject == "file":
-            errors = [error for error in self._found("", ["configuration-error"]) if error.node == alarm.node]
-            return [error for error in errors if alarm.service in concerned_services(error)]
+            return [
+                error for error in self._file_errors(alarm.node) if alarm.service in concerned_services(error)
+            ]
+        if alarm.id == "peer-cannot-start":
+            return [error for error in self._file_errors(alarm.subject) if _is_repeated_by(error, alarm)]
         if alarm.id in _MUTUAL_IDS and alarm.variant != "services":
             pair = {alarm.node, alarm.subject}
             return [
@@ -133,6 +136,9 @@ class Causes:
                 return finding
         return None
 
+    def _file_errors(self, node: str) -> list[Finding]:
+        return [error for error in self._found("", ["configuration-error"]) if error.node == node]
+
     def _found(self, service: str, ids: Container[str]) -> list[Finding]:
         return [finding for finding in self._by_service[service] if finding.id in ids]
 
@@ -142,6 +148,12 @@ def degraded_node(finding: Finding) -> Optional[str]:
     if finding.id == "peer-degraded":
         return finding.subject
     return finding.node if finding.id in _NODE_FAULT_IDS else None
+
+
+def _is_repeated_by(error: Finding, alarm: Finding) -> bool:
+    """Tell whether an alarm has the reason of an error. A heartbeat has room only for its beginning."""
+    reason = alarm.facts.get("reason", "")
+    return bool(reason) and error.facts.get("reason", "").startswith(reason)
 
 
 def _cable_finding(node: str, interface: str, consequences: Sequence[Finding]) -> Finding:

@@ -14,7 +14,8 @@ NAMES_SHOWN_MAX = 12
 # The findings that users notice now, the worst first.
 _OUTAGE_IDS = ("service-twice", "service-down", "resource-failed", "clients-not-accepted")
 _SEVERITIES = list(Severity)
-_INCIDENTAL_FACTS = (*TIES, "left_s", "more", "svcnames")  # findings that differ only in these are alike
+# Findings that differ only in these facts are alike.
+_INCIDENTAL_FACTS = (*TIES, "copy", "left_s", "more", "svcnames")
 _SERVICE_WORD = 2  # the position of the service in the commands below, which accept SVC,SVC
 _LIST_COMMANDS = (
     ("svcmgr", "-s"),
@@ -99,7 +100,7 @@ def effect_texts(findings: Iterable[Finding], names_max: int = NAMES_SHOWN_MAX) 
         text = template.format(
             services=names_text(services, names_max),
             nodes=" and ".join(sorted({finding.node for finding in group})),
-            subjects=names_text(finding.subject for finding in group),
+            subjects=" and ".join(sorted({finding.subject for finding in group})),
             devices=names_text(finding.facts.get(DEVICES, "") for finding in group),
         )
         texts.append(text)

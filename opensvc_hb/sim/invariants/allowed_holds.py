@@ -13,8 +13,7 @@ from dataclasses import dataclass
 from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core.lifecycle.startup import NEW_SERVICE_REASON
-from opensvc_hb.core.model.instance import FROZEN_BY_AGENT
-from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.states import FROZEN_BY_AGENT, State
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR

@@ -16,7 +16,7 @@ from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.commands import services as service_orders
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.status.live import truncate
-from opensvc_hb.cli.hbmgr.text import findings_lines, links_lines, links_text, services_lines
+from opensvc_hb.cli.hbmgr.text import detail_texts, findings_lines, links_lines, links_text, services_lines
 from opensvc_hb.cli.hbmgr.times import local_text, parse_since
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
@@ -26,7 +26,7 @@ from opensvc_hb.daemon.journal.origins import ServiceOrigins
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.finding.entries import make_entries
-from opensvc_hb.node.finding.file_errors import service_error
+from opensvc_hb.node.finding.file_errors import file_error, service_error
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.node.paths import Root
 
@@ -177,6 +177,12 @@ def test_following_journal_continues_across_log_rotation(tmp_path):
     assert (tmp_path / "hb.journal.1").exists()
 
 
+def test_service_that_is_frozen_in_the_agent_names_thaw_and_not_unfreeze():
+    instance = {"state": "FROZEN_STOP", "frozen": {"who": "the agent", "why": "frozen there", "when": ""}}
+    service = {"service": "web", "instances": {"n2": instance}, "rule": {"sentence": "frozen (unfreeze)"}}
+    assert detail_texts("n2", service) == ["frozen in the agent of n2: svcmgr -s web thaw"]
+
+
 def lines_of(findings):
     return findings_lines({"node": "n1", "findings": list(map(encode_status, findings))})
 
@@ -218,6 +224,25 @@ def test_unprotected_service_stays_an_entry_unless_each_spare_node_is_explained(
     dead = [Finding("peer-dead", ERROR, subject=node, node="n1") for node in ("n2", "n3")]
     assert make_entries([risk, dead[0]], "n1")[1].findings == [risk]
     assert make_entries([risk, *dead], "n1")[0].effects == ["no node could take over web"]
+
+
+def cannot_start(peer, node, reason):
+    return Finding.of("peer-cannot-start", ERROR, service="cp", subject=peer, reason=reason)._replace(
+        node=node
+    )
+
+
+def test_wrong_file_on_both_nodes_is_one_entry():
+    reason = "cp.conf:8: it has the address of web"
+    errors = [file_error("cp", reason, ["cp"])._replace(node=node) for node in ("n1", "n2")]
+    echoes = [cannot_start("n2", "n1", reason), cannot_start("n1", "n2", reason[:20])]
+    (entry,) = make_entries([*echoes, *errors], "n1")
+    assert entry.lines == [f"on n1 and n2: {reason}", "n1 and n2 cannot start cp"]
+
+
+def test_wrong_file_does_not_hide_another_obstacle_of_a_peer():
+    error = file_error("cp", "cp.conf:8: not a number", ["cp"])._replace(node="n2")
+    assert len(make_entries([error, cannot_start("n2", "n1", "its data may be old")], "n1")) == 2
 
 
 def test_missing_service_files_are_merged_into_one_alarm():

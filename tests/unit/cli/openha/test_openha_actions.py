@@ -70,6 +70,17 @@ def test_service_in_maintenance_is_shown_as_in_openha_and_can_be_unfrozen(tmp_pa
     ]
 
 
+def test_unfreeze_does_not_claim_to_have_ended_the_agents_own_freeze(tmp_path):
+    daemon = daemon_with(svc=("FROZEN_STOP", "STARTED"))
+    status = daemon.document()
+    status["services"]["svc"]["instances"]["n1"]["frozen"] = {"who": "the agent"}
+    daemon.document = lambda: status
+    daemon.answers["unfreeze"] = {"ok": True, "code": 0, "text": "svc: thaw it"}
+    service, stream = command(tmp_path, daemon)
+    assert service.run(["-A", "svc", "unfreeze"]) == 0
+    assert stream.getvalue().splitlines()[1:] == ["svc: thaw it"]
+
+
 def test_unfreeze_is_refused_while_service_is_about_to_start(tmp_path):
     """OpenHA would write STARTED although nothing runs."""
     service, stream = command(tmp_path, daemon_with(svc=("START_READY", "STOPPED")))
