@@ -27,6 +27,7 @@ from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.agent.support.lock import LockSnapshot, lock_if_unused, lock_snapshot
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.agent.sync.apply_changes import version_to_restart
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
@@ -116,10 +117,11 @@ class EmbeddedAgent(Agent):
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
-        return self._with_service(
-            svcname,
-            lambda service: restart_resource(self._loader, service, rid, attempt, may_begin=may_begin),
-        )
+        def restart_watched(service: Service) -> int:
+            watched = version_to_restart(self._loader, service, rid)
+            return restart_resource(self._loader, watched, rid, attempt, may_begin=may_begin)
+
+        return self._with_service(svcname, restart_watched)
 
     def announce(self, svcname: str) -> int:
         def run_action(service: Service) -> int:

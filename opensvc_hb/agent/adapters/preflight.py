@@ -34,6 +34,7 @@ from opensvc_hb.agent.service.presence import program_finding
 from opensvc_hb.agent.service.relations import relation_findings
 from opensvc_hb.agent.service.writable_programs import permission_notices
 from opensvc_hb.agent.support.findings import FindingKind
+from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
 from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
@@ -228,6 +229,8 @@ class _NodeChecker:
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
             return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
+        if self._choice.active is None:
+            findings += _unapplied_changes(self._loader, svcname)
         if self._choice.active is not None and self._occasion.wants_dangers:
             findings += _undeclared_work(svcname, ExternalUse.of_service(service))
         return findings
@@ -353,6 +356,17 @@ class _ServiceChecker:
 
 def _needed_rids(service: Service, group: str) -> list[str]:
     return [member.rid for member in service.of_group(group) if not (member.disable or member.optional)]
+
+
+def _unapplied_changes(loader: Loader, svcname: str) -> Iterator[Finding]:
+    with contextlib.suppress(*DRIVER_ERRORS):  # the status reports a failing driver or manager
+        if has_unapplied_changes(loader, svcname):
+            cause = (
+                "its file has changed, but it still runs with its former resources, and a takeover would "
+                "start the new ones; to change them now"
+            )
+            fix = f"svcmgr -s {svcname} syncnodes --force"
+            yield check_finding(svcname, "unapplied", Severity.WARNING, cause, fix)._replace(is_advisory=True)
 
 
 def _undeclared_work(svcname: str, use: ExternalUse) -> Iterator[Finding]:

@@ -18,7 +18,7 @@ from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.early_processes import DATA_GROUPS, hidden_files_error, partial_stop_error
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.model import Service, ServiceResource, with_removed
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.progress import Progress
@@ -42,6 +42,20 @@ def has_unapplied_changes(loader: Loader, svcname: str) -> bool:
     return started_service is not None and _identities(started_service) != _identities(
         loader.service(svcname)
     )
+
+
+def version_to_restart(loader: Loader, service: Service, rid: str) -> Service:
+    """Return the version of a service in which the monitor watches a resource: an edit may be unapplied."""
+    started_service = loader.started_version(service.name)
+    in_file = _active_members(service).get(rid)
+    if started_service is None or in_file is None:
+        return service
+    # Of two resources with one name, the status document has the later one.
+    watched = _active_members(with_removed(service, started_service))[rid]
+    if _identity(watched) == _identity(in_file):
+        return service
+    # If a person has started the new one, the former one must not run beside it.
+    return service if in_file.resource.status() is Status.UP else started_service
 
 
 def _identities(service: Service) -> Mapping[str, object]:
