@@ -135,7 +135,7 @@ class Components:
             self._runner.notify,
             self._sight,
             self.board.svcname_of,
-            self._root.run / "hb.notified",
+            self._root,
         )
 
     def _create_watchers(

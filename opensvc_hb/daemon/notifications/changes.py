@@ -6,7 +6,7 @@ Pure. Called by the observer.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Iterable, NamedTuple, Sequence
+from typing import NamedTuple, Sequence
 
 from opensvc_hb.daemon.notifications.selection import (
     DIFFERENCE_IDS,
@@ -19,6 +19,16 @@ from opensvc_hb.daemon.notifications.selection import (
 from opensvc_hb.node.finding.record import Finding
 
 INHERITED_S = 60.0  # a new daemon has found a lasting problem again within this time
+
+
+class Inherited(NamedTuple):
+    """The findings that were open when the last daemon ended."""
+
+    findings: Sequence[Finding] = ()
+    is_delivered: bool = False  # False if an event may have been lost, so that lasting ones are sent again
+
+
+NOTHING_INHERITED = Inherited()
 
 
 class Changes(NamedTuple):
@@ -35,7 +45,9 @@ class _Case:
     first: Finding  # the finding as it was when it began to count
     latest: Finding
     seen_at: float  # the time of the first sight
-    counts: bool = False
+    counts: bool = False  # whether its end is to be sent
+    is_raised: bool = False  # whether its beginning is known to be sent
+    is_hidden: bool = False  # whether the last check could not tell if it holds
     is_missing: bool = False  # whether the last check has found it over
     kept_until: float = 0.0  # the earliest time of its end
 
@@ -43,10 +55,18 @@ class _Case:
 class FindingChanges:
     """Follows the findings of all nodes, and returns the changes that this node notifies."""
 
-    def __init__(self, node: str, inherited: Iterable[Finding] = (), now: float = 0.0) -> None:
+    def __init__(self, node: str, inherited: Inherited = NOTHING_INHERITED, now: float = 0.0) -> None:
         self._node = node
         self._cases = [
-            _Case(finding, finding, now, counts=True, kept_until=now + INHERITED_S) for finding in inherited
+            _Case(
+                finding,
+                finding,
+                now,
+                counts=True,
+                is_raised=inherited.is_delivered,
+                kept_until=now + INHERITED_S,
+            )
+            for finding in inherited.findings
         ]
 
     @property
@@ -60,13 +80,13 @@ class FindingChanges:
         for case in self._cases:
             if case.is_missing:
                 waits_s.append(0.0)
-            elif not case.counts:
+            elif not (case.is_raised or case.is_hidden):
                 waits_s.append(case.seen_at + must_last_s(case.latest) - now)
         return min(waits_s)
 
     def update(self, sight: Sight, now: float) -> Changes:
         present, new_findings = self._match(notable_findings(sight.status))
-        absent = [case for case in self._cases if case.counts and case not in present]
+        absent = [case for case in self._cases if case not in present and _outlasts_gaps(case)]
         # This comes first, so that an error here changes no case.
         held = {case for case in absent if now < case.kept_until or may_still_hold(case.latest, sight)}
         raised = []
@@ -75,15 +95,18 @@ class FindingChanges:
         for case, finding in present.items():
             case.latest = finding
             case.is_missing = False
+            case.is_hidden = False
             case.kept_until = 0.0
-            if not case.counts and now >= case.seen_at + must_last_s(finding):
+            if not case.is_raised and now >= case.seen_at + must_last_s(finding):
                 case.counts = True
+                case.is_raised = True
                 case.first = finding
                 raised.append(finding)
         for case in absent:
             if case.is_missing and case not in held:
                 ended.append(case.first)
-            else:
+            elif case.counts or case in held:
+                case.is_hidden = case in held
                 case.is_missing = case not in held
                 self._cases.append(case)
         self._cases += [_Case(finding, finding, now) for finding in new_findings]
@@ -118,6 +141,11 @@ class FindingChanges:
             else:
                 new_findings.append(finding)
         return present, new_findings
+
+
+def _outlasts_gaps(case: _Case) -> bool:
+    """Each attempt to start a service hides its outage, whose time must not begin again."""
+    return case.counts or case.latest.id == "service-down"
 
 
 def _identity(finding: Finding) -> object:

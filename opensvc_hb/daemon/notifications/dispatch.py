@@ -9,7 +9,6 @@ Runs in: `dispatch` in the event loop; the rest in any thread.
 from __future__ import annotations
 
 from dataclasses import asdict
-from pathlib import Path
 from typing import Callable, Optional, cast
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -17,10 +16,11 @@ from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.notifications.events import TAKEOVER_EVENT, EventFilter
 from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
-from opensvc_hb.daemon.notifications.notified_file import save_notified, take_notified
+from opensvc_hb.daemon.notifications.notified_file import NotifiedFile
 from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.queue import NotificationQueue, RunNotifyCommand
 from opensvc_hb.daemon.notifications.selection import Sight
+from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NotifyStatus
 
 
@@ -35,16 +35,18 @@ class EventDispatcher:
         sight: Callable[[], Optional[Sight]],  # returns None until the daemon has a status
         # returns a service's OpenSVC name (svcname), given its heartbeat name
         svcname_of: Callable[[str], str],
-        notified_path: Path,  # the file that tells the next daemon which findings were notified
+        root: Root,
     ) -> None:
-        self._notified_path = notified_path
+        self._notified = NotifiedFile(root)
         self._svcname_of = svcname_of
         self._event_filter = EventFilter()
         self._notifications = NotificationQueue(settings.notify, run_notify, settings.notify_user)
         self._metrics = MetricsFile(settings.metrics_directory)
-        inherited = take_notified(notified_path, settings.notify)
-        self.observer = Observer(node, sight, self._notifications, self._metrics, inherited)
-        self.workers = (self._metrics, self.observer)
+        inherited = self._notified.take(settings.notify)
+        self.observer = Observer(
+            node, sight, self._notifications, self._metrics, inherited, self._notified.offer
+        )
+        self.workers = (self._metrics, self._notified, self.observer)
         self.takeovers = 0  # takeovers begun here since the daemon started; written by the event loop
 
     def use(self, settings: Settings) -> None:
@@ -82,4 +84,4 @@ class EventDispatcher:
         command = self._notifications.command
         stats = self._notifications.statistics()
         if command is not None and not (stats.problem or stats.failed or stats.dropped):
-            save_notified(self._notified_path, command, self.observer.changes.counted)
+            self._notified.hand_over(command, self.observer.changes.counted)

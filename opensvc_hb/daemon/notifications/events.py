@@ -15,7 +15,7 @@ from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.core.rules.running import RETRY_NOW_RULE
 from opensvc_hb.node.finding.record import Finding
-from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import printable, without_middle
 
 EVENT_FORMAT_VERSION = 1
@@ -66,8 +66,10 @@ def finding_event(kind: str, finding: Finding, status: NodeStatus, at_s: float, 
     service = status["services"].get(finding.service)
     svcname = service["service"] if service else finding.service
     record = JournalRecord(at_s, wall_time, node, finding.service, kind, "", text, "")
+    is_outage_over = kind == ALARM_OVER_EVENT and finding.id == "service-down"
     return {
         **make_event(kind, record, svcname, text if kind == ALARM else f"over: {text}"),
+        "to": "STARTED" if is_outage_over and service and runs_on(service) else "",
         "alarm": finding.id,
         "subject": finding.subject,
         "severity": "error" if finding.prevents else "warning",
@@ -79,7 +81,8 @@ def summary_of(events: Sequence[Event]) -> Event:
     """Return one event for takeovers and alarms that belong together; its text is a mail's subject."""
     takeovers = [event for event in events if event["event"] == TAKEOVER_EVENT]
     alarms = sorted(
-        (event for event in events if event["event"] == ALARM), key=lambda event: event["severity"]
+        (event for event in events if event["event"] == ALARM),
+        key=lambda event: (event["alarm"] != "service-down", event["severity"]),
     )
     # The subject line names the worst news: services that are down, else errors, else warnings.
     worst_events = [event for event in takeovers if event["to"] != "STARTED"] or takeovers or alarms or events
@@ -91,8 +94,18 @@ def summary_of(events: Sequence[Event]) -> Event:
     else:
         name = f"{lead['alarm']} {lead['service'] or lead['subject']}".strip()
         subject = f"{lead['severity'] if alarms else 'over'}: {name}{f' (+{count - 1})' if count > 1 else ''}"
+        subject = _with_recoveries(subject, events)
     details = without_middle("\n".join(event["text"] for event in events), DETAILS_CHARS_MAX)
     return {**lead, "event": SUMMARY_EVENT, "text": printable(subject, SUBJECT_CHARS_MAX), "details": details}
+
+
+def _with_recoveries(subject: str, events: Sequence[Event]) -> str:
+    """Add the services whose outage has ended, so that no other news hides them."""
+    names = [event["svcname"] for event in events if event["to"] == "STARTED"]
+    if not names:
+        return subject
+    news = f"; {names[0]} runs again" if len(names) == 1 else f"; {len(names)} services run again"
+    return printable(subject, max(SUBJECT_CHARS_MAX - len(news), SUBJECT_CHARS_MAX // 3)) + news
 
 
 class EventFilter:

@@ -1,7 +1,9 @@
 """How does the next daemon know which findings were notified? It must send their ends, and not repeat them.
 
-The file exists only between a clean end and the next start. After a crash or a boot an event may have been
-lost, so each finding is sent again. Runs in: main thread.
+One file always has the open findings, and survives a power cut. Another exists only between a clean end and
+the next start. Without that one an event may have been lost, so each lasting finding is sent again.
+
+Runs in: a worker of its own, so a hung disk delays no alarm; `take` and `hand_over` in the main thread.
 """
 
 from __future__ import annotations
@@ -11,22 +13,78 @@ import json
 from pathlib import Path
 from typing import Optional, Sequence
 
+from opensvc_hb.daemon.notifications.changes import Inherited
+from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux import run_file
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.paths import Root
+
+FILE_NAME = "hb.notified"
+WRITE_RETRY_S = 60.0
 
 
-def save_notified(path: Path, command: Path, findings: Sequence[Finding]) -> None:
+class NotifiedFile(Worker):
+    """The writer of the open findings."""
+
+    close_wait_s = 1.0
+
+    def __init__(self, root: Root) -> None:
+        super().__init__("open-alarms")
+        self._lasting_path = root.var / FILE_NAME
+        self._handover_path = root.run / FILE_NAME
+        self._offered: Optional[bytes] = None  # empty if no finding is open
+        self._written: Optional[bytes] = None
+
+    def take(self, command: Optional[Path]) -> Inherited:
+        """Return the findings that the last daemon has sent to this command."""
+        delivered = _read(self._handover_path, command)
+        if delivered is not None:
+            with contextlib.suppress(OSError):
+                self._handover_path.unlink()
+                return Inherited(delivered, is_delivered=True)
+        return Inherited(_read(self._lasting_path, command) or ())
+
+    def hand_over(self, command: Path, findings: Sequence[Finding]) -> None:
+        """Tell the next daemon of this boot that these findings were delivered."""
+        with contextlib.suppress(OSError):
+            run_file.put(str(self._handover_path), _encode(command, findings), 0o600)
+
+    def offer(self, command: Optional[Path], findings: Sequence[Finding]) -> None:
+        """Have the open findings written, if they have changed. Never blocks."""
+        content = _encode(command, findings) if findings else b""
+        if content != self._offered:
+            self._offered = content
+            self.wake()
+
+    def work(self) -> Optional[float]:
+        content = self._offered
+        if content == self._written:
+            return None
+        try:
+            if content:
+                replace_file(self._lasting_path, content)
+            else:
+                self._lasting_path.unlink(missing_ok=True)
+        except (OSError, WriteError):  # a disk that cannot be written has its own alarm
+            return WRITE_RETRY_S
+        self._written = content
+        return None
+
+    def finish(self) -> None:
+        self.work()
+
+
+def _encode(command: Optional[Path], findings: Sequence[Finding]) -> bytes:
     document = {"command": str(command), "findings": [encode_status(finding) for finding in findings]}
-    with contextlib.suppress(OSError):
-        run_file.put(str(path), json.dumps(document).encode(), 0o600)
+    return json.dumps(document).encode()
 
 
-def take_notified(path: Path, command: Optional[Path]) -> list[Finding]:
-    """Return the findings that the last daemon has sent to this command, and remove the file."""
-    with contextlib.suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+def _read(path: Path, command: Optional[Path]) -> Optional[list[Finding]]:
+    """Return a file's findings for this command; None if the file is missing or damaged."""
+    try:
         document = json.loads(path.read_bytes())
-        path.unlink()
-        if document["command"] == str(command):
-            return [decode_status(fields) for fields in document["findings"]]
-    return []
+        return list(map(decode_status, document["findings"])) if document["command"] == str(command) else []
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return None

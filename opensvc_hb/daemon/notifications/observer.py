@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import threading
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.daemon.journal.format import format_wall_time, wall_clock_s
-from opensvc_hb.daemon.notifications.changes import FindingChanges
+from opensvc_hb.daemon.notifications.changes import NOTHING_INHERITED, FindingChanges, Inherited
 from opensvc_hb.daemon.notifications.events import ALARM, ALARM_OVER_EVENT, Event, finding_event, summary_of
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.notifications.metrics_file import MetricsFile
@@ -38,7 +39,9 @@ class Observer(Worker):
     sight: Callable[[], Optional[Sight]]  # returns None until the daemon has a status
     notifications: NotificationQueue
     metrics: MetricsFile
-    inherited: Sequence[Finding] = ()  # the findings that the last daemon has notified
+    inherited: Inherited = NOTHING_INHERITED
+    # called with the notify command, and the findings whose ends it still has to get
+    save_open: Callable[[Optional[Path], Sequence[Finding]], None] = lambda _command, _findings: None
     settle_s: float = CHECK_DELAY_S  # the delay from a change to the status check
     quiet_s: float = SUMMARY_QUIET_S  # a summary is sent after this long without events
 
@@ -92,6 +95,7 @@ class Observer(Worker):
         self._checked_at = boottime()
         if self.notifications.command is None:  # a later command has heard of nothing
             self.changes = FindingChanges(self.node)
+            self.save_open(None, ())
         if self.is_closing or not self._has_output():
             return None
         try:
@@ -113,6 +117,7 @@ class Observer(Worker):
             changes = self.changes.update(sight, boottime())
             self._notify(ALARM, changes.raised, sight.status)
             self._notify(ALARM_OVER_EVENT, changes.ended, sight.status)
+            self.save_open(self.notifications.command, self.changes.counted)
         if self.metrics.directory is not None:
             self.metrics.offer(metrics_text(sight.status, wall_clock_s()))
 

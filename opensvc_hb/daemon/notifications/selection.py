@@ -17,6 +17,9 @@ OBSERVER_NAME = "observer"
 DOUBT_LASTS_S = 15.0  # a node checks again within this time
 # Each takeover, slow start or restart of a daemon brings these findings for a while.
 _LASTS_S = {"service-down": 30.0, "protection-unknown": 120.0, "node-not-reporting": 120.0}
+# `hbmgr add` and the catch-up of a returned node bring these findings until the file has arrived.
+_TRANSFER_IDS = ("peer-lacks-service", "service-file-differs")
+TRANSFER_LASTS_S = 20.0
 
 DIFFERENCE_IDS = ("nodes-differ", "node-unlike")
 _CHECK_IDS = ("cannot-start", "needs-repair", "not-checked", "resource-danger", "undeclared-use")
@@ -77,6 +80,8 @@ def is_sent_by(node: str, finding: Finding) -> bool:
 
 def must_last_s(finding: Finding) -> float:
     """Return how long a finding must last before it is notified, beyond two checks in a row."""
+    if finding.id in _TRANSFER_IDS and finding.variant not in ("line", "runs-older"):
+        return TRANSFER_LASTS_S
     return _LASTS_S.get(finding.id, DOUBT_LASTS_S if finding.severity is Severity.UNKNOWN else 0.0)
 
 
@@ -97,8 +102,21 @@ def may_still_hold(finding: Finding, sight: Sight) -> bool:
     if finding.id in DIFFERENCE_IDS:
         return not _is_compared(finding.node, service, sight.evidence)
     if finding.id in _PROTECTION_IDS:
-        return service["protection"] not in ("protected", "accepted")
+        is_protected = service["protection"] in ("protected", "accepted")
+        return not (is_protected or _has_spare_that_only_differs(service, sight.evidence))
     return finding.id == "service-down" and not runs_on(service)
+
+
+def _has_spare_that_only_differs(service: ServiceStatus, evidence: Evidence) -> bool:
+    """Tell whether the remaining doubt is a difference, which has its own notification."""
+    if service["protection"] != "unknown" or not runs_on(service):
+        return False
+    for node in service["nodes"]:
+        key = (node, service["service"])
+        found_ids = {finding.id for finding in evidence.compared.get(key, ())}
+        if key in evidence.checked and found_ids == {"node-unlike"}:
+            return True
+    return False
 
 
 def _is_compared(node: str, service: ServiceStatus, evidence: Evidence) -> bool:

@@ -19,6 +19,7 @@ SOURCE_EFFECTS = {
     "metrics": "the metrics file is out of date",
     "node-health": "a full or read-only system disk is not noticed",
     "observer": "this node sends no alarms and writes no metrics",
+    "open-alarms": "after a power cut, the end of an alarm may not be sent",
     "proven-files": "an error in a service's file may prevent a takeover",
     "reports": "the nodes do not learn each other's findings",
     "reservations": "reserved and replicated disks are not watched",

@@ -4,14 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.daemon.notifications.changes import FindingChanges
-from opensvc_hb.daemon.notifications.events import ALARM, finding_event
-from opensvc_hb.daemon.notifications.notified_file import save_notified, take_notified
+from opensvc_hb.daemon.notifications.changes import NOTHING_INHERITED, FindingChanges
+from opensvc_hb.daemon.notifications.events import ALARM, ALARM_OVER_EVENT, finding_event, summary_of
+from opensvc_hb.daemon.notifications.notified_file import NotifiedFile
 from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.daemon.verdict.records import Evidence
 from opensvc_hb.node.finding.encoding import encode_status
 from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Severity
+from opensvc_hb.node.paths import Root
 
+MAIL = Path("/mail")
 EXAMINED = {("n1", "web"): [], ("n2", "web"): []}
 COMPLETE = Evidence(checked=EXAMINED, compared=EXAMINED)
 LINK = Finding("link-down", WARNING, subject="net", facts={"peer": "n1"}, node="n2", quoted="link")
@@ -38,7 +40,7 @@ def sight(*findings, liveness="alive", protection="protected", active="n1", evid
 class Notifier:
     """The notifications of n2."""
 
-    def __init__(self, inherited=()):
+    def __init__(self, inherited=NOTHING_INHERITED):
         self.changes = FindingChanges("n2", inherited)
         self.now = 0.0
 
@@ -117,14 +119,67 @@ def test_event_of_a_doubt_is_a_warning():
     assert (event["alarm"], event["severity"], event["text"]) == ("node-unlike", "warning", "web: unlike")
 
 
-def test_next_daemon_repeats_nothing_and_sends_the_ends(tmp_path):
-    path = tmp_path / "notified"
+@pytest.mark.parametrize(("active", "sent"), [("", ["down"]), ("n1", [])])
+def test_time_of_an_outage_begins_again_only_if_the_service_has_run(active, sent):
+    n2 = Notifier()
+    assert n2.sees(DOWN, checks=2, active="") + n2.sees(protection="unknown", active=active) == []
+    assert n2.changes.due_in_s(n2.now) == float("inf")
+    assert n2.sees(DOWN, checks=1, active="") == sent
+
+
+@pytest.mark.parametrize(("active", "news"), [("n1", "; web runs again"), ("", "")])
+def test_summary_says_that_a_service_runs_again(active, news):
+    status = sight(active=active).status
+    raised = finding_event(ALARM, UNPROTECTED, status, 1.0, "")
+    ended = finding_event(ALARM_OVER_EVENT, DOWN, status, 1.0, "")
+    assert summary_of([raised, ended])["text"] == f"warning: not-protected web{news}"
+    assert summary_of([{**raised, "service": "long" * 20}, ended])["text"].endswith(news)
+
+
+@pytest.mark.parametrize("kind", ["peer-lacks-service", "service-file-differs"])
+def test_file_that_arrives_soon_is_not_notified(kind):
+    finding = Finding(kind, ERROR, "web", "n1", node="n2", quoted="file")
+    n2 = Notifier()
+    assert n2.sees(finding, checks=2) + n2.sees() == []
+    assert n2.sees(finding, checks=3) == ["file"]
+
+
+def test_returned_spare_that_only_differs_ends_the_lack_of_protection():
+    n2 = Notifier()
+    n2.sees(UNPROTECTED)
+    evidence = Evidence(checked=EXAMINED, compared={("n2", "web"): [UNLIKE]})
+    assert n2.sees(UNLIKE, UNKNOWN, protection="unknown", evidence=evidence) == [
+        "over: unprotected",
+        "unlike",
+    ]
+
+
+@pytest.fixture
+def root(tmp_path):
+    root = Root(tmp_path)
+    root.run.mkdir(parents=True)
+    root.var.mkdir(parents=True)
+    return root
+
+
+def test_next_daemon_repeats_nothing_and_sends_the_ends(root):
     former = Notifier()
     former.sees(LINK, UNLIKE)
-    save_notified(path, Path("/mail"), former.changes.counted)
-    n2 = Notifier(take_notified(path, Path("/mail")))
+    NotifiedFile(root).hand_over(MAIL, former.changes.counted)
+    n2 = Notifier(NotifiedFile(root).take(MAIL))
     assert n2.sees(checks=4) == []
     assert n2.sees(UNLIKE) == ["over: link"]
-    assert take_notified(path, Path("/mail")) == [], "after a crash, all is sent again"
-    save_notified(path, Path("/mail"), former.changes.counted)
-    assert take_notified(path, Path("/chat")) == []
+    assert not NotifiedFile(root).take(MAIL).is_delivered, "after a crash, all is sent again"
+    NotifiedFile(root).hand_over(MAIL, former.changes.counted)
+    assert not NotifiedFile(root).take(Path("/chat")).findings
+
+
+def test_after_a_power_cut_lasting_findings_are_repeated_and_the_others_end(root):
+    file = NotifiedFile(root)
+    file.offer(MAIL, [LINK, UNLIKE])
+    file.work()
+    n2 = Notifier(NotifiedFile(root).take(MAIL))
+    assert n2.sees(UNLIKE) + n2.sees() == ["unlike", "over: link", "over: unlike"]
+    file.offer(MAIL, n2.changes.counted)
+    file.work()
+    assert not NotifiedFile(root).take(MAIL).findings
