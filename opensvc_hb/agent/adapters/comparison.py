@@ -493,6 +493,8 @@ class NodeComparison:
         is_of_driver = "#" in theirs.origin
         if kind == "port" and not is_of_driver:
             return self._port_difference(owner, theirs)
+        if kind == "too many files in":
+            return _fact_finding(theirs, "large-tree", prevents=False, count=str(FILES_MAX))
         if kind not in (*KINDS, "settings in") and not is_of_driver:
             return _fact_finding(theirs, "unread", prevents=False, reason="not compared")
         own_fact = self._driver_facts.get((theirs.origin, kind, name), Fact(kind, name))
@@ -539,7 +541,8 @@ class NodeComparison:
         causes = "; ".join(warning.cause for warning in shown)
         if len(warnings) > DIFFS_MAX:
             causes += "; and more"
-        patterns = [warning.subject.replace(" ", "?") for warning in shown]
-        accepted = " ".join(dict.fromkeys((*self._accepted, *patterns)))
+        # An accepted tree would be neither compared nor sent any more.
+        patterns = [warning.subject.replace(" ", "?") for warning in shown if warning.variant != "large-tree"]
+        accepted = " ".join(dict.fromkeys((*self._accepted, *patterns))) if patterns else ""
         finding = self._joined(UNLIKE, warnings)
         return finding.with_facts(peer=owner, causes=causes, accepted=accepted, section=self.section)

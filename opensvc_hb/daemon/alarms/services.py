@@ -16,7 +16,7 @@ from opensvc_hb.core.queries.health import (
     summary,
 )
 from opensvc_hb.core.queries.owners import listed_peers
-from opensvc_hb.core.queries.relations import is_unknown
+from opensvc_hb.core.queries.relations import is_unknown, nodes_in
 from opensvc_hb.core.queries.remedy import unfreeze_words
 from opensvc_hb.core.queries.status_record import StatusRecord
 from opensvc_hb.core.queries.takeover_candidates import candidates
@@ -158,6 +158,17 @@ def _retry_alarm(state: NodeState, instance: Instance, now: float) -> Finding:
         return Finding.of("start-retried/standby", ERROR, fix, service=name, detail=cause_text, times=times)
     retry_obstacle = retry_blocker(state, instance, now)
     fix = command("hbmgr", "retry", name)
+    active = " and ".join(nodes_in(state, name))
+    if active:  # the command then starts nothing
+        return Finding.of(
+            "start-retried/runs-elsewhere",
+            ERROR,
+            fix,
+            service=name,
+            detail=cause_text,
+            times=times,
+            active=active,
+        )
     if retry_obstacle:
         return Finding.of(
             "start-retried/blocked",

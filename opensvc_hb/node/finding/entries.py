@@ -134,11 +134,13 @@ def _entry(group: Sequence[tuple[Finding, Finding]], own_node: str, in_detail: b
     """Return the entry of these findings, each of which is followed by its root."""
     roots = [root for _, root in group]
     first = roots[0]
+    nodes = sorted({root.node for root in roots} - {""})
     text = _common_cause(roots)
+    if nodes == [first.node] and first.node != own_node and text == first.cause:
+        text = first.cause_elsewhere
     if first.service and first.facts.get("place") != first.service:
         limit = len(roots) if in_detail else NAMES_SHOWN_MAX
         text = f"{names_text((root.service for root in roots), limit)}: {text}"
-    nodes = sorted({root.node for root in roots} - {""})
     if nodes not in ([], [own_node]):
         text = f"on {' and '.join(nodes)}: {text}"
     consequences = [finding for finding, root in group if finding is not root]

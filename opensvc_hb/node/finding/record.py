@@ -91,9 +91,26 @@ class Finding(NamedTuple):
     @property
     def cause(self) -> str:
         """The words for a person, without the command."""
-        if self.quoted:
-            return self.quoted
-        template = TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
+        return self.quoted or self._filled(self._template)
+
+    @property
+    def cause_elsewhere(self) -> str:
+        """The cause for a reader on another node, to whom "here" would mean the wrong one."""
+        try:
+            is_our_text = self._filled(self._template) == self.cause
+        except KeyError:  # another release may have other variants and facts
+            is_our_text = False
+        return (
+            self._filled(re.sub(r" here\b", f" on {self.node}", self._template))
+            if is_our_text
+            else self.cause
+        )
+
+    @property
+    def _template(self) -> str:
+        return TEXTS[f"{self.id}/{self.variant}" if self.variant else self.id]
+
+    def _filled(self, template: str) -> str:
         values = {"service": self.service, "subject": self.subject, **self.facts}
         template = re.sub(
             _OPTIONAL_PART, lambda part: part["text"] if values.get(part["name"]) else "", template

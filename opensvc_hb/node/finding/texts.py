@@ -304,6 +304,10 @@ _SERVICES = {
     "start-retried/blocked": (
         "its start failed here< ({detail})>, tried {times}; not now: {reason}; to try now:"
     ),
+    "start-retried/runs-elsewhere": (
+        "its start failed here< ({detail})>, tried {times}; it runs on {active}; after the repair, make "
+        "the failed node a spare again:"
+    ),
     "start-retried/standby": (
         "its start failed here< ({detail})>, tried {times}; a node in standby does not try again; to end "
         "the standby:"
@@ -373,12 +377,16 @@ _CHECKS = {
 _FACT_CASES = {
     "value": "{kind} {subject} is {here} ({peer}: {there})<: {advice}>",
     "content": "{kind} {subject} differs<: {advice}>",
+    "large-tree": (
+        "too many files in {subject}: only {count} are compared, although hbmgr sync sends all; to compare "
+        "all, name smaller parts of it in config_paths"
+    ),
     "unread": "{kind} {subject}: {reason}",
 }
 _START_FAILS = "a start on {subject} would fail: {causes}"
 _UNLIKE = (
-    "{subject} differs from {peer}: {causes}. To accept that, write  accept_differences = {accepted}  "
-    "into [{section}]"
+    "{subject} differs from {peer}: {causes}<. To accept that, write  accept_differences = {accepted}  "
+    "into [{section}]>"
 )
 _BY_SYNC = ". To give {subject} the files and images of {peer}:"
 _COMPARISON = {

@@ -126,7 +126,9 @@ def test_directory_too_large_to_compare_gives_warning(nodes, monkeypatch):
     nodes.write("conf/a"), nodes.write("conf/b"), nodes.write("conf/c")
     nodes.configure(f"config_paths = {nodes.top}/conf")
     nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
-    assert "too many files in" in nodes.compare()["warnings"]
+    warning = nodes.compare()["warnings"]
+    assert "too many files in" in warning
+    assert "accept_differences" not in warning, "that line would end the sync of the tree"
 
 
 @pytest.mark.parametrize(("mode", "kind"), [(0o700, "errors"), (0o755, "warnings")])

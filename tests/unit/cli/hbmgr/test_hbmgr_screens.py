@@ -212,6 +212,14 @@ def test_alarms_of_different_services_on_different_nodes_are_not_merged():
     assert len(make_entries([frozen("db"), frozen("web", node="n2")], "n1")) == 2
 
 
+def test_finding_of_another_node_does_not_say_here():
+    finding = frozen("web", node="n2")
+    received = finding._replace(quoted=finding.cause)
+    assert make_entries([received], "n1")[0].text.endswith("to start it on n2:")
+    of_other_release = finding._replace(quoted="other words")
+    assert make_entries([of_other_release], "n1")[0].text == "on n2: web: other words"
+
+
 def test_command_names_no_node_that_may_be_wrong():
     stop = command("systemctl", "stop", "opensvc-hb")
     for_clone = Finding.of("duplicate-node", ERROR, stop, subject="n1")._replace(node="n1")

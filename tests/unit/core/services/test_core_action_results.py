@@ -183,6 +183,14 @@ def test_rolled_back_resource_is_not_blamed_for_failed_start():
     assert alarms(state)[0].startswith("its start failed here (app#2: no port), tried 1 time; ")
 
 
+def test_no_further_try_is_promised_while_the_peer_runs_the_service():
+    state = node(State.STARTING, action=STARTING)
+    state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.DOWN, "no port")
+    peer = settled(make_peer(state.config, [make_entry(State.STARTED, epoch=own(state).epoch + 1)]))
+    state = replace(state, peers={peer.node: peer})
+    assert alarms(state)[0].endswith("make the failed node a spare again: hbmgr retry svc1")
+
+
 def test_service_with_interrupted_start_counts_as_needing_lease_until_its_status_is_probed():
     """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
