@@ -199,8 +199,8 @@ _NODE = {
     "cannot-fork": "{reason}; look:",
     "configuration-error": "{reason}< (and {more} more in this file)>",
     "configuration-error/proven": (
-        "{reason}< (and {more} more in this file)>; until that is fixed, this node uses the version under "
-        "which the service last ran"
+        "{reason}< (and {more} more in this file)>; if the running node has the right file, hbmgr sync "
+        "{svcnames} brings it; until the repair, this node uses the version under which the service last ran"
     ),
     "configuration-error/retained": _RETAINED + "to apply the file as it is:",
     "configuration-error/retained-running": _RETAINED + "to remove it, first:",
