@@ -93,6 +93,7 @@ def _placement_alarms(instance: Instance) -> Iterator[Finding]:
     name = instance.service
     for check in instance.health.checks:
         if check.status is not ProbeStatus.UP:
+            may_lack_program = check.status is ProbeStatus.UNKNOWN and instance.state is State.STOPPED
             yield Finding.of(
                 "check-failed",
                 ERROR,
@@ -100,6 +101,7 @@ def _placement_alarms(instance: Instance) -> Iterator[Finding]:
                 subject=check.rid,
                 result=CHECK_RESULTS[check.status.value],
                 detail=check.detail,
+                sync=f"hbmgr sync {name}" if may_lack_program else "",
             )
     if instance.move is not None and instance.move.is_alarm:
         yield Finding.of(

@@ -259,7 +259,7 @@ _SERVICES = {
         "({subject}_timeout); to end it now:"
     ),
     "cannot-start/status": "it could not start here: {reason}",
-    "check-failed": "{subject} {result} here ({detail})",
+    "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",
     "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then type here:",
     "frozen-by-monitor": "{reason}, so the resource monitor stopped it: repair that, then type here:",
     "frozen-everywhere": "its target is on, but it is frozen on all its nodes; to start it here:",
