@@ -44,6 +44,7 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
     print(f"both ran for {sum(both_s):.2f} s after the waking")
     assert sum(both_s) < LATE_S
     assert n1.status()["alarms"]
+    lab.wait_state("n1", "web", "STOPPED")  # after STOP_FAILED, the guardian's stop removes the address
     has_it = [ADDRESS in node.run(["ip", "address", "show", "eth1"]).out for node in lab.nodes]
     assert has_it == [False, bool(address)]
 
