@@ -42,7 +42,7 @@ RECORD = f"{SHARE}/opensvc-hb/installed"  # a digest and a path for each file of
 DAEMON = "opensvc-hb.service"
 WEB = "opensvc-hb-web.service"
 TIMER = "opensvc-hb-sync.timer"
-_EMBEDDED_AGENT_FILE = re.compile(r"svc|all\w*services|opensvc-hb-(boot|sync)")
+_EMBEDDED_AGENT_FILE = re.compile(r"svc|all\w*services|opensvc-hb-(boot|sync|agent\.sh)")
 # The links that enable our units, the drop-ins of services' units, and the one that keeps OpenHA off.
 _LATER_FILES = ("*.wants/opensvc-hb*", "*.d/zz-opensvc-hb.conf", "opensvc-openha.service.d/opensvc-hb.conf")
 
