@@ -53,7 +53,7 @@ class FirstSync:
         question = f"Do this on {' and '.join(self._others)}? Each old file is kept there."
         is_agreed = bool(run.changes) and (self._has_consent or self._confirm(question, default=True))
         if is_agreed:
-            run.drop(self._is_declined)
+            run.left += run.drop_declined(self._is_declined)
             self._procedure.changed = True
             for step in run.steps():
                 self._procedure.report(f"  {step.text}")

@@ -67,7 +67,8 @@ class SyncCommand:
         self._run.show_plan()
         self._record_plan()
         if not self._options.dry_run:
-            self._drop_declined()
+            withheld = self._run.drop_declined(self._is_declined)
+            self._declined += withheld
             self._procedure.run_steps(self._run.steps())
         return self._report_result()
 
@@ -155,17 +156,6 @@ class SyncCommand:
                     {**route, "action": change.action.name.lower(), "name": change.name, "asks": question}
                 )
         self._procedure.result["changes"] = rows
-
-    def _drop_declined(self) -> None:
-        """Only a person may part a service's files: a new certificate beside its old key starts nothing."""
-        for delivery in self._run.deliveries:
-            agreed = [change for change in delivery.changes if not self._is_declined(delivery, change)]
-            if agreed and agreed != delivery.changes and not self._procedure.is_interactive:
-                self._declined.append(
-                    f"{delivery.node} got nothing of {delivery.service}: its files may only work together"
-                )
-                agreed = []
-            delivery.changes = agreed
 
     def _is_declined(self, delivery: Delivery, change: Change) -> bool:
         reasons = doubts(change, delivery.node)

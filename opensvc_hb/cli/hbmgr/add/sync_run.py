@@ -164,6 +164,22 @@ class SyncRun:
         for delivery in self.deliveries:
             delivery.changes = [change for change in delivery.changes if not is_dropped(delivery, change)]
 
+    def drop_declined(self, is_declined: Callable[[Delivery, Change], bool]) -> list[str]:
+        """Drop what lacks consent; return a line for each delivery that is withheld as a whole.
+
+        Only a person may part a service's files: a new certificate beside its old key starts nothing.
+        """
+        lines = []
+        for delivery in self.deliveries:
+            agreed = [change for change in delivery.changes if not is_declined(delivery, change)]
+            if agreed and agreed != delivery.changes and not self._procedure.is_interactive:
+                lines.append(
+                    f"{delivery.node} got nothing of {delivery.service}: its files may only work together"
+                )
+                agreed = []
+            delivery.changes = agreed
+        return lines
+
     # -- the steps ----------------------------------------------------------------------------
 
     def steps(self) -> list[Step]:

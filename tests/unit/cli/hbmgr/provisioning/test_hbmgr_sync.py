@@ -132,8 +132,10 @@ class Cluster:
         self.said = "\n".join(procedure.output).replace(f"{self.disk}/", "")
         return code
 
-    def first_sync(self, answers):
-        return FirstSync("web", False, self.procedure(answers), {node: self.client(node) for node in NODES})
+    def first_sync(self, answers, has_consent=False):
+        return FirstSync(
+            "web", has_consent, self.procedure(answers), {node: self.client(node) for node in NODES}
+        )
 
 
 @pytest.fixture
@@ -401,6 +403,18 @@ def test_add_replaces_the_newer_defaults_of_a_package_only_with_consent(cluster,
     for step in cluster.first_sync(answers).steps():
         step.do()
     assert cluster.files("n2") == {"conf/a": text}
+
+
+def test_add_without_a_terminal_does_not_part_a_certificate_from_its_key(cluster):
+    cluster.differ("conf/certificate", "conf/key")
+    with (
+        (cluster.top / "n2/conf/key").open() as file,
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file) as cat,
+    ):
+        cluster.processes[cat.pid] = read_pid(cat.pid)
+        [step] = cluster.first_sync(None, has_consent=True).steps()
+        step.do()
+    assert cluster.files("n2") == {"conf/certificate": "old", "conf/key": "old"}
 
 
 def test_add_sends_only_what_is_missing_before_the_service_exists(cluster):
