@@ -28,7 +28,6 @@ LIMIT_S = 180.0
 LOOKS = ("ez_svc_status", "print status", "hbmgr check")
 STEP = re.compile(r"(?m)^(\S.*)\n\n((?: {4}.*\n\n?)+)")  # the last line of a paragraph, and its block
 COMMAND = re.compile(r"(?m)^(n1|n2|both)# (.*)\n((?:(?!\w+# ).+\n)*)")
-OVERALL_WARNS = re.compile(r"(?m) warn +(?:False *)?$")  # the end of a row of svcmon
 ENTRY_POINT = "#!{}\nimport runpy\nrunpy.run_module('opensvc_hb.cli.{}', run_name='__main__')\n"
 # The agents prefer this name. Their own control groups for containers would be the machine's.
 DOCKER_IO = """#!/bin/bash
@@ -171,4 +170,4 @@ def test_two_docker_services_survive_a_cable_and_a_power_cut(workdir, needs_root
             reader.follow(sentence, textwrap.dedent(block))
         assert (holdings(n1), holdings(n2)) == ((2, 2, 3), (0, 0, 0))
         if reader.agent != "2.1":  # its sync#i0 always warns here
-            assert (healthy.count("warn"), len(OVERALL_WARNS.findall(degraded))) == (0, 2)
+            assert (healthy.count("warn"), degraded.count("warn")) == (0, 2)
