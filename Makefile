@@ -19,6 +19,7 @@ PYTEST := $(BIN)/pytest --timeout 300
 FAST := not slow and not patient and not nightly
 RUN_STAGES := $(BIN)/python tests/run_stages.py
 # the stages of `make test`; tests/stages.ini declares all stages
+# Three run at once. The lab ends first, and packaging follows: beside the lab, a build gets too little processor time.
 EACH_CHANGE := lab suite decisions packaging lint
 TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
@@ -59,7 +60,7 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 
 # Status 3: no stage has failed, but the table shows one that this machine cannot run in full. CI must run the lab.
 test: venv ## what each change must pass, as CI runs it (root for the lab; its limit is 10 minutes)
-	@$(RUN_STAGES) --again --at-once 4 --only-these $(EACH_CHANGE) || [ $$? = 3 ]
+	@$(RUN_STAGES) --again --at-once 3 --only-these $(EACH_CHANGE) || [ $$? = 3 ]
 	@[ "$$CI" != true ] || packaging/can-run-lab
 
 test-all: venv setup-all ## each stage that has not passed for this tree (root; the limit of each is 40 minutes; STAGE='a b': only these; AGAIN=1: passed ones too)

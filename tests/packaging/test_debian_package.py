@@ -29,7 +29,7 @@ MASS_COMMANDS = (
 
 def _run(*argv, **more):
     words = [str(word) for word in argv]
-    return subprocess.run(words, capture_output=True, text=True, timeout=1200, check=False, **more)
+    return subprocess.run(words, capture_output=True, text=True, timeout=300, check=False, **more)
 
 
 @pytest.fixture(scope="module")

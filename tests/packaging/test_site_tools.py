@@ -58,7 +58,7 @@ def test_ansible_playbooks_pass_syntax_check(tmp_path):
     command = ["ansible-playbook", "--inventory", "n1,n2", "--syntax-check", *playbooks]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "LANG": "C.UTF-8"}
     result = subprocess.run(
-        command, input=b"", capture_output=True, env=environment, timeout=600, check=False
+        command, input=b"", capture_output=True, env=environment, timeout=120, check=False
     )
     assert result.returncode == 0, result.stderr
 
@@ -81,7 +81,7 @@ def test_sos_report_omits_cluster_key_when_our_sos_plugin_is_installed(tmp_path,
         export PYTHONPATH=$PWD/modules
         /usr/bin/python3 {program} report -o opensvc --batch --build --tmp-dir report"""
     subprocess.run(
-        ["unshare", "--mount", "--net", "sh", "-ec", script], cwd=tmp_path, check=True, timeout=600
+        ["unshare", "--mount", "--net", "sh", "-ec", script], cwd=tmp_path, check=True, timeout=200
     )
     packed = {path.name for path in (tmp_path / "report").rglob("*")}
     assert "web.conf" in packed

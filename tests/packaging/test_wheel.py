@@ -13,7 +13,7 @@ TOP = Path(__file__).resolve().parents[2]
 
 def _run(*argv, **more):
     words = [str(word) for word in argv]
-    return subprocess.run(words, capture_output=True, text=True, timeout=1200, check=False, **more)
+    return subprocess.run(words, capture_output=True, text=True, timeout=300, check=False, **more)
 
 
 def _modules(source, target):

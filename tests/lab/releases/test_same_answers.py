@@ -14,7 +14,7 @@ from releases.release_twins import NOTIFIED, Cluster, Twins
 from opensvc_hb import __version__
 from opensvc_hb.node.status_types import states_of
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 NODES = ("n1", "n2")
 JSON = "--format json"

@@ -68,7 +68,7 @@ def try_way(bed, way):
     bed.wait_until_well(f"after the repair of: {way.name}")
 
 
-@pytest.mark.timeout(2400)
+@pytest.mark.timeout(2400 if REAL else 1200)
 def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
     """Each way shows everywhere and can be repaired. Then all outputs are green, and n1 loses its power."""
     for way in bed.scene.ways:
