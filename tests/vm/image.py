@@ -58,7 +58,10 @@ DISK_BYTES = 3 << 30
 """Sparse: what the machines write goes into files of their own."""
 NOT_INSTALLED = ("/usr/share/man/*", "/usr/share/locale/*", "/usr/share/doc/*")
 ENABLED = ("vm-network.service", "vm-disks.service", "ssh.service")
-DISABLED = ("docker.service", "docker.socket", "containerd.service", "rsync.service", "open-iscsi.service")
+DISABLED = (
+    *("docker.service", "docker.socket", "containerd.service", "rsync.service", "open-iscsi.service"),
+    *("multipathd.service", "multipathd.socket", "firewalld.service"),
+)
 """Each would cost every boot a second or more: docker's own daemon is started by whoever needs it."""
 MASKED = (
     "apt-daily.timer",
