@@ -15,6 +15,7 @@ import socketserver
 import tempfile
 import threading
 from http.server import BaseHTTPRequestHandler
+from ipaddress import ip_network
 from pathlib import Path
 from urllib.parse import parse_qs
 
@@ -24,6 +25,15 @@ API_VERSION = "1.41"
 def image_id(number):
     """The id of a made-up image, 64 digits."""
     return f"{number:02x}" * 32
+
+
+def volume_path(name):
+    return f"/var/lib/docker/volumes/{name}/_data"
+
+
+def volume_mount(name, target):
+    """A volume, as the daemon lists it among a container's mounts."""
+    return {"Type": "volume", "Name": name, "Source": volume_path(name), "Destination": target, "RW": True}
 
 
 def compose_variables(**values):
@@ -74,6 +84,8 @@ class FakeContainer:
         self.started_at = self.finished_at = "0001-01-01T00:00:00Z"
         self.stop_signal = None
         self.signals = []
+        self.health = None
+        self.networks = {}  # the endpoints, by the network's name
         self.earlier_signal = None  # the number of a signal that the daemon's events show
 
     def inspected(self):
@@ -86,6 +98,7 @@ class FakeContainer:
                 "ExitCode": self.exit_code,
                 "FinishedAt": self.finished_at,
                 "StartedAt": self.started_at,
+                "Health": self.health and {"Status": self.health},
             },
             "Config": {
                 "StopTimeout": self.stop_timeout,
@@ -94,6 +107,7 @@ class FakeContainer:
                 "StopSignal": self.stop_signal,
             },
             "Mounts": list(self.mounts),
+            "NetworkSettings": {"Networks": self.networks},
             "HostConfig": {"RestartPolicy": {"Name": self.policy, "MaximumRetryCount": 0}},
         }
 
@@ -110,6 +124,8 @@ class FakeEngine:
         self.containers = list(containers)
         self.images = list(images)
         self.image_ids = [image_id(place) for place in range(1, len(self.images) + 1)]
+        self.networks = []
+        self.volumes = set()
         self.requests = []
         self.held_lists = 0
         """So many lists of containers are never answered, as while the daemon is busy with containers."""
@@ -189,6 +205,10 @@ class FakeEngine:
             return 200, number and {"Actor": {"Attributes": {"signal": str(number)}}}
         if path.startswith("/images/"):
             return self.image(path[len("/images/") : -len("/json")])
+        if path.startswith("/networks"):
+            return self.network_reply(method, path.rpartition("/")[2])
+        if path.startswith("/volumes/"):
+            return self.volume_reply(path.rpartition("/")[2])
         verbs = "json|start|stop|kill|unpause|wait|rename|update"
         wanted = re.match(rf"/containers/([0-9a-f]+)(?:/({verbs}))?$", path)
         found = [c for c in self.containers if wanted and c.id == wanted.group(1)]
@@ -211,6 +231,41 @@ class FakeEngine:
         else:
             self.act(found[0], verb)
         return 204, None
+
+    def add_network(self, name, subnet, driver="bridge", **more):
+        ranges = {"Driver": "default", "Config": [{"Subnet": subnet}]}
+        self.networks.append({"Id": f"id-{name}", "Name": name, "Driver": driver, "IPAM": ranges, **more})
+
+    def subnets(self):
+        return {network["Name"]: network["IPAM"]["Config"][0]["Subnet"] for network in self.networks}
+
+    def network_reply(self, method, name):
+        if method == "GET":
+            return 200, self.networks
+        if method == "DELETE":
+            if any(name in each.networks and each.state == "running" for each in self.containers):
+                return 403, {"message": f"network {name} has active endpoints"}
+            self.networks = [network for network in self.networks if network["Name"] != name]
+            return 204, None
+        network = json.loads(self.told)
+        taken = [ip_network(subnet) for subnet in self.subnets().values()]
+        pool = (ip_network(f"172.{number}.0.0/16") for number in range(18, 32))
+        free = next(subnet for subnet in pool if not any(map(subnet.overlaps, taken)))
+        network["IPAM"]["Config"] = network["IPAM"]["Config"] or [{"Subnet": str(free)}]
+        if network["Name"] in self.subnets():
+            return 409, {"message": f"network with name {network['Name']} already exists"}
+        if any(map(ip_network(network["IPAM"]["Config"][0]["Subnet"]).overlaps, taken)):
+            return 403, {"message": "Pool overlaps with other one on this address space"}
+        self.networks.append({"Id": f"new-{network['Name']}", **network})
+        return 201, {"Id": f"new-{network['Name']}"}
+
+    def volume_reply(self, name):
+        if name == "create":
+            self.volumes.add(json.loads(self.told)["Name"])
+            return 201, {}
+        if name in self.volumes:
+            return 200, {"Mountpoint": volume_path(name)}
+        return 404, {"message": "no such volume"}
 
     def image(self, name):
         for digits, tags in zip(self.image_ids, self.images):

@@ -13,6 +13,7 @@ import functools
 import glob
 import os
 import shlex
+from collections import Counter
 from pathlib import Path
 from typing import Iterator, Mapping, Sequence
 
@@ -20,13 +21,21 @@ from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.declared import Containers, processes_of
-from opensvc_hb.linux.kernel_files import all_pids, names_in
+from opensvc_hb.linux.containers.declared import PROJECT, Containers, is_one_off, processes_of, service_of
+from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import recent_writes, used_places
-from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below, may_be_data, written_files
+from opensvc_hb.linux.tracking.data_paths import (
+    DataFinder,
+    DataPlace,
+    MountUser,
+    is_below,
+    may_be_data,
+    written_files,
+)
 from opensvc_hb.linux.tracking.process_tags import TagReader
 from opensvc_hb.linux.tracking.used_places import UsedPlace
 from opensvc_hb.node.atomic_file import WriteError
@@ -51,27 +60,49 @@ def node_local_data(
 def _places_in_use(
     root: Root, config: ResolvedConfig, holdings: Sequence[Holding], covered: Sequence[str]
 ) -> list[UsedPlace]:
-    finder = DataFinder(read_mounts(), covered)
+    finder = DataFinder(read_mounts(), covered, list(excluded_paths(config)))
     declared = [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
     containers = Containers(declared, run).existing()
-    container_ids = [container.id for container in containers]
-    container_ids += names_in(str(container_notes(str(root.run), config.svcname)))
-    processes = list(processes_of(container_ids))
+    users = _mount_users(config, containers)
+    pids = [process.pid for process in processes_of([*users, *_noted_containers(root, config.svcname)])]
     for machine in names_of(holdings, HoldingKind.MACHINE):
-        processes += machine_processes(machine)
+        pids += [process.pid for process in machine_processes(machine)]
     places: list[DataPlace] = []
     open_files: set[str] = set()
-    for pid in (*(process.pid for process in processes), *service_pids(root, config.svcname, holdings)):
-        of_process = list(finder.of_process(pid))
+    for pid in (*pids, *service_pids(root, config.svcname, holdings)):
+        cgroups = text_of(f"/proc/{pid}/cgroup") if users else ""
+        user = next((user for container_id, user in users.items() if container_id in cgroups), MountUser())
+        of_process = list(finder.of_process(pid, user))
         if of_process:
             places += of_process
             open_files.update(path for path, _ in written_files(pid) if not is_below(path, covered))
     for container in containers:
-        if not container.is_alive:
-            for target, source in container.writable.items():
-                places += finder.of_mount([source], target)
+        if not container.is_alive and not is_one_off(container):
+            for target, source in {**container.writable, **container.volume_paths}.items():
+                places += finder.of_mount([os.path.realpath(source)], target, users[container.id])
     uncovered = [place for place in places if not is_below(place.path, covered)]
     return [_with_paths(place, sorted(open_files)) for place in top_paths(uncovered)]
+
+
+def _noted_containers(root: Root, svcname: str) -> Sequence[str]:
+    return names_in(str(container_notes(str(root.run), svcname)))
+
+
+def _mount_users(config: ResolvedConfig, containers: Sequence[Container]) -> dict[str, MountUser]:
+    """Return each container by its ID. Only the driver of compose carries volumes without a name along."""
+    sections = [section for section in config.file.sections if section.startswith("container#")]
+    has_stacks = any(config.value(section, scoped("type", "")) == "compose" for section in sections)
+    services = {
+        container.id: (container.labels[PROJECT], service_of(container))
+        for container in containers
+        if PROJECT in container.labels and not is_one_off(container)
+    }
+    replica_counts = Counter(services.values())
+    users = {}
+    for container in containers:
+        is_single = container.id in services and replica_counts[services[container.id]] == 1
+        users[container.id] = MountUser(container.name, keeps_volumes=has_stacks and is_single)
+    return users
 
 
 def _with_paths(place: DataPlace, open_files: Sequence[str]) -> UsedPlace:

@@ -35,6 +35,16 @@ class PublishedPort:
 
 
 @dataclass(frozen=True)
+class Attachment:
+    """A container's place in a network."""
+
+    network: str
+    network_id: str  # "" until the container has run there
+    mac: str = ""  # the MAC address and the addresses are empty unless the container runs
+    addresses: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
 class Container:
     """A container as its daemon knows it."""
 
@@ -58,6 +68,9 @@ class Container:
     engine: str = "docker"  # "docker" or "podman"; both describe a container in the same format
     image: str = ""  # the name of the image, as it was given
     ports: tuple[PublishedPort, ...] = ()  # empty unless it runs
+    volume_paths: Mapping[str, str] = field(default_factory=dict)  # all volumes: {container path: node path}
+    attachments: tuple[Attachment, ...] = ()
+    health: str = ""  # starting, healthy or unhealthy; "" without a health check, or unless it runs
 
     @property
     def short_id(self) -> str:
@@ -156,6 +169,16 @@ class Engine:
         with parsing_docker_reply():
             return None if inspect_json is None else parse_entry(inspect_json)
 
+    def volume_path(self, name: str) -> str:
+        """Return the directory of a volume; "" if the volume does not exist."""
+        volume = self._connect(self._query_limit_s).request("GET", f"/volumes/{quote(name)}")
+        with parsing_docker_reply():
+            return "" if volume is None else str(volume["Mountpoint"])
+
+    def create_volume(self, name: str) -> None:
+        """Create a volume; one that exists stays as it is."""
+        self._connect(ACT_LIMIT_S).request("POST", "/volumes/create", {"Name": name})
+
     def start(self, container_id: str, limit_s: float) -> None:
         self._connect(limit_s).request("POST", f"/containers/{container_id}/start")
 
@@ -219,6 +242,11 @@ class Engine:
         return Conversation(self.socket_path, limit_s)
 
 
+def is_anonymous(volume: str) -> bool:
+    """Tell whether the engine has chosen a volume's name."""
+    return _ANONYMOUS_VOLUME.fullmatch(volume) is not None
+
+
 def restart_warnings(container: Container) -> tuple[str, ...]:
     """Return why the node's daemon would start a container at a boot, with the remedy."""
     if container.restart_policy == "no":
@@ -235,14 +263,19 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
     mounts = {}
     writable = {}
     anonymous_volumes = {}
+    volume_paths = {}
     for mount in container.get("Mounts") or ():
         destination = mount["Destination"]
         volume_name = mount.get("Name") or ""
         mounts[destination] = volume_name or mount.get("Source", "")
         if mount.get("RW"):
             writable[destination] = mount["Source"]
-        if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(volume_name):
-            anonymous_volumes[destination] = volume_name
+        if mount.get("Type") == "volume":
+            volume_paths[destination] = mount.get("Source", "")
+            if is_anonymous(volume_name):
+                anonymous_volumes[destination] = volume_name
+    network_json = container.get("NetworkSettings") or {}
+    is_running = state_json.get("Status") == "running"
     return Container(
         id=str(container["Id"]),
         name=str(container.get("Name") or "").lstrip("/"),
@@ -260,7 +293,19 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
         finished_at=_parse_time(str(state_json.get("FinishedAt") or "")),
         started_at=_parse_time(str(state_json.get("StartedAt") or "")),
         mounts=mounts,
-        ports=_parse_ports(container.get("NetworkSettings") or {}) if state_json.get("Running") else (),
+        ports=_parse_ports(network_json) if state_json.get("Running") else (),
+        volume_paths=volume_paths,
+        attachments=tuple(
+            _parse_attachment(*entry) for entry in (network_json.get("Networks") or {}).items()
+        ),
+        health=str((state_json.get("Health") or {}).get("Status") or "") if is_running else "",
+    )
+
+
+def _parse_attachment(network: str, endpoint: Mapping[str, Any]) -> Attachment:
+    addresses = filter(None, (endpoint.get("IPAddress"), endpoint.get("GlobalIPv6Address")))
+    return Attachment(
+        network, endpoint.get("NetworkID") or "", endpoint.get("MacAddress") or "", (*addresses,)
     )
 
 

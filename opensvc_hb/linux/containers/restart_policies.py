@@ -14,6 +14,13 @@ from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.kernel_files import text_of
 
 
+def restarts_after(policy: str, exit_code: int) -> bool:
+    """Tell whether a restart policy starts a container again that has exited in this way."""
+    if policy.startswith("on-failure"):
+        return exit_code != 0
+    return policy in ("always", "unless-stopped")
+
+
 class RestartPolicies:
     """The removed policies, in a folder below `var_dir`; with "" none is kept."""
 
@@ -35,9 +42,4 @@ class RestartPolicies:
 
     def would_restart(self, container: Container) -> bool:
         """Tell whether a container has exited, and its engine would have started it again."""
-        if container.state != "exited":
-            return False
-        policy = self.of(container)
-        if policy.startswith("on-failure"):
-            return container.exit_code != 0
-        return policy in ("always", "unless-stopped")
+        return container.state == "exited" and restarts_after(self.of(container), container.exit_code)

@@ -1,8 +1,9 @@
 """Where on this node's own disks do an application's processes and containers keep data?
 
-The kernel tells the files that a process has open for writing, and the writable mounts of a container. Logs,
-temporary files, and file systems in memory or on a server are no such data. Which directory holds a file is a
-guess, so the result may only warn, or be proposed to an operator. Changes nothing.
+The kernel tells the files that a process has open for writing, and the mounts of a container. Each volume and
+each writable mount is data, wherever the container has it. A process's logs and temporary files are no data,
+nor are file systems in memory or on a server. Which directory holds a file is a guess, so the result may only
+warn, or be proposed to an operator. Changes nothing.
 """
 
 from __future__ import annotations
@@ -13,21 +14,29 @@ import re
 from pathlib import Path, PurePosixPath
 from typing import Iterable, Iterator, NamedTuple, Sequence
 
+from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.kernel_files import open_files, text_of
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, parse_mountinfo
 
 _DISK_FS_TYPES = re.compile(
     r"ext[234]|xfs|btrfs|zfs|f2fs|jfs|bcachefs|reiserfs|vfat|exfat|ntfs3?|fuseblk|overlay"
 )
-_NO_DATA = re.compile(
+# The places of the node that have no application's data.
+_NODE_PLACES = (
     r"/(var/)?(run|tmp|log|lock|cache)(/|$)|/(dev|proc|sys|lib/modules)(/|$)|/usr/(share|lib)/|/$"
     r"|/etc/(localtime|timezone|hosts|hostname|resolv\.conf)$|/var/lib/libvirt/(qemu|swtpm)/"
-    r"|/var/lib/(systemd|opensvc|sudo|wtmpdb|lastlog|cni|containers/cache)/|.*/(__pycache__|\.cache|\.docker)/"
+    r"|/var/lib/(systemd|opensvc|sudo|wtmpdb|lastlog|cni|containers/cache)/"
     r"|/var/lib/(dpkg|rpm|alternatives)/|/etc/alternatives/"
+)
+_NO_DATA = re.compile(
+    rf"{_NODE_PLACES}|.*/(__pycache__|\.cache|\.docker)/"
     r"|.*(/logs?(/|$)|[._]log(\.\d+)?$|\.(pid|lock|sock|out)$| \(deleted\)$)"
 )
+# The files that an engine itself mounts into each container.
+_ENGINE_MOUNTS = re.compile(
+    r"/etc/(hosts|hostname|resolv\.conf)|/run/(\.containerenv|secrets|podman-init)|/dev/shm|.*/docker-init"
+)
 _VOLUME_PATH = re.compile(r".*/volumes/([^/]+)/_data")  # the directory of a docker or podman volume
-_ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 _ENGINE_FOLDER = re.compile(r"/var/lib/(docker|containerd|containers)/|.*/\.local/share/containers/")
 # The node needs these directories, so no disk of a service may replace one.
 _NODE_FOLDERS = re.compile(
@@ -53,6 +62,16 @@ class DataPlace(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.path} ({self.usage})"
+
+
+class MountUser(NamedTuple):
+    """The container that has a mount."""
+
+    name: str = "a container"
+    keeps_volumes: bool = False  # True if a start on any node gives it the same volumes without a name
+
+
+_UNKNOWN_USER = MountUser()
 
 
 def is_below(path: str, folders: Iterable[str]) -> bool:
@@ -119,11 +138,14 @@ def written_files(pid: int) -> Iterator[tuple[str, str]]:
 class DataFinder:
     """Finds the places with data outside the directories in `covered_paths`, which are never accessed."""
 
-    def __init__(self, table: Sequence[Mount], covered_paths: Sequence[str]) -> None:
+    def __init__(
+        self, table: Sequence[Mount], covered_paths: Sequence[str], node_paths: Sequence[str] = ()
+    ) -> None:
         self._mounts = table
         self._skipped = covered_paths
+        self._node_paths = node_paths  # these may name a volume without a name by its path in the container
 
-    def of_process(self, pid: int) -> Iterator[DataPlace]:
+    def of_process(self, pid: int, user: MountUser = _UNKNOWN_USER) -> Iterator[DataPlace]:
         """Yield the places of a process; one with another root file system runs in a container."""
         program = text_of(f"/proc/{pid}/comm")
         mounts = parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
@@ -132,7 +154,7 @@ class DataFinder:
             "/",
         )  # the kernel shows its paths as the node has them
         if not is_in_chroot and locate_path(mounts, "/") not in (None, locate_path(self._mounts, "/")):
-            yield from self._of_container(pid, program, mounts)
+            yield from self._of_container(pid, program, mounts, user)
             return
         for path, _ in written_files(pid):
             yield from self.of_file(path, f"{program} writes there")
@@ -140,46 +162,58 @@ class DataFinder:
         if folder.startswith(("/var/lib/", "/var/spool/")) and self.is_on_local_disk(folder):
             yield from self.of_folder(data_folder(f"{folder}/file", self._skipped), f"{program} works there")
 
-    def _of_container(self, pid: int, program: str, mounts: Sequence[Mount]) -> Iterator[DataPlace]:
+    def _of_container(
+        self, pid: int, program: str, mounts: Sequence[Mount], user: MountUser
+    ) -> Iterator[DataPlace]:
         for mount in mounts:
-            if "ro" in mount.options:
-                continue
+            is_read_only = "ro" in mount.options
             if mount.mount_point == "/":
                 files = [path for path, mount_id in written_files(pid) if mount_id == str(mount.mount_id)]
                 for folder in {data_folder(path) for path in files if not _NO_DATA.match(path)}:
                     yield DataPlace(folder, f"inside the container of {program}", "it is no volume")
-            elif is_disk_type(mount.fs_type):
-                yield from self.of_mount(list(self._host_paths_of(mount)), mount.mount_point)
+            elif is_disk_type(mount.fs_type) and not _ENGINE_MOUNTS.fullmatch(mount.mount_point):
+                sources = list(self._host_paths_of(mount))
+                if not is_read_only or any(map(volume_of, sources)):
+                    yield from self.of_mount(sources, mount.mount_point, user)
 
     def of_file(self, path: str, usage_text: str) -> Iterator[DataPlace]:
         """Yield the place of a file that was written, unless the file is gone."""
         if not _NO_DATA.match(path) and self.is_on_local_disk(path) and Path(path).is_file():
             yield from self.of_folder(data_folder(path, self._skipped), usage_text)
 
-    def of_mount(self, sources: Sequence[str], container_path: str) -> Iterator[DataPlace]:
-        """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
-        # On a node, only packages write below /usr. Images keep data there, as Elasticsearch's does.
-        path_without_usr = re.sub("^/usr/(share|lib)/", "/", container_path)
-        if (
-            not sources
-            or _NO_DATA.match(path_without_usr)
-            or any(is_below(path, self._skipped) for path in sources)
-        ):
+    def of_mount(
+        self, sources: Sequence[str], container_path: str, user: MountUser = _UNKNOWN_USER
+    ) -> Iterator[DataPlace]:
+        """Yield the place of a volume or a writable mount; `sources` are all its paths on the node."""
+        if not sources or any(is_below(path, self._skipped) for path in sources):
             return
         # If a directory is bind-mounted over a container volume's directory, the engine uses the last such
         # path.
         path = next((path for path in reversed(sources) if volume_of(path)), sources[0])
         volume = volume_of(path)
-        if _ANONYMOUS_VOLUME.fullmatch(volume):
-            is_empty = not any(files for _, _, files in os.walk(path))
-            yield DataPlace(container_path, "a volume without a name", "give the volume a name", is_empty)
+        if is_anonymous(volume):
+            yield from self._of_unnamed_volume(path, container_path, user)
         elif volume and self.is_on_local_disk(path):
-            yield DataPlace(path, f"volume {volume}")
-        else:
-            yield from self.of_folder(path, f"a container's {container_path}")
+            yield DataPlace(path, f"volume {volume} of {user.name}")
+        elif not re.match(_NODE_PLACES, path):
+            yield from self._of_path(path, f"{container_path} of {user.name}")
+
+    def _of_unnamed_volume(self, path: str, container_path: str, user: MountUser) -> Iterator[DataPlace]:
+        if container_path in self._node_paths:
+            return
+        is_empty = not any(files for _, _, files in os.walk(path))
+        if not user.keeps_volumes:
+            usage = f"a volume of {user.name} without a name"
+            yield DataPlace(container_path, usage, "give the volume a name", is_empty)
+        elif self.is_on_local_disk(path):
+            yield DataPlace(path, f"the volume at {container_path} of {user.name}", is_empty=is_empty)
 
     def of_folder(self, path: str, usage_text: str) -> Iterator[DataPlace]:
-        if self.is_on_local_disk(path) and not _NO_DATA.match(path):
+        if not _NO_DATA.match(path):
+            yield from self._of_path(path, usage_text)
+
+    def _of_path(self, path: str, usage_text: str) -> Iterator[DataPlace]:
+        if self.is_on_local_disk(path):
             if Path(path).is_dir():
                 yield DataPlace(path, usage_text, self._obstacle(path))
             elif Path(path).is_file():

@@ -25,7 +25,7 @@ from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, MountUser
 from opensvc_hb.parsing.values import Kind, parse_value
 
 
@@ -186,14 +186,23 @@ def data_places(section: Mapping[str, str]) -> Iterator[DataPlace]:
     data_finder = DataFinder(read_mounts(), ())
     with parsing_docker_reply():
         docker_root = Conversation(SYSTEM_SOCKET, LIMIT_S).request("GET", "/info")["DockerRootDir"]
-        for mount in (vol for service in config["services"].values() for vol in service.get("volumes", ())):
-            bind_source = mount.get("source", "") if mount["type"] == "bind" else ""
-            is_named_volume = mount["type"] == "volume" and "source" in mount
-            volume = config["volumes"][mount["source"]] if is_named_volume else {}
-            if volume and volume.get("driver", "local") == "local" and not volume.get("driver_opts"):
-                bind_source = f"{docker_root}/volumes/{volume['name']}/_data"
-            if bind_source and not mount.get("read_only"):
-                yield from data_finder.of_mount([os.path.realpath(bind_source)], mount["target"])
+        for name, service in config["services"].items():
+            user = MountUser(service.get("container_name") or f"{config['name']}-{name}-1")
+            for mount in service.get("volumes", ()):
+                path = _data_path(config, mount, docker_root)
+                if path:
+                    yield from data_finder.of_mount([os.path.realpath(path)], mount["target"], user)
+
+
+def _data_path(config: Mapping[str, Any], mount: Mapping[str, Any], docker_root: str) -> str:
+    """Return the node's directory of a named volume, or of a writable bind mount; "" for other mounts."""
+    if mount["type"] == "bind" and not mount.get("read_only"):
+        return str(mount["source"])
+    if mount["type"] != "volume" or "source" not in mount:
+        return ""
+    volume = config["volumes"][mount["source"]]
+    is_plain = volume.get("driver", "local") == "local" and not volume.get("driver_opts")
+    return f"{docker_root}/volumes/{volume['name']}/_data" if is_plain else ""
 
 
 def _compose_for(section: Mapping[str, str]) -> Compose:

@@ -16,7 +16,7 @@ from opensvc_hb.daemon.watchers import writes
 from opensvc_hb.drivers.resource.fs.bind import FsBind
 from opensvc_hb.linux.storage.mounts import parse_mountinfo, read_mounts
 from opensvc_hb.linux.tracking import data_paths, recent_writes
-from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, data_folder
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, MountUser, data_folder
 from opensvc_hb.node.comparison_records import RoundTasks, decode_results, encode_tasks
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -46,13 +46,37 @@ def test_writable_container_mounts_outside_shared_storage_are_detected_as_node_l
     texts = {"/proc/7/comm": "mysqld", "/proc/7/mountinfo": CONTAINER}
     monkeypatch.setattr(data_paths, "text_of", texts.get)
     monkeypatch.setattr(data_paths, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")])
-    assert list(DataFinder(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7)) == [
+    assert list(DataFinder(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7, MountUser("db"))) == [
         DataPlace("/opt/app", "inside the container of mysqld", "it is no volume"),
-        DataPlace("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
-        DataPlace("/cache-of-redis", "a volume without a name", "give the volume a name", is_empty=True),
-        DataPlace("/home", "a container's /homes", "others use it, too"),
-        DataPlace("/var/lib/docker/volumes/index/_data", "volume index"),
+        DataPlace("/var/lib/docker/volumes/shop_db/_data", "volume shop_db of db"),
+        DataPlace(
+            "/cache-of-redis", "a volume of db without a name", "give the volume a name", is_empty=True
+        ),
+        DataPlace("/var/lib/docker/volumes/shop_logs/_data", "volume shop_logs of db"),
+        DataPlace("/var/lib/docker/volumes/shop_conf/_data", "volume shop_conf of db"),
+        DataPlace("/home", "/homes of db", "others use it, too"),
+        DataPlace("/var/lib/docker/volumes/index/_data", "volume index of db"),
     ]
+
+
+UNNAMED = f"/var/lib/docker/volumes/{'0' * 64}/_data"
+
+
+def test_volume_without_a_name_can_move_if_each_start_attaches_it_again():
+    finder = DataFinder(parse_mountinfo(NODE), [])
+    assert list(finder.of_mount([UNNAMED], "/data", MountUser("cache", keeps_volumes=True))) == [
+        DataPlace(UNNAMED, "the volume at /data of cache", is_empty=True)
+    ]
+
+
+def test_volume_without_a_name_stays_accepted_by_its_path_in_the_container():
+    finder = DataFinder(parse_mountinfo(NODE), ["/data"], node_paths=["/data"])
+    assert not list(finder.of_mount([UNNAMED], "/data", MountUser("cache", keeps_volumes=True)))
+
+
+def test_mount_point_of_the_service_does_not_hide_a_volume_with_the_same_path_in_the_container():
+    finder = DataFinder(parse_mountinfo(NODE), ["/data"])
+    assert list(finder.of_mount([UNNAMED], "/data", MountUser("cache", keeps_volumes=True)))
 
 
 @pytest.mark.parametrize(
