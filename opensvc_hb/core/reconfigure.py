@@ -24,10 +24,11 @@ def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
     links_changed = event.has_new_links or config.links != old_config.links
     if not event.is_final:
         config = with_running_services(config, old_config, turn.instances)
-    turn.update(config=config)
+    turn.state = replace(turn.state, config=config)
     renewal.on_reconfigure(turn, old_config)
     if turn.state.phase is Phase.RESTARTING:
-        turn.update(last_seq=turn.next_sequence)  # the restart grace period may have changed
+        # The restart grace period may have changed.
+        turn.state = replace(turn.state, last_seq=turn.next_sequence)
     _update_peers(turn, links_changed)
     _drop_removed_services(turn, event.is_final)
     _update_kept_services(turn, old_config)
@@ -84,7 +85,7 @@ def _drop_removed_services(turn: Turn, is_final: bool) -> None:
         turn.persist()
         if removed_instance.state in RUNNING:
             abandoned_states[name] = removed_instance.state
-    turn.update(abandoned=abandoned_states)
+    turn.state = replace(turn.state, abandoned=abandoned_states)
 
 
 def _update_kept_services(turn: Turn, old_config: Config) -> None:

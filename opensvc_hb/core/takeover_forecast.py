@@ -33,10 +33,6 @@ from opensvc_hb.core.storage.reservations import BY_FOREIGN_HOST, BY_WATCH
 from opensvc_hb.core.writers.next_start import with_last_error
 
 _START_VERDICTS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
-# The rows that end by themselves. What follows them is not known yet.
-_PASSING_RULE_IDS = frozenset(
-    {"T2", "U1", "U2", "U3", "U9", "U11", "U17", "S3", "S4", "S6", "R4", "R14", "R15", "D8"}
-)
 _FREEZES_BY_FAULT = (FROZEN_BY_MONITOR, BY_SPLIT_BRAIN, BY_WATCH, BY_FOREIGN_HOST)
 
 
@@ -209,7 +205,7 @@ class _Takeover:
         node = self._node
         service = self._state.config.services[name]
         by_rule = f"on {node}: {rule.sentence}"
-        if rule.id in _PASSING_RULE_IDS:
+        if rule.is_passing:
             return unknown(by_rule)
         frozen_by = instance.freeze.who if instance.freeze is not None else ""
         is_fault = frozen_by in _FREEZES_BY_FAULT

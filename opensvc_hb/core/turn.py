@@ -65,7 +65,7 @@ NOTICE_NEEDS_S = 10.0
 
 
 class Turn:
-    """The working copy of the state during one turn; all changes go through its methods."""
+    """The working copy of the state during one turn; instances and peers change only through its methods."""
 
     def __init__(self, state: NodeState, now: float) -> None:
         self.state = state
@@ -114,7 +114,7 @@ class Turn:
         summary = self.state.summary
         if summary is None or not is_summary_current(summary, self.state, self.instances):
             summary = summary_of(self.current())
-            self.update(summary=summary)
+            self.state = replace(self.state, summary=summary)
         self._instances_copy = None
         return summary
 
@@ -147,13 +147,6 @@ class Turn:
     def put_peer(self, peer: Peer) -> Peer:
         self.peers[peer.node] = peer
         return peer
-
-    def update(self, **changes: object) -> None:
-        """Change fields of the node's state; the state is copied only if a value differs."""
-        for name, value in changes.items():
-            if getattr(self.state, name) is not value:
-                self.state = replace(self.state, **changes)  # type: ignore[arg-type]  # it checks the names
-                return
 
     def mark_all_dirty(self) -> None:
         """Re-evaluate every instance before the turn ends."""
@@ -239,8 +232,12 @@ class Turn:
 
     def close(self) -> tuple[NodeState, list[fx.Effect]]:
         """Return the new state and the effects of the turn, in the order to perform them."""
-        self.update(instances=self.instances, peers=self.peers, next_id=self._next_id, step_at=self.now)
-        self.update(summary=summary_of(self.state))
+        self.state = replace(
+            self.state, instances=self.instances, peers=self.peers, next_id=self._next_id, step_at=self.now
+        )
+        summary = summary_of(self.state)
+        if summary is not self.state.summary:
+            self.state = replace(self.state, summary=summary)
         effects: list[fx.Effect] = []
         if self.must_persist:
             effects.append(fx.Persist(make_stored_state(self.state)))
@@ -254,11 +251,11 @@ class Turn:
         if self.state.dup_check is not None:
             if due:
                 effects.append(fx.SendNameQuery(make_name_query(self.config)))
-                self.update(next_beat_at=self.now + self._beat_interval_s())
+                self.state = replace(self.state, next_beat_at=self.now + self._beat_interval_s())
         elif self.must_send and may_send:
             effects.append(self._send_beat())
         elif due:
-            self.update(next_beat_at=self.now + self._beat_delay_s())
+            self.state = replace(self.state, next_beat_at=self.now + self._beat_delay_s())
         return self.state, effects
 
     def _effect_sort_key(self, effect: fx.Effect) -> float:
@@ -291,7 +288,9 @@ class Turn:
     def _send_beat(self) -> fx.SendNow:
         beat_seq = self.next_sequence
         sent_beats = record_sent(self.state.sent_beats, beat_seq, self.now, self.config.longest_timeout_s)
-        self.update(sequence=beat_seq, sent_beats=sent_beats, next_beat_at=self.now + self._beat_delay_s())
+        self.state = replace(
+            self.state, sequence=beat_seq, sent_beats=sent_beats, next_beat_at=self.now + self._beat_delay_s()
+        )
         beat = make_beat(self.state)
         synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         has_unheard_peer = any(not peer.heard for peer in self.peers.values())

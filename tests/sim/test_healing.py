@@ -10,7 +10,7 @@ import pytest
 from conversation import parse_spec
 from mutants import Edit, Mutant, applied
 
-from opensvc_hb.core.rules.related import RULE_SENTENCES
+from opensvc_hb.core.rules.related import RELATION_RULES
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.sim.conversation import format_replay_script
@@ -134,5 +134,5 @@ def test_documentation_lists_every_rule_that_may_keep_a_service_down():
     text = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]
     rows = {*HOLDS, *OUTAGES_WITHOUT_PEER}
-    assert rows <= {*RULE_SENTENCES, *(rule.id for rule in RULES)}
+    assert rows <= {rule.id for rule in (*RELATION_RULES, *RULES)}
     assert [row for row in sorted(rows) if row not in named] == []

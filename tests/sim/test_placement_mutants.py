@@ -22,7 +22,7 @@ BROKEN = {
     ),
     "A5": (
         scenarios.test_service_moves_if_health_check_recovers_only_on_passive_node,
-        Edit(checks.plan, '("A3", "A5")', "()"),
+        Edit(checks.plan, "instance.move.lacked_better_node", "False"),
     ),
     "A7": (
         scenarios.test_no_failback_to_node_with_different_service_file,

@@ -50,7 +50,7 @@ def enqueue_order(turn: Turn, command: Order) -> None:
     """Queue an operator's order; `run_ready_orders` is called in the same turn."""
     if isinstance(command, CommandGiven):
         command = replace(command, at=turn.now)
-    turn.update(deferred_orders=(*turn.state.deferred_orders, command))
+    turn.state = replace(turn.state, deferred_orders=(*turn.state.deferred_orders, command))
 
 
 def run_ready_orders(turn: Turn) -> None:
@@ -65,7 +65,7 @@ def run_ready_orders(turn: Turn) -> None:
             queued_orders = _drop_superseded(turn, queued_orders, order)
             instance_commands.run_command(turn, order)
     if len(queued_orders) < len(turn.state.deferred_orders):
-        turn.update(deferred_orders=tuple(queued_orders))
+        turn.state = replace(turn.state, deferred_orders=tuple(queued_orders))
 
 
 def _order_rank(turn: Turn, order: Order) -> tuple[int, int]:

@@ -48,7 +48,7 @@ from opensvc_hb.core.queries.takeover_candidates import (
     refusal,
     thaw_hint,
 )
-from opensvc_hb.core.rules.related import RULE_SENTENCES
+from opensvc_hb.core.rules.related import FORCED_START
 from opensvc_hb.core.rules.situation import Verdict
 from opensvc_hb.core.services import checks, related_moves, remote_switch, stop_order
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE, is_frozen_in_agent
@@ -319,7 +319,8 @@ def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 def _has_just_joined_move(turn: Turn, instance: Instance) -> bool:
     """Tell whether the same command has just moved a service along with its group."""
-    return (instance.state, instance.since, instance.switchover.rule_id) == (State.STOPPING, turn.now, "R11")
+    has_just_begun_stop = instance.state is State.STOPPING and instance.since == turn.now
+    return has_just_begun_stop and instance.switchover.rule_id == related_moves.GROUP_MOVE_RULE
 
 
 def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -358,18 +359,18 @@ def _handle_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         _refuse_for_state(turn, instance, event)
         return
     rule = matching_rule(turn.current(), instance, turn.now)
-    if rule.id == "U7":
+    if rule.asks_consent:
         instance = next_start.request_takeover(instance)
         rule = matching_rule(turn.current(), instance, turn.now)
-    if event.force and rule.id in RULE_SENTENCES:  # only a relation blocks the start
-        turn.journal(instance.service, "operator", RULE_SENTENCES["R9"], rule.sentence, "R9")
+    if event.force and rule.is_relation:  # only a relation blocks the start
+        turn.journal(instance.service, "operator", FORCED_START.statement, rule.sentence, FORCED_START.id)
         instance = next_start.ignore_relations(instance)
         rule = matching_rule(turn.current(), instance, turn.now)
     if rule.verdict is Verdict.START:
         start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
     elif rule.verdict in (Verdict.CLAIM, Verdict.WAIT):
         _add_waiter(turn, instance, event)  # the rules claim the peer's lease; the reply follows the result
-    elif rule.id == "T2":
+    elif rule.delays_start:
         _add_waiter(turn, instance, event)  # the rules decide when this node has checked its name
     elif rule.verdict is Verdict.OFFER:
         request_start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)

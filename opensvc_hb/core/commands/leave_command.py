@@ -24,10 +24,10 @@ def on_stop_requested(turn: Turn, event: DaemonStopping) -> None:
     """Queue a leave that may be refused; begin any other stop of the daemon at once."""
     if turn.state.leave is not None:
         turn.reply(turn.state.leave.command_id, ExitCode.FAILED, "a later order has replaced this leave")
-        turn.update(leave=None)
+        turn.state = replace(turn.state, leave=None)
     is_stopping = turn.is_stopping or turn.state.shutdown.deferred is not None
     if event.kind is StopKind.TRY_LEAVE and not is_stopping:
-        turn.update(leave=LeaveOrder(event.command_id, turn.now))
+        turn.state = replace(turn.state, leave=LeaveOrder(event.command_id, turn.now))
     else:
         shutdown.on_stop(turn, event)
 
@@ -57,7 +57,7 @@ def advance_leave(turn: Turn) -> None:
 
 
 def _leave(turn: Turn, order: LeaveOrder) -> None:
-    turn.update(leave=None)
+    turn.state = replace(turn.state, leave=None)
     shutdown.on_stop(turn, DaemonStopping(StopKind.TRY_LEAVE, order.command_id))
 
 
@@ -95,7 +95,7 @@ def _begin_switches(turn: Turn, order: LeaveOrder) -> None:
         if node and not why_pinned(state, group) and not refusal(state, group[0]):
             related_moves.move_group(turn, group, node, f"{turn.config.node} leaves")
             switched += group
-    turn.update(leave=replace(order, switched=tuple(switched)))
+    turn.state = replace(turn.state, leave=replace(order, switched=tuple(switched)))
 
 
 def _why_refused(state: NodeState, name: str) -> str:
@@ -108,7 +108,7 @@ def _why_refused(state: NodeState, name: str) -> str:
 
 
 def _stay(turn: Turn, order: LeaveOrder, code: ExitCode, reason: str) -> None:
-    turn.update(leave=None)
+    turn.state = replace(turn.state, leave=None)
     turn.journal("", "node", "this node does not leave", reason)
     advice = "This node has not left. Repair that, or: hbmgr leave --force"
     turn.reply(order.command_id, code, f"{reason}\n{advice}")

@@ -26,7 +26,7 @@ from opensvc_hb.errors import ExitCode
 
 def on_standby_command(turn: Turn, event: StandbyGiven) -> None:
     if event.order.node in turn.config.nodes:
-        turn.update(standby_commands=(*turn.state.standby_commands, event))
+        turn.state = replace(turn.state, standby_commands=(*turn.state.standby_commands, event))
     else:
         error_text = f"{event.order.node}: no such node (have {', '.join(turn.config.nodes)})"
         turn.reply(event.command_id, ExitCode.NOT_RUNNING, error_text)
@@ -56,9 +56,11 @@ def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
     old_order = order_for(turn.state.standby, standby_order.node)
     if standby_order <= old_order:
         return
-    turn.update(standby=tuple(sorted({*turn.state.standby, standby_order} - {old_order})))
+    turn.state = replace(
+        turn.state, standby=tuple(sorted({*turn.state.standby, standby_order} - {old_order}))
+    )
     if standby_order.node == turn.config.node and standby_order.number > old_order.number:
-        turn.update(standby_at=turn.now)
+        turn.state = replace(turn.state, standby_at=turn.now)
     if standby_order.text != old_order.text:
         turn.journal("", "node", standby_order.text, PLACEMENT_RULES.get(rule, ""), rule)
     turn.persist()
@@ -82,7 +84,7 @@ def process_orders(turn: Turn) -> None:
     _await_checks(turn)
     if order.is_entering and turn.state.phase is Phase.RUNNING and not turn.state.standby_awaits_checks:
         _evacuate(turn, order)
-    turn.update(standby_commands=())
+    turn.state = replace(turn.state, standby_commands=())
     for command in commands:
         answer = _order_result(turn, command.order)
         if answer:
@@ -98,7 +100,7 @@ def _await_checks(turn: Turn) -> None:
         running = [name for name, instance in turn.instances.items() if instance.state in UP]
         must_wait = not checks.refresh_results(turn, running, turn.state.standby_at)
     if must_wait != turn.state.standby_awaits_checks:
-        turn.update(standby_awaits_checks=must_wait)
+        turn.state = replace(turn.state, standby_awaits_checks=must_wait)
         turn.mark_all_dirty()
 
 

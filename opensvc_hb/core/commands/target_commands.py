@@ -30,7 +30,6 @@ from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, unfreeze_words
 from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
 from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
-from opensvc_hb.core.rules.related import RULE_SENTENCES
 from opensvc_hb.core.rules.situation import Rule, Verdict
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.target_sync import apply_target, frozen_by_target
@@ -45,11 +44,6 @@ TARGET_BY_VERB: Mapping[Verb, TargetState] = {
     Verb.OFF: TargetState.OFF,
     Verb.HOLD: TargetState.HELD,
 }
-
-CONSENT_RULE_ID = "U7"  # the rule that waits for an operator under `takeover = ask`; `on` gives consent
-
-# Rules that block a start only for a limited time, so the reply keeps waiting.
-_TRANSIENT_RULE_IDS = frozenset({"Q1", "S3", "S4", "U1", "U2", "U3", "U9", "W1", "Y2"})
 
 # The reply waits at most this many times the start and stop limits, because nodes may retry for ever.
 START_ATTEMPTS_AWAITED = 2
@@ -228,7 +222,7 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
     if failed_text:
         is_start_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
         return None if is_start_tried else (ExitCode.FAILED, repair_hint)
-    if rule.id == CONSENT_RULE_ID and not instance.next_start.takeover_requested:
+    if rule.asks_consent and not instance.next_start.takeover_requested:
         turn.put(next_start.request_takeover(instance))
         return None
     return _reply_if_blocked(turn, instance, states, rule)
@@ -246,7 +240,7 @@ def _reply_if_blocked(
             return ExitCode.REFUSED, f"target on, but frozen {thaw_hint(turn.config.services[name].svcname)}"
         remedy = " ".join(unfreeze_words(turn.state, name))
         return ExitCode.REFUSED, f"target on, but frozen here{_freeze_text(instance)}: {remedy}"
-    is_transient = rule.id in _TRANSIENT_RULE_IDS or (rule.id in RULE_SENTENCES and not rule.alarm)
+    is_transient = rule.delays_on or (rule.is_relation and not rule.alarm)
     if rule.verdict is not Verdict.HOLD or is_transient:
         return None
     start_blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""

@@ -97,7 +97,7 @@ def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         return peer
     message = f"{peer.node} is back, and still runs {', '.join(running_names)}"
     turn.journal("", "alarm", message, "its lease was acquired here meanwhile: it is told to end that")
-    turn.update(takeover=Takeover(peer.node, turn.now, was_our_lease=False))
+    turn.state = replace(turn.state, takeover=Takeover(peer.node, turn.now, was_our_lease=False))
     return replace(peer, acquired=replace(taken, resumed=True))
 
 
@@ -179,11 +179,13 @@ def _self_fence(turn: Turn, peer: Peer) -> None:
     past_deadline = turn.now - (RESET_SHARE - END_SHARE) * timeout_s
     lease = replace(lease, until=past_deadline if lease.until is None else min(past_deadline, lease.until))
     if lease.is_expired:
-        turn.update(lease=lease)  # the expiry was noticed here already: only speed up the stop
+        # The expiry was noticed here already: only speed up the stop.
+        turn.state = replace(turn.state, lease=lease)
         return
     runs_guarded = any(turn.instances[name].state in RUNS_OR_CHANGES for name in guarded)
     will_reset = runs_guarded and state.config.policies.resets_at_once
-    turn.update(
+    turn.state = replace(
+        turn.state,
         lease=replace(lease, is_expired=True, taken_over_by=peer.node),
         takeover=Takeover(peer.node, turn.now, will_reset=will_reset),
     )
@@ -245,7 +247,7 @@ def report_reset(turn: Turn, stored: Stored, after_boot: bool) -> None:
     """Report after a boot why this node was reset, in case the journal did not reach the disk."""
     for node, stored_peer in stored.peers.items():
         if stored_peer.has_reset_us and after_boot:
-            turn.update(takeover=Takeover(node, turn.now, was_reset=True))
+            turn.state = replace(turn.state, takeover=Takeover(node, turn.now, was_reset=True))
             reason = f"{node} had taken over: this node {DID_NOT_NOTICE}"
             turn.journal("", "alarm", "this node was reset", reason)
 
@@ -254,5 +256,5 @@ def on_reset_failed(turn: Turn) -> None:
     """Record that the ordered reset did not happen, so that the next boot does not report one."""
     takeover = turn.state.takeover
     if takeover is not None and takeover.will_reset:
-        turn.update(takeover=replace(takeover, will_reset=False))
+        turn.state = replace(turn.state, takeover=replace(takeover, will_reset=False))
         turn.persist()

@@ -132,10 +132,10 @@ def on_reconfigure(turn: Turn, previous: Config) -> None:
     if new_s > old_s:
         announced_timeout_s = turn.state.shorter_timeout_s
         shorter_s = min(old_s, announced_timeout_s) if turn.state.longer_t_sequence else old_s
-        turn.update(longer_t_sequence=turn.next_sequence, shorter_timeout_s=shorter_s)
-        turn.update(lease=replace(lease, timeout_s=lease.timeout_s or old_s))
+        turn.state = replace(turn.state, longer_t_sequence=turn.next_sequence, shorter_timeout_s=shorter_s)
+        turn.state = replace(turn.state, lease=replace(lease, timeout_s=lease.timeout_s or old_s))
     elif new_s < old_s and lease.until is not None and not lease.is_expired:
-        turn.update(lease=replace(lease, until=min(lease.until, until), timeout_s=new_s))
+        turn.state = replace(turn.state, lease=replace(lease, until=min(lease.until, until), timeout_s=new_s))
 
 
 def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
@@ -145,7 +145,7 @@ def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
     if link is None or link.id != event.link_id or event.incarnation != state.incarnation:
         return False
     write = SlotWrite(event.sequence, event.began_at, turn.now)
-    turn.update(last_write=write)
+    turn.state = replace(turn.state, last_write=write)
     _renew_by_slot(turn, write)
     return True
 
@@ -153,7 +153,7 @@ def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
 def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
     renewed_by = "its slot, written and read back"
     timeout_s = _sent_timeout_s(turn.state, write.sequence)
-    turn.update(lease=_renew_lease(turn.state, write.began_at, renewed_by, timeout_s))
+    turn.state = replace(turn.state, lease=_renew_lease(turn.state, write.began_at, renewed_by, timeout_s))
 
 
 def renew_after_stop(turn: Turn) -> None:
@@ -169,7 +169,9 @@ def renew_after_stop(turn: Turn) -> None:
     last_beat_at = sent_at(state, state.sequence)
     if last_beat_at is not None:
         timeout_s = state.config.longest_timeout_s
-        turn.update(lease=_renew_lease(state, last_beat_at, "this daemon sends", timeout_s))
+        turn.state = replace(
+            turn.state, lease=_renew_lease(state, last_beat_at, "this daemon sends", timeout_s)
+        )
 
 
 def renew_on_ack(turn: Turn) -> None:
@@ -183,7 +185,9 @@ def renew_on_ack(turn: Turn) -> None:
     if ack_times and len(ack_times) == len(times):
         names = " and ".join(peer.node for peer in peers)
         timeout_s = _sent_timeout_s(state, min(peer.ack.sequence for peer in peers))
-        turn.update(lease=_renew_lease(state, min(ack_times), f"{names} acknowledged our beat", timeout_s))
+        turn.state = replace(
+            turn.state, lease=_renew_lease(state, min(ack_times), f"{names} acknowledged our beat", timeout_s)
+        )
 
 
 def renew_on_beat(state: NodeState, now: float) -> Lease:
@@ -223,7 +227,10 @@ def extend_for_restart(turn: Turn) -> None:
     until = final_beat_at + restart_grace_s - STOP_MARGIN_SHARE * state.config.longest_timeout_s
     if lease.until is not None and until > lease.until:
         renewed_by = "the restart that every peer acknowledged"
-        turn.update(lease=Lease(until, final_beat_at, renewed_by, timeout_s=state.config.longest_timeout_s))
+        turn.state = replace(
+            turn.state,
+            lease=Lease(until, final_beat_at, renewed_by, timeout_s=state.config.longest_timeout_s),
+        )
 
 
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:

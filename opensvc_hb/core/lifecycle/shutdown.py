@@ -39,11 +39,17 @@ def on_stop(turn: Turn, event: DaemonStopping) -> None:
     """Begin the daemon's shutdown, as a restart or a leave; a second request can make a leave final."""
     may_stay = event.kind is StopKind.TRY_LEAVE
     if turn.is_stopping:
-        turn.update(shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay))
+        turn.state = replace(
+            turn.state,
+            shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay),
+        )
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
     is_verifying = turn.state.phase is Phase.VERIFYING  # the last heartbeat needs all states known
-    turn.update(shutdown=Shutdown(event.command_id, event.kind if is_verifying else None, may_stay=may_stay))
+    turn.state = replace(
+        turn.state,
+        shutdown=Shutdown(event.command_id, event.kind if is_verifying else None, may_stay=may_stay),
+    )
     if is_verifying:
         return
     turn.mark_all_dirty()
@@ -68,13 +74,15 @@ def _journal_outages(turn: Turn) -> None:
 
 
 def enter_phase(turn: Turn, phase: Phase, phase_until: Optional[float]) -> None:
-    turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=phase_until))
+    turn.state = replace(
+        turn.state, phase=phase, shutdown=replace(turn.state.shutdown, phase_until=phase_until)
+    )
 
 
 def _send_final_beat(turn: Turn, phase: Phase) -> None:
     ack_wait_s = min(FINAL_ACK_MAX_S, turn.config.longest_timeout_s)
     enter_phase(turn, phase, turn.now + ack_wait_s)
-    turn.update(last_seq=turn.next_sequence)
+    turn.state = replace(turn.state, last_seq=turn.next_sequence)
     turn.send()
 
 

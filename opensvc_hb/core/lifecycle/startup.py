@@ -278,7 +278,9 @@ def keep_orphans(
     if config_complete and not turn.config.services:
         config_complete = False
         orphans = {name: _left_to_peers(turn, record) for name, record in orphans.items()}
-    turn.update(orphans={} if config_complete else orphans, config_is_complete=config_complete)
+    turn.state = replace(
+        turn.state, orphans={} if config_complete else orphans, config_is_complete=config_complete
+    )
     if config_complete and not is_final:
         for name, record in orphans.items():
             if record.state in RUNNING:
@@ -299,7 +301,7 @@ def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:
     svcname = dict(turn.state.inherited).get(name, name)
     service = Service(name, svcname, (turn.config.node,), obstacle=FILE_GONE)
     services = {**turn.config.services, name: service}
-    turn.update(config=dataclasses.replace(turn.config, services=services))
+    turn.state = replace(turn.state, config=dataclasses.replace(turn.config, services=services))
     turn.journal(name, "alarm", f"it was {record.state.name} here, and stays protected", FILE_GONE)
     add_service(turn, name, record, False)
 
@@ -313,13 +315,15 @@ def prune_inherited(turn: Turn) -> None:
         return not instances[name].verified if name in instances else not config_complete
 
     if turn.state.inherited:
-        turn.update(inherited=tuple(pair for pair in turn.state.inherited if awaits_probe(pair[0])))
+        turn.state = replace(
+            turn.state, inherited=tuple(pair for pair in turn.state.inherited if awaits_probe(pair[0]))
+        )
 
 
 def finish_probing(turn: Turn) -> None:
     """Enter the RUNNING phase once all services have been probed."""
     if turn.state.phase is Phase.VERIFYING and all(instance.verified for instance in turn.instances.values()):
-        turn.update(phase=Phase.RUNNING)
+        turn.state = replace(turn.state, phase=Phase.RUNNING)
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
         turn.send()
         turn.mark_all_dirty()

@@ -212,6 +212,9 @@ class Move:
     is_alarm: bool = False
     is_counted: bool = True  # whether `max_moves` counts and limits the move
     is_serial: bool = False  # whether the move waits while another service stops here or is handed over
+    is_failback: bool = False
+    is_over_limit: bool = False  # whether the service stays because `max_moves` is used up
+    lacked_better_node: bool = False  # whether the failed check has been failing on the other nodes too
     group: tuple[str, ...] = ()  # the services that move; set whenever `to` is
     since: float = 0.0  # since when the rule and the target node have been the same; not set by planners
 

@@ -92,7 +92,7 @@ def on_own_link(turn: Turn, event: OwnLinkListening) -> None:
         since = turn.now if event.is_listening else None
         until = max(check.promised_at, turn.now + event.restarting_for_s)
         listening = {**check.listening, event.link_id: since}
-        turn.update(dup_check=replace(check, listening=listening, promised_at=until))
+        turn.state = replace(turn.state, dup_check=replace(check, listening=listening, promised_at=until))
 
 
 def on_own_slot_unchanged(turn: Turn, event: OwnSlotUnchanged) -> None:
@@ -103,7 +103,7 @@ def on_own_slot_unchanged(turn: Turn, event: OwnSlotUnchanged) -> None:
     readable_since = check.listening.get(event.link_id)
     if readable_since is not None:
         quiet_s = turn.now - max(check.evidence_at, readable_since)
-        turn.update(dup_check=replace(check, slot_quiet_s=quiet_s))
+        turn.state = replace(turn.state, dup_check=replace(check, slot_quiet_s=quiet_s))
 
 
 def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
@@ -141,7 +141,7 @@ def on_peer_warning(turn: Turn, peer: Peer) -> None:
             message = f"another machine was switched on as {turn.config.node}"
             reason = f"{peer.node} hears it: it starts nothing, what runs here goes on"
             turn.journal("", "alarm", message, reason)
-        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+        turn.state = replace(turn.state, duplicates=replace(turn.state.duplicates, seen_at=turn.now))
 
 
 def note_peer_report(turn: Turn, peer: Peer, ack: Ack) -> None:
@@ -160,7 +160,7 @@ def note_peer_report(turn: Turn, peer: Peer, ack: Ack) -> None:
         missed_by=dup_check.missed_by | {node} if is_duplicate_gone else dup_check.missed_by - {node},
         highest=max(dup_check.highest, ack.incarnation),
     )
-    turn.update(dup_check=dup_check)
+    turn.state = replace(turn.state, dup_check=dup_check)
     if peer_hears_us and last_beat_id is not None and beat_id > last_beat_id:
         _record_duplicate(turn, f"{node} hears it")
 
@@ -175,7 +175,7 @@ def _record_duplicate(turn: Turn, evidence: str, restarting_for_s: float = 0.0) 
     # A sign without a promise, such as a peer's report, may be older than the beat that made the promise.
     until = max(check.promised_at, turn.now + restarting_for_s)
     check = replace(check, evidence_at=turn.now, evidence=evidence, promised_at=until, slot_quiet_s=0.0)
-    turn.update(dup_check=check)
+    turn.state = replace(turn.state, dup_check=check)
 
 
 def check_ends_at(state: NodeState) -> float:
@@ -232,7 +232,7 @@ def end_check_if_due(turn: Turn) -> None:
     pause_s = start_pause_s(state.config)
     if pause_s:
         signs = replace(signs, starts_from=turn.now + pause_s)
-    turn.update(dup_check=None, duplicates=signs)
+    turn.state = replace(turn.state, dup_check=None, duplicates=signs)
     if name_check.is_suspicion:
         turn.persist()
     for peer in list(turn.peers.values()):
@@ -250,7 +250,7 @@ def forget_silent_duplicate(turn: Turn) -> None:
     """Permit starts again once a duplicate that sent beats next to ours has been silent for the timeout."""
     sends_until = turn.state.duplicates.sends_until
     if sends_until is not None and turn.now >= sends_until:
-        turn.update(duplicates=replace(turn.state.duplicates, sends_until=None))
+        turn.state = replace(turn.state, duplicates=replace(turn.state.duplicates, sends_until=None))
         turn.mark_all_dirty()
 
 
@@ -272,7 +272,7 @@ def on_higher_ack(turn: Turn, peer: Peer, ack: Ack) -> Peer:
     was_acked = peer.ack.sequence > 0 or state.duplicates.raised_by_peer_at is not None
     if _is_too_soon(state.duplicates.raised_by_peer_at, turn.now) or _is_still_probing(state):
         return peer  # nothing is lost: the peer's next heartbeat repeats the report
-    turn.update(duplicates=replace(state.duplicates, raised_by_peer_at=turn.now))
+    turn.state = replace(turn.state, duplicates=replace(state.duplicates, raised_by_peer_at=turn.now))
     _end_exemptions(turn)
     why = f"{peer.node} had accepted {ack.incarnation} from this node"
     if (was_acked or ack.links) and not _runs_a_service(turn):
@@ -308,7 +308,7 @@ def _forbid_starts(turn: Turn) -> None:
     if signs.sends_until is None:
         turn.mark_all_dirty()
     until = turn.now + turn.config.longest_timeout_s
-    turn.update(duplicates=replace(signs, seen_at=turn.now, sends_until=until))
+    turn.state = replace(turn.state, duplicates=replace(signs, seen_at=turn.now, sends_until=until))
 
 
 def _end_exemptions(turn: Turn) -> None:
@@ -321,7 +321,9 @@ def _end_exemptions(turn: Turn) -> None:
 
 def _start_check(turn: Turn, highest_incarnation: int, reason: str) -> None:
     """Stop sending beats, and begin the duplicate name check."""
-    turn.update(dup_check=DuplicateCheck(turn.now, is_suspicion=True, highest=highest_incarnation))
+    turn.state = replace(
+        turn.state, dup_check=DuplicateCheck(turn.now, is_suspicion=True, highest=highest_incarnation)
+    )
     turn.persist()
     turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", reason)
     turn.mark_all_dirty()
@@ -362,12 +364,12 @@ def on_slot_found(turn: Turn, event: SlotFound) -> None:
     if _is_still_probing(state):
         return  # our next beat causes this event again
     if (not state.duplicates.check_done or _has_just_checked(state, turn.now)) and not _runs_a_service(turn):
-        turn.update(duplicates=replace(state.duplicates, check_ended_at=None))
+        turn.state = replace(turn.state, duplicates=replace(state.duplicates, check_ended_at=None))
         _start_check(turn, event.incarnation, f"its slot {event.link_id} held {event.incarnation}")
         return
     if not _is_too_soon(state.duplicates.raised_by_slot_at, turn.now):
         is_first = state.duplicates.raised_by_slot_at is None
-        turn.update(duplicates=replace(state.duplicates, raised_by_slot_at=turn.now))
+        turn.state = replace(turn.state, duplicates=replace(state.duplicates, raised_by_slot_at=turn.now))
         why = f"its slot {event.link_id} held {event.incarnation}"
         _reincarnate(turn, event.incarnation, f"{why}: {_NO_STORE if is_first else _DUPLICATE}", not is_first)
 
@@ -392,9 +394,16 @@ def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
 def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = False) -> None:
     """Take the incarnation `highest_seen` + 1, and reset sequences, acknowledgements and claims."""
     state = turn.state
-    turn.update(incarnation=highest_seen + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
+    turn.state = replace(
+        turn.state,
+        incarnation=highest_seen + 1,
+        sequence=0,
+        sent_beats=(),
+        longer_t_sequence=0,
+        last_write=None,
+    )
     if is_duplicate:
-        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+        turn.state = replace(turn.state, duplicates=replace(turn.state.duplicates, seen_at=turn.now))
     message = f"incarnation {state.incarnation} -> {highest_seen + 1}"
     turn.journal("", "alarm" if is_duplicate else "node", message, why)
     beat_stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
@@ -404,9 +413,9 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
         if instance.next_start.offer is not None:
             turn.put(next_start.with_offer(turn.instances[instance.service], beat_stamp))
     if state.last_seq is not None:
-        turn.update(last_seq=turn.next_sequence)
+        turn.state = replace(turn.state, last_seq=turn.next_sequence)
     if state.unconfirmed_from is not None:
-        turn.update(unconfirmed_from=turn.next_sequence)
+        turn.state = replace(turn.state, unconfirmed_from=turn.next_sequence)
     for peer in list(turn.peers.values()):
         confirmation = replace(peer.confirmation, sequence=0)  # every beat of the new incarnation carries it
         turn.put_peer(replace(_without_acks(peer), confirmation=confirmation))

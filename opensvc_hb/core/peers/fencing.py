@@ -170,7 +170,7 @@ def _send_request(turn: Turn, peer: Peer, fence: Attempt) -> None:
 
 
 def on_limit_found(turn: Turn, event: FenceLimitFound) -> None:
-    turn.update(agents_limit_s=event.power_off_s)
+    turn.state = replace(turn.state, agents_limit_s=event.power_off_s)
 
 
 def on_stall(turn: Turn) -> None:
@@ -240,7 +240,7 @@ def declare_dead(turn: Turn, peer: Peer) -> None:
     turn.put_peer(replace(peer, promise=RestartPromise(), left_until=None, claim=None, fence=None))
     reservations.on_owner_dead(turn, peer.node)
     # If all peers are now dead, renew the lease at once, so that services can start in this turn.
-    turn.update(lease=renewal.renew_if_peers_dead(turn.current(), turn.now))
+    turn.state = replace(turn.state, lease=renewal.renew_if_peers_dead(turn.current(), turn.now))
     turn.send()
     turn.persist()
     update_liveness(turn, peer.node)

@@ -460,7 +460,9 @@ def on_stall(turn: Turn, seconds: float) -> None:
     # Queued heartbeats have not been processed, so no peer may be called dead yet. A peer's clean exit that
     # was read before or during the stall is forgotten, and counts as ordinary silence.
     turn.journal("", "stall", f"this node was stalled for {seconds:.1f} s", "silence is counted from zero")
-    turn.update(unconfirmed_from=turn.next_sequence, stalled_s=seconds, stalled_at=turn.now)
+    turn.state = replace(
+        turn.state, unconfirmed_from=turn.next_sequence, stalled_s=seconds, stalled_at=turn.now
+    )
     for peer in list(turn.peers.values()):
         turn.put_peer(replace(peer, silent_from=turn.now, drain=None, left_until=None, claim=None))
     turn.send()
@@ -470,7 +472,7 @@ def confirm_after_stall(turn: Turn) -> None:
     """Mark our states as confirmed once a peer acknowledges a beat sent after the stall."""
     first_seq = turn.state.unconfirmed_from
     if first_seq is not None and any(peer.ack.sequence >= first_seq for peer in turn.peers.values()):
-        turn.update(unconfirmed_from=None)
+        turn.state = replace(turn.state, unconfirmed_from=None)
         turn.send()
 
 

@@ -76,7 +76,8 @@ def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, heard_at: 
     if turn.state.unconfirmed_from is not None and all(
         other_peer.is_openha or other_peer.node == peer.node for other_peer in turn.peers.values()
     ):
-        turn.update(unconfirmed_from=None)  # no native peer is left to confirm our states
+        # No native peer is left to confirm our states.
+        turn.state = replace(turn.state, unconfirmed_from=None)
     link = record_arrival(turn, peer, event.link_id, heard_at)
     was_silent = not any(other_peer.up for other_peer in peer.links.values())
     links = {**peer.links, link.link_id: link}

@@ -36,6 +36,10 @@ _TOLERANCE_S = 1.0
 _SAME_EVENT_S = 60.0  # a command or a node's failure reaches all its services within this time
 _HEARD_LIVENESS = frozenset({"alive", "one-way"})
 _UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", SILENT})  # these are no sign of life
+# A journal of any release stores only the ID of a rule, so the history knows these by their IDs.
+_TARGET_OFF_RULE = "D1"  # the rule of a stop because the target is off
+_BUSY_RULE = "B1"  # the rule by which a stop is refused
+_UPGRADE_RULE = "M19"  # the rule for a resource that is down during its package's upgrade
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
 
@@ -430,7 +434,7 @@ class HistoryBuilder:
         node = record.node
         is_planned = record.kind != "alarm"
         why = with_writer_named(record.reason, node)
-        if is_planned and record.rule == "D1" and service.last_order:
+        if is_planned and record.rule == _TARGET_OFF_RULE and service.last_order:
             why = service.last_order
         if why == service.last_order:
             why += service.remote_reason
@@ -439,7 +443,7 @@ class HistoryBuilder:
                 self._on_takeover(service, facts.node, at_s - facts.seconds)
             unheard_node = self._on_start_without_contact(service, node, at_s)
             service.starts[node] = Start(at_s, record.reason, record.rule, facts.node or unheard_node)
-        elif record.rule == "B1" and service.closed:  # the stop was refused: the service stays up
+        elif record.rule == _BUSY_RULE and service.closed:  # the service stays up
             service.unsure_runs[node] = service.closed.pop()
         self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
 
@@ -497,7 +501,7 @@ class HistoryBuilder:
         outage = open_outages.get(facts.part)
         if outage is not None and facts.after == "up":
             service.rid_outages.append(open_outages.pop(facts.part)._replace(end=_exact_time(at_s)))
-        elif outage is not None and facts.after == "down" and record.rule != "M19":  # M19 is no failure
+        elif outage is not None and facts.after == "down" and record.rule != _UPGRADE_RULE:
             failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
             open_outages[facts.part] = outage._replace(failures=failures)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:

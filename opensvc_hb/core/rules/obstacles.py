@@ -27,6 +27,8 @@ DUPLICATE_NAME_RULES: tuple[Rule, ...] = (
         Verdict.HOLD,
         "this node has booted: it listens for the timeout whether another machine has its name",
         Condition(own=IDLE | OFFERING, duplicate=DuplicateNode.CHECKING),
+        delays_start=True,
+        is_passing=True,
     ),
 )
 
@@ -58,7 +60,13 @@ STANDBY_RULES: tuple[Rule, ...] = (
         alarm=True,
         outcome="it starts nothing",
     ),
-    Rule("Y2", Verdict.HOLD, "this node is in standby: it starts nothing", Condition(own=IDLE, standby=True)),
+    Rule(
+        "Y2",
+        Verdict.HOLD,
+        "this node is in standby: it starts nothing",
+        Condition(own=IDLE, standby=True),
+        delays_on=True,
+    ),
 )
 
 # The service's file is missing or invalid, or its replica here is unusable.

@@ -16,12 +16,14 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
         Condition(
             own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS_OR_CHANGES, switching_over=True
         ),
+        delays_on=True,
     ),
     Rule(
         "Q1",
         Verdict.HOLD,
         "{peer} comes first in the list and can start it: this node waits one timeout",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.STOPPED, State.START_READY), peer_first=True),
+        delays_on=True,
     ),
     Rule(
         "S1",
@@ -40,12 +42,17 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
         Verdict.HOLD,
         "{peer} announces START_READY: it goes first",
         Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
+        is_passing=True,
+        delays_on=True,
     ),
     Rule(
         "S4",
         Verdict.HOLD,
         "{peer} is alive and runs it",
         Condition(own=IDLE, liveness=HEARD, peer=RUNS_OR_CHANGES),
+        is_passing=True,
+        delays_on=True,
+        ends_start_waits=True,
     ),
     Rule(
         "W2",
@@ -60,12 +67,14 @@ PEER_HEARD_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED, State.STOP_FAILED)),
         alarm=True,
         outcome="repair it there, then retry",
+        outcome_is_advice=True,
     ),
     Rule(
         "S6",
         Verdict.HOLD,
         "{peer} is alive and does not report the service's state: nothing starts",
         Condition(own=IDLE, liveness=HEARD, peer=states(State.UNKNOWN, State.FORCE_STOP)),
+        is_passing=True,
     ),
     Rule(
         "S7",

@@ -33,6 +33,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=OVERDUE_OR_LEFT, config_mismatch=True),
         alarm=True,
         outcome="confirm it dead, or start it with the same files",
+        outcome_is_advice=True,
     ),
     Rule(
         "U21",
@@ -45,12 +46,16 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Verdict.HOLD,
         "{peer} has not been silent for the timeout since this daemon started or woke",
         Condition(own=IDLE, liveness=frozenset({Liveness.UNPROVEN})),
+        is_passing=True,
+        delays_on=True,
     ),
     Rule(
         "U2",
         Verdict.HOLD,
         "{peer} was not heard since this daemon started: waiting for it (wait_for_peer)",
         Condition(own=IDLE, liveness=frozenset({Liveness.WAITING}), proof=ProofState.NONE),
+        is_passing=True,
+        delays_on=True,
     ),
     Rule(
         "U14",
@@ -67,6 +72,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=frozenset({Liveness.NOT_LISTENED}), proof=ProofState.NONE),
         alarm=True,
         outcome="repair the link (hbmgr links)",
+        outcome_is_advice=True,
     ),
     Rule(
         "U3",
@@ -74,6 +80,8 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         "{peer}'s daemon restarts, and the time that it announced has not passed: wait, or confirm the node "
         "dead if you know that it is off",
         Condition(own=IDLE, liveness=frozenset({Liveness.RESTARTING})),
+        is_passing=True,
+        delays_on=True,
     ),
     Rule(
         "U4",
@@ -104,6 +112,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=OVERDUE, manual=True),
         alarm=True,
         outcome="start it by hand",
+        outcome_is_advice=True,
     ),
     Rule(
         "U8",
@@ -117,6 +126,8 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         "{peer} is silent, but its lease may not have expired: wait until it has been silent, and its slot "
         "unchanged, for the longest timeout",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.EARLY),
+        is_passing=True,
+        delays_on=True,
     ),
     Rule(
         "U10",
@@ -129,6 +140,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Verdict.WAIT,
         "{peer} has been silent for the timeout: its lease is being claimed",
         _takeover_condition(ProofState.PENDING),
+        is_passing=True,
     ),
     Rule(
         "U12",
@@ -151,6 +163,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.WAIVED),
         alarm=True,
         outcome="repair {peer}'s networks, or confirm {peer} dead if it is off",
+        outcome_is_advice=True,
     ),
     Rule(
         "U16",
@@ -163,6 +176,7 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         Verdict.WAIT,
         "{peer} has been silent for the timeout: waiting until it is off",
         _takeover_condition(ProofState.FENCING),
+        is_passing=True,
     ),
     Rule(
         NOT_FENCED,

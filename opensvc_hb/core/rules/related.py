@@ -8,7 +8,7 @@ from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.edge import has_not_run
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.relations import SOFT, Relation, RelationKind
+from opensvc_hb.core.model.relations import SOFT, RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, TRANSITIONAL, State
 from opensvc_hb.core.model.target import TargetState
@@ -16,20 +16,53 @@ from opensvc_hb.core.queries.groups import moving_parent, newest_target, with_fo
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
 from opensvc_hb.core.queries.takeover_candidates import could_take, unproven_check
-from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
+from opensvc_hb.core.rules.situation import Condition, RelationWait, Rule, Verdict
 
-RULE_SENTENCES = {
-    "R1": "it waits until its parent is up",
-    "R2": "it starts only where the service that it follows is up",
-    "R3": "it does not start next to a service that it must avoid",
-    "R4": "the other service chooses its node first, so this one waits one timeout",
-    "R5": "its soft relations prefer {peer}, so this node waits one timeout",
-    "R6": "a relation no longer allows the start, so the offer is withdrawn",
-    "R9": "an operator has forced one start without regard to its relations",
-    "R14": "it waits until a parent that moves has stopped",
-    "R15": "the best node is not known yet: it waits for a first check, or until all nodes know its target",
+
+def _row(rule_id: str, statement: str, wait: Optional[RelationWait] = None, is_passing: bool = False) -> Rule:
+    return Rule(
+        rule_id, Verdict.HOLD, statement, Condition(), is_passing=is_passing, is_relation=True, wait=wait
+    )
+
+
+_AWAITS_PARENT = _row("R1", "it waits until its parent is up", RelationWait.MET)
+_AWAITS_LEADER = _row("R2", "it starts only where the service that it follows is up", RelationWait.MET)
+_AVOIDS_OTHER = _row("R3", "it does not start next to a service that it must avoid", RelationWait.MET)
+_OTHER_GOES_FIRST = _row(
+    "R4",
+    "the other service chooses its node first, so this one waits one timeout",
+    RelationWait.PLACED,
+    is_passing=True,
+)
+PREFERS_PEER = _row("R5", "its soft relations prefer {peer}, so this node waits one timeout")
+_WITHDRAWS = replace(
+    _row("R6", "a relation no longer allows the start, so the offer is withdrawn"), verdict=Verdict.WITHDRAW
+)
+FORCED_START = _row("R9", "an operator has forced one start without regard to its relations")
+_PARENT_MOVES = _row("R14", "it waits until a parent that moves has stopped", is_passing=True)
+_AWAITS_REPORTS = _row(
+    "R15",
+    "the best node is not known yet: it waits for a first check, or until all nodes know its target",
+    RelationWait.REPORTS,
+    is_passing=True,
+)
+RELATION_RULES = (
+    _AWAITS_PARENT,
+    _AWAITS_LEADER,
+    _AVOIDS_OTHER,
+    _OTHER_GOES_FIRST,
+    PREFERS_PEER,
+    _WITHDRAWS,
+    FORCED_START,
+    _PARENT_MOVES,
+    _AWAITS_REPORTS,
+)
+RELATION_RULE_IDS = frozenset(rule.id for rule in RELATION_RULES)
+_RULE_BY_KIND = {
+    RelationKind.PARENT: _AWAITS_PARENT,
+    RelationKind.WITH: _AWAITS_LEADER,
+    RelationKind.APART: _AVOIDS_OTHER,
 }
-_RULE_ID_BY_KIND = {RelationKind.PARENT: "R1", RelationKind.WITH: "R2", RelationKind.APART: "R3"}
 _ORDERED_KINDS = (RelationKind.APART, *SOFT)  # with these, the other service is placed first (rule R4)
 
 
@@ -39,42 +72,41 @@ def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[
     timed_out = {key for key, until in instance.next_start.waits_for if until <= now}
     relation = unmet(state, name, state.config.node)
     if relation is not None and instance.state is State.START_READY:
-        return _make_rule(state, "R6", relation, Verdict.WITHDRAW)
+        return _with_detail(_WITHDRAWS, describe(state, relation))
     if relation is not None:
-        rule = _make_rule(state, _RULE_ID_BY_KIND[relation.kind], relation)
+        rule = _with_detail(_RULE_BY_KIND[relation.kind], describe(state, relation))
         other_busy = nodes_in(state, relation.other, TRANSITIONAL) or _starting_nodes(state, relation.other)
         able_peers = (node for node in state.peers if could_take(state, name, node, even_unfit=True))
         may_become_met = other_busy or any(not unmet(state, name, node) for node in able_peers)
         outcome = f"to start it anyway: hbmgr start {name} --force"
-        return replace(rule, outcome=outcome, alarm=rule.id in timed_out or not may_become_met)
+        is_alarm = rule.id in timed_out or not may_become_met
+        return replace(rule, outcome=outcome, outcome_is_advice=True, alarm=is_alarm)
     if instance.state is State.START_READY:
         return None
     parent = moving_parent(state, name)
     if parent:
-        return Rule("R14", Verdict.HOLD, f"{RULE_SENTENCES['R14']} ({parent})", Condition())
-    if "R15" not in timed_out and _awaits_reports(state, name):
-        return Rule("R15", Verdict.HOLD, RULE_SENTENCES["R15"], Condition())
-    if "R4" in timed_out:
+        return _with_detail(_PARENT_MOVES, parent)
+    if _AWAITS_REPORTS.id not in timed_out and _awaits_reports(state, name):
+        return _AWAITS_REPORTS
+    if _OTHER_GOES_FIRST.id in timed_out:
         return None
-    relations = state.config.relations.named(name, *_ORDERED_KINDS)
-    earlier = (
-        relation
-        for relation in relations
-        if goes_first(state, relation.other, name) and _is_due(state, relation.other)
-    )
-    return next((_make_rule(state, "R4", relation) for relation in earlier), None)
+    for relation in state.config.relations.named(name, *_ORDERED_KINDS):
+        if goes_first(state, relation.other, name) and _is_due(state, relation.other):
+            return _with_detail(_OTHER_GOES_FIRST, describe(state, relation))
+    return None
 
 
-def relation_wait_s(config: Config, name: str, rule_id: str) -> float:
-    """Return after how long R4 or R15 ends, or one of R1 to R3 is an alarm."""
-    if rule_id == "R15":  # longer than the others wait for this node, so that a fit one goes first
-        return 2 * (config.longest_timeout_s + config.services[name].check_timeout_s)
-    services = (
-        config.services.get(relation.other, config.services[name]) for relation in config.relations.of[name]
-    )
-    return config.longest_timeout_s + (
-        0.0 if rule_id == "R4" else max(service.start_limit_s for service in services)
-    )
+def relation_wait_s(config: Config, name: str, wait: RelationWait) -> float:
+    """Return after how long a wait ends; the wait for a hard relation then becomes an alarm."""
+    service = config.services[name]
+    if (
+        wait is RelationWait.REPORTS
+    ):  # longer than the others wait for this node, so that a fit one goes first
+        return 2 * (config.longest_timeout_s + service.check_timeout_s)
+    if wait is RelationWait.PLACED:
+        return config.longest_timeout_s
+    others = [config.services.get(relation.other, service) for relation in config.relations.of[name]]
+    return config.longest_timeout_s + max(other.start_limit_s for other in others)
 
 
 def goes_first(state: NodeState, other: str, name: str) -> bool:
@@ -109,8 +141,8 @@ def _is_about_to_thaw(state: NodeState, name: str, peer: Peer) -> bool:
     return peer.table[name].target != newest_target(state, name)
 
 
-def _make_rule(state: NodeState, rule_id: str, relation: Relation, verdict: Verdict = Verdict.HOLD) -> Rule:
-    return Rule(rule_id, verdict, f"{RULE_SENTENCES[rule_id]} ({describe(state, relation)})", Condition())
+def _with_detail(rule: Rule, detail: str) -> Rule:
+    return replace(rule, statement=f"{rule.statement} ({detail})")
 
 
 def _starting_nodes(state: NodeState, name: str) -> list[str]:

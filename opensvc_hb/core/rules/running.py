@@ -81,6 +81,7 @@ SPLIT_BRAIN_RULES: tuple[Rule, ...] = (
         Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_ANY_WAY, precedence=Precedence.FOREIGN),
         alarm=True,
         outcome="stop one of them by hand",
+        outcome_is_advice=True,
     ),
     Rule(
         "H4",
@@ -117,6 +118,8 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.STARTED), app_health=ResourceHealth.DOWN),
         alarm=True,
         outcome="repair what is down, or switch the service",
+        allows_changes=True,
+        outcome_is_advice=True,
     ),
     Rule(
         "O10",
@@ -125,8 +128,15 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.STARTED), app_health=ResourceHealth.UNKNOWN),
         alarm=True,
         outcome="fix its check",
+        allows_changes=True,
     ),
-    Rule("O1", Verdict.HOLD, "it runs here", Condition(own=states(State.STARTED))),
+    Rule(
+        "O1",
+        Verdict.HOLD,
+        "it runs here",
+        Condition(own=states(State.STARTED)),
+        allows_changes=True,
+    ),
     Rule("O2", Verdict.HOLD, "its start action is running here", Condition(own=states(State.STARTING))),
     Rule("O3", Verdict.HOLD, "its stop action is running here", Condition(own=states(State.STOPPING))),
     Rule(
@@ -179,6 +189,7 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.START_FAILED), retry=RetryTiming.LATER),
         alarm=True,
         outcome="it is retried after a pause, or soon if what it needs has changed",
+        outcome_is_advice=True,
     ),
     Rule(
         "O6",
@@ -187,6 +198,7 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.START_FAILED)),
         alarm=True,
         outcome="repair what failed, then retry; until then this node does not take it over",
+        outcome_is_advice=True,
     ),
     Rule(
         "O12",
@@ -209,6 +221,7 @@ SETTLED_STATE_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.STOP_FAILED)),
         alarm=True,
         outcome="end them or repair their stop, then retry",
+        outcome_is_advice=True,
     ),
     Rule(
         "O8",

@@ -102,6 +102,14 @@ class ProofState(enum.Enum):
     NOT_OFF = "not off"  # the peer is not known to be off; fencing is retried
 
 
+class RelationWait(enum.Enum):
+    """What does a start wait for, because of a relation?"""
+
+    MET = "met"  # a hard relation must hold; after the time limit the wait is an alarm
+    PLACED = "placed"  # the other service chooses its node first
+    REPORTS = "reports"  # the peers' checks and targets, which may show a better node
+
+
 @dataclass(frozen=True)
 class Situation:
     """The inputs of the table for one service and one peer."""
@@ -193,7 +201,20 @@ class Rule:
     when: Condition
     alarm: bool = False  # whether the row raises an alarm
     outcome: str = ""  # what follows from an alarm, or what to do; an output may give a command instead
+    outcome_is_advice: bool = False  # whether an alarm gives a command in place of `outcome`
     peer: str = "the peer"  # the words for {peer}
+    is_passing: bool = False  # whether the row ends by itself, so that no forecast can be made yet
+    delays_on: bool = False  # whether `hbmgr on` waits for the end of the row, instead of failing
+    delays_start: bool = False  # whether `hbmgr start` waits likewise
+    allows_changes: bool = False  # whether the service runs here undisturbed, and may be restarted or moved
+    ends_start_waits: bool = False  # whether a later start waits again for peers and relations
+    is_relation: bool = False  # whether a relation delays the start, which `start --force` ignores
+    wait: Optional[RelationWait] = None  # the event that a relation's row awaits for a limited time
+
+    @property
+    def asks_consent(self) -> bool:
+        """Whether the row waits for an operator under `takeover = ask`."""
+        return self.when.manual is True
 
     @property
     def sentence(self) -> str:

@@ -31,6 +31,7 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.FROZEN_START), target=OFF, by_target=False, stopping=False),
         alarm=True,
         outcome="unfreeze lets it stop",
+        outcome_is_advice=True,
     ),
     Rule(
         "D12",
@@ -40,6 +41,7 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         Condition(own=ACTIVE, target=OFF, refused=True, stopping=False),
         alarm=True,
         outcome="it stops when that ends",
+        outcome_is_advice=True,
     ),
     Rule(
         "D4",
@@ -69,6 +71,7 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         Condition(own=states(State.STOP_FAILED), refused=True, stopping=False),
         alarm=True,
         outcome="thaw or enable it first",
+        outcome_is_advice=True,
     ),
     Rule(
         "D7",
@@ -81,6 +84,7 @@ OTHER_TARGET_RULES: tuple[Rule, ...] = (
         Verdict.LIFT,
         "the service's target is on: it may start here",
         Condition(own=states(State.FROZEN_STOP), target=ON, by_target=True, stopping=False),
+        is_passing=True,
     ),
     Rule(
         "D9",

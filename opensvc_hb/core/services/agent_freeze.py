@@ -21,7 +21,7 @@ AGENT_FREEZE = Freeze(FROZEN_BY_AGENT, "frozen there", "")
 
 def on_flags_seen(turn: Turn, event: AgentFlagsSeen) -> None:
     were_frozen = turn.state.frozen_in_agent
-    turn.update(frozen_in_agent=event.services)
+    turn.state = replace(turn.state, frozen_in_agent=event.services)
     changed_names = frozenset(turn.instances) if were_frozen is None else were_frozen ^ event.services
     turn.dirty.update(changed_names & turn.instances.keys())
 

@@ -138,11 +138,11 @@ def plan(state: NodeState, instance: Instance) -> Optional[Move]:
     choice = choose_node(state, group, is_recovery=True)
     if not choice.node:
         reason = f"it stays on {config.node}, because no node is better: {choice.why_not}"
-        return Move("A3", f"{text}: {reason}", is_alarm=True)
+        return Move("A3", f"{text}: {reason}", is_alarm=True, lacked_better_node=True)
     delay_s = FAILING_FOR_S
     if not _answers(state.peers[choice.node].table[service.name]):  # an older release checks again unasked
         delay_s += 2 * service.check_timeout_s
-    if instance.move is not None and instance.move.rule_id in ("A3", "A5"):
+    if instance.move is not None and instance.move.lacked_better_node:
         delay_s += config.policies.monitor_interval_s
-        return Move("A5", text, choice.node, delay_s, is_counted=False, group=group)
+        return Move("A5", text, choice.node, delay_s, is_counted=False, lacked_better_node=True, group=group)
     return Move("A4", text, choice.node, delay_s, is_counted=False, group=group)

@@ -19,8 +19,6 @@ from opensvc_hb.core.queries.ranking import choose_node, nodes_before
 from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
 from opensvc_hb.core.turn import Turn
 
-FAILBACK_RULE = "A6"
-
 
 def note_absent_nodes(turn: Turn, name: str) -> None:
     """Store the earlier nodes that are away while the service runs here; a stop clears them."""
@@ -69,14 +67,16 @@ def plan(state: NodeState, instance: Instance) -> Optional[Move]:
     if any(entry.state is State.START_FAILED for entry in table.values()):
         return Move("A8", f"no failback, because the start of another service has failed on {node}")
     delay_s = max(service.failback_s, state.config.longest_timeout_s)
-    return Move(FAILBACK_RULE, "failback", node, delay_s, is_counted=False, is_serial=True, group=group)
+    return Move(
+        "A6", "failback", node, delay_s, is_counted=False, is_serial=True, is_failback=True, group=group
+    )
 
 
 def _returns_with_parent(state: NodeState, name: str) -> bool:
     """Tell whether a parent's failback will take a child along; going ahead would stop the child twice."""
     for parent in state.config.relations.naming(name, RelationKind.CHILD):
         move = state.instances[parent].move
-        if move is not None and move.rule_id == FAILBACK_RULE and name in move.group:
+        if move is not None and move.is_failback and name in move.group:
             return True
     return False
 

@@ -27,7 +27,7 @@ from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
-from opensvc_hb.core.rules.related import RULE_SENTENCES, relation_rule, relation_wait_s
+from opensvc_hb.core.rules.related import PREFERS_PEER, relation_rule, relation_wait_s
 from opensvc_hb.core.rules.situation import (
     LeaseLoss,
     Precedence,
@@ -237,7 +237,7 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
                 for node in (state.config.node, prior_peer.node)
             )
             if rule.when.peer_first and peer_unmet < own_unmet_prefs:
-                rule = replace(rule, id="R5", statement=RULE_SENTENCES["R5"])
+                rule = replace(rule, id=PREFERS_PEER.id, statement=PREFERS_PEER.statement, is_relation=True)
             error = instance.health.missing_prerequisite
             if rule.when.peer_first and error:
                 sentence = f"{prior_peer.node} may start it first, because this node has an error ({error})"
@@ -313,7 +313,7 @@ def _withdraw(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:
     """If an operator's start waited for a proof and a row now forbids the start, refuse that order."""
-    ends_by_itself = rule.when.proof is ProofState.EARLY or rule.when.peer_first or rule.id == "T2"
+    ends_by_itself = rule.when.proof is ProofState.EARLY or rule.when.peer_first or rule.delays_start
     if rule.verdict is not Verdict.HOLD or ends_by_itself:
         return instance
     has_unused_consent = instance.next_start.takeover_requested and not instance.pending
@@ -336,15 +336,16 @@ def _note_block(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
     if rule.when.precedence is Precedence.HIGHER and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
-    is_relation = rule.id in ("R1", "R2", "R3", "R4", "R15")
-    if is_relation and rule.id not in dict(instance.next_start.waits_for):
-        wait_until = turn.now + relation_wait_s(turn.config, instance.service, rule.id)
+    if rule.wait is not None and rule.id not in dict(instance.next_start.waits_for):
+        wait_until = turn.now + relation_wait_s(turn.config, instance.service, rule.wait)
         instance = turn.put_quiet(next_start.wait_for(instance, rule.id, wait_until))
-    elif rule.id == "S4" != instance.holding_rule_id:
+    elif rule.ends_start_waits and rule.id != instance.holding_rule_id:
         instance = next_start.clear_start_waits(instance)
     # A retried claim is not journaled again until its result changes.
     is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in _PROOF_FAILED_RULES
-    rule_key = f"{rule.id} alarm" if is_relation and rule.alarm else rule.id  # journal it again as an alarm
+    rule_key = (
+        f"{rule.id} alarm" if rule.is_relation and rule.alarm else rule.id
+    )  # journal it again as an alarm
     if rule_key != instance.holding_rule_id and not is_retry:
         instance = turn.put_quiet(replace(instance, holding_rule_id=rule_key))
         if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):

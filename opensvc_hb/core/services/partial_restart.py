@@ -21,7 +21,7 @@ from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.services import remote_switch
 from opensvc_hb.core.services.negotiation import matching_rule
-from opensvc_hb.core.services.resource_monitor import RUNNING_RULE_IDS, begin_by
+from opensvc_hb.core.services.resource_monitor import begin_by
 from opensvc_hb.core.turn import Turn, change_state
 from opensvc_hb.core.writers import instance_health, next_start
 from opensvc_hb.errors import ExitCode
@@ -96,4 +96,4 @@ def _may_repair(turn: Turn, instance: Instance) -> bool:
         return False
     if remote_switch.is_requested(turn, instance):
         return False  # the switch would cancel the repair at once
-    return matching_rule(turn.current(), instance, turn.now).id in RUNNING_RULE_IDS
+    return matching_rule(turn.current(), instance, turn.now).allows_changes

@@ -44,7 +44,7 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
     if not moves or state.phase is not Phase.RUNNING or refusal(state, name):
         return None
     is_on = allows_running(instance.target)
-    if not is_on or matching_rule(state, instance, now).id not in resource_monitor.RUNNING_RULE_IDS:
+    if not is_on or not matching_rule(state, instance, now).allows_changes:
         return None
     if not state.in_standby():
         moves = [_within_limits(state, instance, move, now) if move.to else move for move in moves]
@@ -53,7 +53,7 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
 
 def _within_limits(state: NodeState, instance: Instance, move: Move, now: float) -> Move:
     """Return a planner's move, or the reason why a member or `max_moves` forbids it."""
-    is_failback = move.rule_id == failback.FAILBACK_RULE  # if blocked it is no alarm: the service runs well
+    is_failback = move.is_failback  # if blocked it is no alarm: the service runs well
     reason = why_pinned(state, move.group)
     if reason:
         return Move("R10", f"{move.text}: {reason}", is_alarm=not is_failback)
@@ -67,13 +67,13 @@ def _within_limits(state: NodeState, instance: Instance, move: Move, now: float)
     if used >= moves_max:
         command = f"hbmgr {'giveback' if is_failback else 'switch'} {instance.service}"
         text = f"{move.text}: it stays, because max_moves is used up; by hand: {command}"
-        return Move("A1", text, is_alarm=not is_failback)
+        return Move("A1", text, is_alarm=not is_failback, is_over_limit=True)
     return move
 
 
 def needs_update(turn: Turn, move: Optional[Move]) -> bool:
     """Tell whether time alone may change a move: it is due, or waits for the end of `move_window`."""
-    return move is not None and (move.rule_id == "A1" or is_due(turn, move))
+    return move is not None and (move.is_over_limit or is_due(turn, move))
 
 
 def is_due(turn: Turn, move: Optional[Move]) -> bool:
@@ -113,6 +113,6 @@ def _begin_if_checked(turn: Turn, name: str, move: Move) -> None:
         return
     if move.is_counted:
         resource_monitor.count_move(turn, turn.instances[name])
-    elif move.rule_id == failback.FAILBACK_RULE:
+    elif move.is_failback:
         failback.count_failback(turn, turn.instances[name])
     related_moves.move_group(turn, move.group, move.to, f"{move.text}: switch to {move.to}", move.rule_id)

@@ -51,7 +51,7 @@ def prefetch_likely_starts(turn: Turn) -> None:
     unprobed_names = [] if prefetch_times else list(likely_starts(needs_probe=False))
     new_times = dict.fromkeys(probed_names + unprobed_names, turn.now)
     if new_times or len(prefetch_times) < len(turn.state.prefetched):
-        turn.update(prefetched={**prefetch_times, **new_times})
+        turn.state = replace(turn.state, prefetched={**prefetch_times, **new_times})
     for name in probed_names:
         turn.effects.append(fx.PrefetchServices((services[name].svcname,)))
     if unprobed_names:

@@ -19,6 +19,8 @@ from opensvc_hb.core.turn import Turn
 # How long a follower is stranded before its group moves: less than the first pause of a failed start.
 STRANDED_FOR_S = 3.0
 
+GROUP_MOVE_RULE = "R11"  # the rule by which a member follows the move of its group
+
 
 def move_group(turn: Turn, group: Group, node: str, reason: str, rule: str = "", force: bool = False) -> None:
     """Switch all members of a group in one step; `rule` is "" for an operator's switch."""
@@ -26,7 +28,7 @@ def move_group(turn: Turn, group: Group, node: str, reason: str, rule: str = "",
     begin_move(turn, turn.instances[first], node, reason, rule, "state" if rule else "operator", force, group)
     for name in group[1:]:
         text = f"it moves with {first}: {reason}"
-        begin_move(turn, turn.instances[name], node, text, "R11", force=force, group=group)
+        begin_move(turn, turn.instances[name], node, text, GROUP_MOVE_RULE, force=force, group=group)
 
 
 def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:

@@ -51,8 +51,6 @@ from opensvc_hb.core.writers import pending_stop
 # The author recorded for the freeze that follows a failed resource; an operator unfreezes after the repair.
 FROZEN_BY_MONITOR = "resource monitor"
 
-# The rules of the decision table that mean "the service runs here"; only then are resources monitored.
-RUNNING_RULE_IDS = frozenset({"O1", "O9", "O10"})
 
 RESTART_PAUSE_S = 1.0  # the pause between two restarts of a resource, the same as in the OpenSVC agent
 
@@ -185,7 +183,7 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     if paused_until is not None and turn.now >= paused_until:
         instance = turn.put_quiet(replace(instance, monitored=replace(instance.monitored, paused_until=None)))
     state = turn.current()
-    if matching_rule(state, instance, turn.now).id not in RUNNING_RULE_IDS:
+    if not matching_rule(state, instance, turn.now).allows_changes:
         return
     matches = matched_rules(state, instance, turn.now)
     if not matches:

@@ -85,7 +85,7 @@ def mirror_peers(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
 def note_lease_gap(turn: Turn) -> None:
     """Note a gap in the lease; called before queued events can renew it."""
     if turn.state.lease_since is not None and not renewal.is_lease_valid(turn.state, turn.now):
-        turn.update(lease_since=None)
+        turn.state = replace(turn.state, lease_since=None)
 
 
 def update_replicas(turn: Turn) -> None:
@@ -93,7 +93,7 @@ def update_replicas(turn: Turn) -> None:
     if not turn.config.replicated:
         return
     if turn.state.lease_since is None and renewal.is_lease_valid(turn.current(), turn.now):
-        turn.update(lease_since=turn.now)
+        turn.state = replace(turn.state, lease_since=turn.now)
     for name in turn.config.replicated:
         instance = turn.instances.get(name)
         replica = None if instance is None else instance.replica

@@ -11,10 +11,11 @@ from typing import Mapping, NamedTuple, Optional
 
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.states import FAILED
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb, unfreeze_words
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
-from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.rules.situation import ResourceHealth, Rule
 from opensvc_hb.core.writers.instance_health import addresses_without_link
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, command
@@ -56,10 +57,6 @@ _ADVICE_BY_RULE: Mapping[str, _Advice] = {
 }
 _DEATH_REASON = "powered off"
 
-# The IDs of the rules whose text ends with advice. In an alarm, a command replaces that advice.
-_RULES_WITH_ADVICE = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
-_RULES_WITH_ADVICE |= {"R1", "R2", "R3", LEASE_WAIVED}
-
 
 def confirm_dead(*peers: str) -> Optional[Fix]:
     """Return the command that confirms these nodes dead. The text before it must state its condition."""
@@ -75,13 +72,13 @@ def with_rule_advice(alarm: Finding, state: NodeState, rule: Rule, detail: str =
     peers = rivals(state, instance)
     silent_node = next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), "")
     problem = rule.filled(rule.statement)
-    outcome = "" if rule.id in _RULES_WITH_ADVICE else rule.filled(rule.outcome)
+    outcome = "" if rule.outcome_is_advice else rule.filled(rule.outcome)
     alarm = _advised(alarm, "", None, problem=problem, outcome=outcome, detail=detail, peer=silent_node)
     for peer in peers:
         refused = _refused_proof_alarm(alarm, peer, rule)
         if refused is not None:
             return refused
-        if rule.id == "S5" and not peer.follows_targets:
+        if rule.when.peer == FAILED and not peer.follows_targets:
             fix = fix_of_line(command_for_peer(peer, name), peer.node)
             return _advised(alarm, "repair-there", fix, peer=peer.node)
     advice = _advice(instance, rule)
@@ -106,10 +103,11 @@ def _advised(alarm: Finding, variant: str, fix: Optional[Fix], **facts: str) -> 
 
 
 def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:
-    if rule.id == "O9" and instance.health.force_started:
+    is_partly_down = rule.when.app_health is ResourceHealth.DOWN
+    if is_partly_down and instance.health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
         return _Advice("start", "hbmgr stop {name}")
-    if rule.id == "O9" and addresses_without_link(instance):
+    if is_partly_down and addresses_without_link(instance):
         return _Advice("switch", "hbmgr switch {name}")
     return _ADVICE_BY_RULE.get(rule.id)
 

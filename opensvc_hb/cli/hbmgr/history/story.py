@@ -14,7 +14,7 @@ from opensvc_hb.core.model.edge import reports_no_change, without_outcome
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
 from opensvc_hb.core.reporting.history import Moment, Outage, build_histories
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
-from opensvc_hb.core.rules.related import RULE_SENTENCES
+from opensvc_hb.core.rules.related import RELATION_RULE_IDS
 
 _CAUSE_WITHIN_S = 5.0  # a journal entry may be the cause of a move if it is at most this much older
 _CAUSE_KINDS = frozenset({"operator", "wish", "monitor", "alarm"})  # entry kinds that can cause a move
@@ -163,7 +163,7 @@ class _StoryBuilder:
         if record.kind == "peer state" and record.facts.node in self._journal_nodes:
             return False  # a duplicate: that node's own journal records the change
         if is_this_service:  # entries that report no change are skipped
-            is_unchanged = reports_no_change(record.text) and record.rule not in RULE_SENTENCES
+            is_unchanged = reports_no_change(record.text) and record.rule not in RELATION_RULE_IDS
             return record.kind != "resources" and not is_unchanged
         return not record.service and record.kind in _NODE_KINDS
 
@@ -206,7 +206,7 @@ class _StoryBuilder:
     def _relation_wait(self, entries: Sequence[TimedRecord]) -> list[MovePhase]:
         """Return the time for which the start waited for another service, if it did."""
         for entry in entries:
-            is_wait = entry.record.node == self._outage.target and entry.record.rule in RULE_SENTENCES
+            is_wait = entry.record.node == self._outage.target and entry.record.rule in RELATION_RULE_IDS
             if is_wait and entry.at_s <= self._start_s:
                 reason = without_outcome(entry.record.reason)
                 return [MovePhase(self._start_s - entry.at_s, f"of that: {reason}")]
