@@ -1,20 +1,8 @@
-"""The cipher of the beats: the standards' own examples, and both libraries give the same bytes."""
-
-import _ctypes
-import sys
-from types import SimpleNamespace
+"""The cipher of the beats gives the standards' own examples."""
 
 import pytest
 
-from opensvc_hb.links.wire import cipher
-from opensvc_hb.links.wire.cipher import (
-    CipherError,
-    OpenSslCipher,
-    PycaCipher,
-    cipher_factory,
-    derive_cipher,
-    load_openssl,
-)
+from opensvc_hb.links.wire.cipher import Cipher, derive_cipher
 
 KEY = bytes.fromhex("feffe9928665731c6d6a8f9467308308" * 2)
 NONCE = bytes.fromhex("cafebabefacedbaddecaf888")
@@ -39,20 +27,11 @@ EXAMPLES = {
 }
 
 
-def by_openssl(key):
-    """Return the cipher that daemons use, made as they make it."""
-    return OpenSslCipher(load_openssl(), key)
-
-
-BOTH = pytest.mark.parametrize("make", [by_openssl, PycaCipher])
-
-
-@BOTH
 @pytest.mark.parametrize("example", EXAMPLES.values(), ids=EXAMPLES)
-def test_cipher_matches_standard_test_vectors(make, example):
+def test_cipher_matches_standard_test_vectors(example):
     """Sealed, and opened again; a second time by the same cipher."""
     key, nonce, plain, clear, sealed = example
-    made = make(key)
+    made = Cipher(key)
     for _ in range(2):
         assert made.seal(nonce, plain, clear).hex() == sealed
         assert made.open(nonce, bytes.fromhex(sealed), clear) == plain
@@ -62,13 +41,12 @@ def test_key_derivation_matches_rfc_5869():
     """RFC 5869, test case 3: no salt, no purpose; its first 32 bytes."""
     key = "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d"
     derived = derive_cipher(bytes.fromhex("0b" * 22), b"")
-    assert derived.seal(NONCE, PLAIN, CLEAR) == PycaCipher(bytes.fromhex(key)).seal(NONCE, PLAIN, CLEAR)
+    assert derived.seal(NONCE, PLAIN, CLEAR) == Cipher(bytes.fromhex(key)).seal(NONCE, PLAIN, CLEAR)
 
 
-@BOTH
-def test_tampered_message_is_rejected_and_next_valid_one_decrypts(make):
+def test_tampered_message_is_rejected_and_next_valid_one_decrypts():
     """One bit anywhere: sealed part, tag, clear part, nonce, key; or something is missing."""
-    made = make(KEY)
+    made = Cipher(KEY)
     sealed = made.seal(NONCE, PLAIN, CLEAR)
     changed = [sealed[:place] + bytes([sealed[place] ^ 1]) + sealed[place + 1 :] for place in (0, 40, 64, 79)]
     for wrong in (*changed, sealed[:-1], sealed[1:], sealed + b"\0", sealed[:15], b""):
@@ -76,58 +54,4 @@ def test_tampered_message_is_rejected_and_next_valid_one_decrypts(make):
         assert made.open(NONCE, sealed, CLEAR) == PLAIN
     assert made.open(NONCE, sealed, CLEAR[1:]) is None
     assert made.open(bytes(12), sealed, CLEAR) is None
-    assert make(bytes(32)).open(NONCE, sealed, CLEAR) is None
-
-
-def test_openssl_and_cryptography_backends_decrypt_each_others_messages():
-    """From nothing to more than a datagram; thus nodes of all releases hear each other."""
-    ours, theirs = by_openssl(KEY), PycaCipher(KEY)
-    for size in (0, 1, 15, 16, 17, 181, 1200, 9000):
-        nonce, plain = size.to_bytes(12, "big"), bytes(place % 251 for place in range(size))
-        assert ours.seal(nonce, plain, CLEAR) == theirs.seal(nonce, plain, CLEAR)
-        assert theirs.open(nonce, ours.seal(nonce, plain, CLEAR), CLEAR) == plain
-
-
-@pytest.fixture
-def anew():
-    """Have the library chosen anew, in the test and after it."""
-    cipher_factory.cache_clear()
-    yield
-    cipher_factory.cache_clear()
-
-
-@pytest.mark.usefixtures("anew")
-@pytest.mark.parametrize(
-    "hashlib_has",
-    [None, SimpleNamespace(__file__=_ctypes.__file__), SimpleNamespace(__file__="/")],
-    ids=["no OpenSSL", "one without these functions", "one that cannot be loaded"],
-)
-def test_cryptography_package_is_used_when_hashlib_lacks_openssl(monkeypatch, hashlib_has):
-    """An interpreter may be built without it, or hide it."""
-    monkeypatch.setitem(sys.modules, "_hashlib", hashlib_has)
-    assert cipher_factory() is PycaCipher
-
-
-@pytest.mark.usefixtures("anew")
-def test_crypto_library_failing_self_test_is_not_used(monkeypatch):
-    """Nobody would hear this node."""
-    monkeypatch.setattr(cipher, "_EXAMPLE_SEALED", bytes(76))
-    with pytest.raises(CipherError, match="the standard's example"):
-        load_openssl()
-    assert cipher_factory() is PycaCipher
-
-
-def test_crypto_library_error_is_reported_and_cipher_keeps_working():
-    """Nothing is sent half sealed, and the cipher works again afterwards."""
-    made = by_openssl(KEY)
-    real = made._library
-
-    class Refuses:
-        def __getattr__(self, name):
-            return (lambda *_: 0) if name == "EVP_CipherUpdate" else getattr(real, name)
-
-    made._library = Refuses()
-    with pytest.raises(CipherError, match="refuses AES-256-GCM"):
-        made.seal(NONCE, PLAIN, CLEAR)
-    made._library = real
-    assert made.seal(NONCE, PLAIN, b"") == bytes.fromhex(EXAMPLES["15"][4])
+    assert Cipher(bytes(32)).open(NONCE, sealed, CLEAR) is None
