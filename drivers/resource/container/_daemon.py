@@ -14,6 +14,7 @@ import fcntl
 import json
 import os
 import shutil
+import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,7 +38,7 @@ from .._commands import os_errors_as
 from . import _network as network
 from ._containerd import CONTAINERD, configuration_path, socket_path, write_configuration
 from ._daemon_paths import DaemonPaths, forget_container, recorded_containers
-from ._processes import EngineProcess, EngineProcesses, Role, kill_all, terminate_in_order
+from ._processes import EngineProcess, EngineProcesses, Role, kill_all, relay_socket, terminate_in_order
 from ._settings import DaemonSettings, daemon_settings, pop_option
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
@@ -235,12 +236,22 @@ class PrivateDaemon:
             environment.update(network.filter_environment(filter_dir, self._net_names, environment["PATH"]))
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
+        if settings.uses_packet_filter and program_path("firewall-cmd"):
+            environment["DBUS_SYSTEM_BUS_ADDRESS"] = self._start_firewalld_relay()
         if settings.bridge:
             with self._hold_lock(self.paths.network_lock, limit_s=NETWORK_LOCK_WAIT_S):
                 network.make_bridge(self.context, self._net_names, settings.bridge, settings.address)
         self._spawn(self.argv(settings.arguments), is_quiet, environment)  # need not wait for containerd
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
         self._wait_for("the docker daemon", Role.DAEMON, self._is_ready)
+
+    def _start_firewalld_relay(self) -> str:
+        """Return the address that the daemon uses as its system bus; firewalld may also start later."""
+        socket = relay_socket(self.paths.exec_root)
+        relay = (sys.executable, "-I", "-S", str(network.FIREWALLD_RELAY))
+        self._spawn((*relay, socket, network.SYSTEM_BUS, self._net_names.prefix), True, os.environ)
+        self._wait_for("the relay to firewalld", Role.RELAY, lambda: is_listening(socket))
+        return f"unix:path={socket}"
 
     def _spawn_containerd(self, is_quiet: bool) -> None:
         paths = self.paths

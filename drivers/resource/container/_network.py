@@ -30,6 +30,8 @@ from .._commands import start_command
 ROUTE_TABLE = Path("/proc/self/net/route")
 # The wrapper that stands in for FILTER_PROGRAMS and nft in the daemon's PATH; see that file.
 PACKET_FILTER = Path(__file__).with_name("packet-filter")
+FIREWALLD_RELAY = Path(__file__).with_name("_firewalld_relay.py")  # the same for calls of firewalld
+SYSTEM_BUS = "/run/dbus/system_bus_socket"
 FILTER_PROGRAMS = ("iptables", "ip6tables")
 NEIGHBOURS = Path("/proc/sys/net/ipv4/neigh")
 # A client may connect before its container is up. With these settings the kernel repeats its ARP request

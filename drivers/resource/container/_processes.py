@@ -31,8 +31,13 @@ class Role(enum.IntEnum):
 
     IN_CONTAINER = 0
     SHIM = 1
-    CONTAINERD = 2
-    DAEMON = 3
+    RELAY = 2  # see `_firewalld_relay.py`
+    CONTAINERD = 3
+    DAEMON = 4
+
+
+def relay_socket(exec_root: str) -> str:
+    return f"{exec_root}/firewalld-relay.sock"
 
 
 class EngineProcess(NamedTuple):
@@ -53,6 +58,7 @@ class EngineProcesses:
         if exec_root:
             self._role_by_argument[f"{exec_root}/containerd/containerd.sock"] = Role.SHIM
             self._role_by_argument[f"{exec_root}/containerd/containerd.toml"] = Role.CONTAINERD
+            self._role_by_argument[relay_socket(exec_root)] = Role.RELAY
         # The private docker daemon's directory for sockets and state. It is "" with the system's daemon; then
         # only the containers' processes are found.
         self._exec_root = exec_root
