@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from pathlib import Path
 
 from driver_loader import Recorder
 
@@ -68,7 +69,7 @@ class FakeSystemd(Recorder):
             text = "Id={}\nService={}\nTimestampMonotonic={}".format(argv[2], *self.sessions[argv[2]])
             return CommandResult(tuple(argv), 0, text, "")
         if argv[0] == "systemd-run":
-            return CommandResult(tuple(argv), *self.transient(argv))
+            return self._run_transient(argv)
         assert argv[0] == "systemctl"
         names = argv[argv.index("--") + 1 :] if "--" in argv else ()
         if "session-*.scope" in names:
@@ -79,6 +80,16 @@ class FakeSystemd(Recorder):
             unit.update(unit.get("after_stop", {"ActiveState": "inactive"}))
         text = "\n\n".join(map(self._shown, names)) if argv[1] == "show" else ""
         return CommandResult(tuple(argv), 0, f"{text}\n", "")
+
+    def _run_transient(self, argv):
+        if "--pipe" in argv:  # as under SELinux
+            return CommandResult(tuple(argv), 1, "", "Failed to start transient service unit")
+        status, stdout, stderr = self.transient(argv)
+        for word in argv:
+            setting, _, path = word.removeprefix("--property=").partition("=file:")
+            if path:
+                Path(path).write_text({"StandardOutput": stdout, "StandardError": stderr}[setting])
+        return CommandResult(tuple(argv), status, "", "")
 
     def _get_property(self, argv):
         if not self.has_bus:

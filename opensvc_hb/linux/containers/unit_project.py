@@ -22,6 +22,7 @@ from opensvc_hb.linux.containers.commands import ComposeCall
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.systemd_unit import Run
+from opensvc_hb.linux.managers.transient_unit import run_in_unit
 from opensvc_hb.linux.managers.unit_settings import UnitSettings
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
@@ -58,10 +59,11 @@ def _read_cache(path: str) -> _Cached:
 class ProjectQuery:
     """The question for one compose command of a unit."""
 
-    def __init__(self, call: ComposeCall, settings: UnitSettings, run: Run) -> None:
+    def __init__(self, call: ComposeCall, settings: UnitSettings, run: Run, runtime_dir: str) -> None:
         self._call = call
         self._settings = settings
         self._run = run
+        self._runtime_dir = Path(runtime_dir)
         home = os.path.expanduser(f"~{settings.user or 'root'}")  # noqa: PTH111  # pathlib raises for no user
         self._folder = Path(os.path.realpath(home if settings.folder == "~" else settings.folder or "/"))
         self._directory = self._path(call.directory)
@@ -69,11 +71,11 @@ class ProjectQuery:
     def _path(self, name: str) -> Path:
         return Path(os.path.normpath(self._folder / name))
 
-    def answer(self, cache_stem: str, runs_here: bool) -> ProjectAnswer:
+    def answer(self, unit: str, runs_here: bool) -> ProjectAnswer:
         """Return the project; `runs_here` means that the unit has all the files that it is meant to have."""
         if "$" in "".join((*self._call.files, self._call.directory, self._call.project)):
             return ProjectAnswer(problem="the options of compose have a variable")
-        cache_path = f"{cache_stem}.{_digest(self._call)}.project"
+        cache_path = f"{self._runtime_dir}/{unit}.{_digest(self._call)}.project"
         cached = _read_cache(cache_path)
         invocation = self._settings.invocation
         settings = self._settings._replace(invocation="", start_began_us=0, start_ended_us=0)
@@ -169,20 +171,16 @@ class ProjectQuery:
         properties = [
             "DefaultDependencies=no",  # so that it also runs during a boot or a shutdown
             "LogLevelMax=err",
-            f"RuntimeMaxSec={compose.LIMIT_S:g}",
             f"WorkingDirectory={folder or self._folder}",
             *([f"User={settings.user}"] if settings.user else []),
             *([f"Group={settings.group}"] if settings.group else []),
         ]
         for file in settings.environment_files:
             properties.append(f"EnvironmentFile={'-' if file.is_optional else ''}{file.path}")
-        argv = (
-            *("systemd-run", "--quiet", "--pipe", "--wait", "--collect", "--no-ask-password"),
-            *(f"--property={text}" for text in properties),
-            *(f"--setenv={text}" for text in settings.environment),
-            *("--", *self._call.program, *arguments),
-        )
-        reply = self._run(argv, compose.LIMIT_S)
+        options = [f"--property={text}" for text in properties]
+        options += [f"--setenv={text}" for text in settings.environment]
+        command = (*self._call.program, *arguments)
+        reply = run_in_unit(self._run, options, command, compose.LIMIT_S, self._runtime_dir)
         if reply.status != 0:
             raise ActionError(" ".join(reply.stderr.split())[-200:] or f"exit status {reply.status}")
         return reply.stdout

@@ -95,9 +95,9 @@ class DeclaredHoldings:
 
     def project_of(self, unit: str, call: ComposeCall) -> ProjectAnswer:
         if (unit, call) not in self._projects:
-            query = ProjectQuery(call, self.graph.settings_of(unit), self._run)
+            query = ProjectQuery(call, self.graph.settings_of(unit), self._run, self._runtime_dir)
             runs_here = self._was_permitted or self.is_permitted(unit)
-            self._projects[unit, call] = query.answer(f"{self._runtime_dir}/{unit}", runs_here)
+            self._projects[unit, call] = query.answer(unit, runs_here)
         return self._projects[unit, call]
 
     def container_command_of(self, unit: str, line: Command) -> Optional[ContainerCommand]:
