@@ -38,6 +38,8 @@ _WDIOC_SETTIMEOUT = 0xC0045706
 _WDIOC_GETTIMEOUT = 0x80045707
 _MAGIC_CLOSE = b"V"
 _LEGACY_DEV_NUMBER = (10, 130)  # major and minor of /dev/watchdog, an alias of the first device
+# The shortest times of drivers that do not show theirs in sysfs. Intel's needs four ticks of 0.6 s.
+_UNDECLARED_MINIMA_S = {"iTCO_wdt": 3}
 MONITOR_FILE = "/etc/opensvc/hb/monitor"
 _NOWAYOUT_TEXT = (
     "nowayout is set, so it would reset the node as soon as its services have stopped: "
@@ -52,6 +54,12 @@ class Facts(NamedTuple):
     nowayout: bool = False
     min_timeout_s: int = 0
     identity: str = ""
+    accepted_s: int = 0  # the time in force while a program has the device open; 0 if closed or unknown
+
+    @property
+    def shortest_s(self) -> int:
+        """The shortest time that the device is known to accept; 0 if that is unknown."""
+        return self.min_timeout_s or _UNDECLARED_MINIMA_S.get(self.identity, 0)
 
 
 def device_number(path: str) -> Optional[tuple[int, int]]:
@@ -74,8 +82,16 @@ def read_facts(
     def attr(name: str) -> str:
         return text_of(Path(sysfs) / sysfs_dir / name).strip()  # "" if the kernel does not provide this file
 
-    min_text = attr("min_timeout")
-    return Facts(True, attr("nowayout") == "1", int(min_text) if min_text.isdigit() else 0, attr("identity"))
+    def seconds(name: str) -> int:
+        text = attr(name)
+        return int(text) if text.isdigit() else 0
+
+    return Facts(
+        nowayout=attr("nowayout") == "1",
+        min_timeout_s=seconds("min_timeout"),
+        identity=attr("identity"),
+        accepted_s=seconds("timeout") if attr("state") == "active" else 0,
+    )
 
 
 def _set_timeout(watchdog_fd: int, timeout_s: int) -> None:
@@ -136,7 +152,7 @@ class Watchdog:
         try:
             if self._watchdog_fd is None:
                 self._watchdog_fd = self._device_ops.open(self.path)
-            self._device_timeout_s = self._negotiate_timeout(max(1, math.floor(TIMEOUT_RATIO * timeout_s)))
+            self._device_timeout_s = self._negotiate_timeout(_wanted_s(timeout_s))
         except OSError:
             self.close()
             raise
@@ -199,9 +215,8 @@ def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str
         return (f"watchdog = {path}: there is no such device: {remedy}",)
     if device_info.nowayout:
         return (f"watchdog = {path}: not used: {_NOWAYOUT_TEXT}",)
-    wanted_timeout_s = max(1, math.floor(TIMEOUT_RATIO * timeout_s))
-    message = _protection_message(path, max(wanted_timeout_s, device_info.min_timeout_s), timeout_s)
-    if device_info.min_timeout_s or message.alarm:
+    message = _protection_message(path, _device_time_s(device_info, timeout_s), timeout_s)
+    if device_info.accepted_s or device_info.min_timeout_s or message.alarm:
         return (message.text,)
     return (f"{message.text}; if it takes that: guardian.log says what it granted",)
 
@@ -209,7 +224,21 @@ def watchdog_notes(path: str, timeout_s: float, device_info: Facts) -> tuple[str
 def resets_in_time(path: str, timeout_s: float, device_info: Facts) -> bool:
     """Tell whether the device resets a node that hangs before the other node takes over."""
     is_usable = bool(path) and device_info.exists and not device_info.nowayout
-    return is_usable and _fires_before_takeover(max(1, device_info.min_timeout_s), timeout_s)
+    return is_usable and _fires_before_takeover(_device_time_s(device_info, timeout_s), timeout_s)
+
+
+def needed_timeout_s(device_s: int) -> int:
+    """Return the shortest heartbeat timeout that a device with this time protects."""
+    return math.ceil(max(1, device_s) / TIMEOUT_RATIO)
+
+
+def _wanted_s(timeout_s: float) -> int:
+    return max(1, math.floor(TIMEOUT_RATIO * timeout_s))
+
+
+def _device_time_s(device_info: Facts, timeout_s: float) -> int:
+    """Return the time that an open device has accepted; for a closed one, the time that is to be expected."""
+    return device_info.accepted_s or max(_wanted_s(timeout_s), device_info.shortest_s)
 
 
 def _fires_before_takeover(device_timeout_s: float, timeout_s: float) -> bool:
@@ -220,7 +249,7 @@ def _protection_message(path: str, device_s: int, timeout_s: float) -> Message:
     if _fires_before_takeover(device_s, timeout_s):
         protection_text = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
         return Message(f"the watchdog {path} waits {device_s} s: {protection_text}", alarm=False)
-    min_timeout_s = math.ceil(device_s / TIMEOUT_RATIO)
+    min_timeout_s = needed_timeout_s(device_s)
     return Message(
         f"the watchdog {path} waits {device_s} s, too long for a timeout of {timeout_s:g} s: the other node "
         f"takes over before one that hangs is reset; set {min_timeout_s} s or more in {MONITOR_FILE}",

@@ -65,6 +65,7 @@ class Command(NamedTuple):
     needs_cluster: bool = False  # on a node without a cluster, one line replaces an error for each file
     has_json_errors: bool = False  # with --format json, even a wrong command line prints a document
     may_stop_services: bool = False  # it runs in /, because its directory could keep a file system busy
+    uses_formats: bool = False  # it computes our hashes itself, so it is refused where Python cannot
 
 
 class HbmgrParser(argparse.ArgumentParser):

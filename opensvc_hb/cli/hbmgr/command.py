@@ -32,6 +32,10 @@ def run(argv: Sequence[str]) -> ExitCode:
     options = _parse(argv)
     command = load_command(options.command)
     node_root = root()
+    if command.uses_formats:
+        from opensvc_hb.node.requirements import require_hash  # other commands start sooner without hashlib
+
+        require_hash()
     if command.needs_cluster and options.format != "json" and is_unconfigured(node_root):
         raise NoCluster
     if command.may_stop_services:

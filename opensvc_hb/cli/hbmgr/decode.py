@@ -259,4 +259,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_file(parser, "file")
 
 
-COMMANDS = {"decode": Command(_run_decode, _add_options)}
+COMMANDS = {"decode": Command(_run_decode, _add_options, uses_formats=True)}

@@ -140,4 +140,4 @@ def _kill(root_prefix: str) -> None:
                 signal_process(process, signum)
 
 
-COMMANDS = {"demo": Command(run_demo)}
+COMMANDS = {"demo": Command(run_demo, uses_formats=True)}

@@ -235,4 +235,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--off", "with test: really switch the node off")
 
 
-COMMANDS = {"fence": Command(run, _add_options)}
+COMMANDS = {"fence": Command(run, _add_options, uses_formats=True)}

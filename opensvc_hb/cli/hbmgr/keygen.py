@@ -58,4 +58,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--force", "rotate although a node may have missed a step")
 
 
-COMMANDS = {"keygen": Command(make_key, _add_options)}
+COMMANDS = {"keygen": Command(make_key, _add_options, uses_formats=True)}

@@ -124,4 +124,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_file(parser, "--save", "write a failing schedule there")
 
 
-COMMANDS = {"simulate": Command(_run_simulate, _add_options)}
+COMMANDS = {"simulate": Command(_run_simulate, _add_options, uses_formats=True)}

@@ -115,3 +115,20 @@ def test_check_describes_watchdog_without_opening_it(facts, words):
     assert watchdog_notes("", 10.0, facts) == ()
     assert resets_in_time(PATH, 10.0, facts) is ("is reset before" in note)
     assert not resets_in_time("", 10.0, facts)
+
+
+def test_time_of_a_device_counts_as_accepted_only_while_it_is_open(tmp_path):
+    device = tmp_path / "class/watchdog/watchdog0"
+    device.mkdir(parents=True)
+    (device / "timeout").write_text("30\n")
+    for state, accepted_s in (("inactive", 0), ("active", 30)):
+        (device / "state").write_text(f"{state}\n")
+        assert read_facts("a", str(tmp_path), lambda _path: (10, 130)).accepted_s == accepted_s
+
+
+@pytest.mark.parametrize("facts", [Facts(identity="iTCO_wdt"), Facts(identity="another", accepted_s=3)])
+def test_check_agrees_with_the_guardian_about_a_device_that_hides_its_minimum(facts):
+    (note,) = watchdog_notes(PATH, 5.0, facts)
+    assert "waits 3 s, too long for a timeout of 5 s" in note
+    assert not resets_in_time(PATH, 5.0, facts)
+    assert resets_in_time(PATH, 6.0, facts)

@@ -107,4 +107,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "services", "SVC[,SVC...]", "only these services' reserved disks", nargs="?")
 
 
-COMMANDS = {"guard": Command(run, _add_options, needs_cluster=True)}
+COMMANDS = {"guard": Command(run, _add_options, needs_cluster=True, uses_formats=True)}

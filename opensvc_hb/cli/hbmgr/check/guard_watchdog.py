@@ -43,18 +43,18 @@ def check_watchdog(
     if root.top != Path("/"):
         return LeaseCheck(False, "not used by a node with a root directory of its own (OSVC_ROOT)")
     device_facts = read_device_facts(device)
+    holder_process = find_holder(device)
+    if holder_process is not None and holder_process[1] != "the guardian":
+        pid, name = holder_process
+        hint = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
+        problem = f"{name} (process {pid}) has {device}, so the guardian cannot use it"
+        return LeaseCheck(False, problem, (hint,))
     [watchdog_note] = watchdog_notes(device, timeout_s, device_facts)
     if not resets_in_time(device, timeout_s, device_facts):
         return LeaseCheck(False, watchdog_note, ("see docs/lease.md",))
-    holder_process = find_holder(device)
     if holder_process is None and runs_here:
         problem = f"services run here, and the guardian does not have {device} open"
         return LeaseCheck(False, problem, (f"tail {root.log}/guardian.log",))
     if holder_process is None:
         return LeaseCheck(True, f"{watchdog_note}; the guardian opens it when a service starts here")
-    pid, name = holder_process
-    if name != "the guardian":
-        hint = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
-        problem = f"{name} (process {pid}) has {device}, so the guardian cannot use it"
-        return LeaseCheck(False, problem, (hint,))
     return LeaseCheck(True, f"{watchdog_note}; the guardian has it")

@@ -73,6 +73,6 @@ def _add_config_options(parser: argparse.ArgumentParser) -> None:
 
 
 COMMANDS = {
-    "check": Command(_run_check, _add_check_options, needs_cluster=True),
-    "config": Command(_run_check, _add_config_options),
+    "check": Command(_run_check, _add_check_options, needs_cluster=True, uses_formats=True),
+    "config": Command(_run_check, _add_config_options, uses_formats=True),
 }

@@ -104,7 +104,7 @@ def _add_compat_options(parser: argparse.ArgumentParser) -> None:
 
 
 COMMANDS = {
-    "import": Command(_run_import, _add_import_options),
-    "migrate": Command(_run_migrate, _add_migrate_options),
+    "import": Command(_run_import, _add_import_options, uses_formats=True),
+    "migrate": Command(_run_migrate, _add_migrate_options, uses_formats=True),
     "compat": Command(_run_compat, _add_compat_options),
 }

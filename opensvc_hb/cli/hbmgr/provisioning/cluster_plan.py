@@ -18,6 +18,7 @@ PORT = 5010
 OFFSETS = (0, 16)  # where the two nodes write on the heartbeat disk, in blocks; fits any disk size
 SECRET_MODE = 0o600
 TIMEOUT_S = 5.0
+WATCHDOG_DEVICE = "/dev/watchdog"
 
 
 class Address(NamedTuple):
@@ -35,6 +36,13 @@ class DiskInfo(NamedTuple):
     names: tuple[str, ...]  # the disk's persistent names, the best first
     size_bytes: int
     content: str  # a description of the disk's data or of its user; "" if the disk is free
+
+
+class FoundWatchdog(NamedTuple):
+    """A node's watchdog device, which no other program uses."""
+
+    identity: str  # the driver's name for it
+    needed_timeout_s: int  # the shortest heartbeat timeout that it is known to protect
 
 
 class File(NamedTuple):
@@ -83,6 +91,7 @@ class WantedCluster(NamedTuple):
     etcd: Optional[Etcd] = None
     bmcs: Optional[BmcConfig] = None
     timeout_s: float = TIMEOUT_S
+    uses_watchdog: bool = False
 
 
 def shared_nets(local_addresses: Sequence[Address], peer_addresses: Sequence[Address]) -> list[SharedNet]:
@@ -127,6 +136,8 @@ def cluster_files(cluster: WantedCluster) -> list[File]:
         files.append(File("conf.d/etcd.conf", _etcd_text(cluster.etcd, cluster.folder)))
     if cluster.bmcs is not None:
         files.append(File("conf.d/fence.conf", _FENCE_HEADER + fence_sections(cluster.bmcs, cluster.folder)))
+    if cluster.uses_watchdog:
+        files.append(File("conf.d/watchdog.conf", _WATCHDOG_TEXT))
     return [*files, File("monitor", _monitor_text(cluster))]
 
 
@@ -191,6 +202,11 @@ def _etcd_text(etcd: Etcd, folder: str) -> str:
         lines += [f"user = {etcd.user}", f"password_file = {folder}/{etcd.password_file}"]
     return "\n".join(lines) + "\n"
 
+
+_WATCHDOG_TEXT = f"""# If this node hangs, the device resets it before the other node takes over.
+[hb]
+watchdog = {WATCHDOG_DEVICE}
+"""
 
 _FENCE_HEADER = """# What switches a silent node off, before its services start on the other one.
 # Without a lease, a takeover may wait as long as a device may take: 60 s, unless its section has `within`.

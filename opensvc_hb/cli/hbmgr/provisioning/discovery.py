@@ -1,4 +1,4 @@
-"""Finds what could link this node to another: addresses on its networks, and disks.
+"""Finds what could link this node to another: addresses on its networks, disks, and its watchdog.
 
 Only `probe_disk` writes. The same name on two nodes need not be the same disk: virtual machines often have
 private disks with equal names. So one node writes a marker, the other reads it, and the marker is removed.
@@ -10,10 +10,11 @@ import os
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb.agent.support.parallel import run_forked
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import WATCHDOG_DEVICE, Address, DiskInfo, FoundWatchdog
+from opensvc_hb.guardian.watchdog import needed_timeout_s, read_facts
 from opensvc_hb.links.disk.content_check import DISK_HEAD, foreign_data_at
 from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
 from opensvc_hb.links.threads.base import error_text
@@ -21,11 +22,21 @@ from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.network.addresses import read_network
 from opensvc_hb.linux.storage.disk_file import DiskFile
+from opensvc_hb.node.paths import Root
 
 DISK_TIMEOUT_S = 5.0
 SLOT_EXTENT = Extent(0, 32)  # the disk blocks in which both nodes will write their heartbeats
 MARKER_BYTES = 4096  # one whole sector, even on a disk with 4K sectors
 _MARKER_PREFIX = b"hbmgr setup: is this one disk? "
+
+
+def free_watchdog(root: Root) -> Optional[FoundWatchdog]:
+    """Return the watchdog that the guardian could use; the device is not opened, because that arms it."""
+    facts = read_facts(WATCHDOG_DEVICE)
+    is_open = facts.accepted_s > 0
+    if root.top != Path("/") or not facts.exists or facts.nowayout or is_open:
+        return None
+    return FoundWatchdog(facts.identity or WATCHDOG_DEVICE, needed_timeout_s(facts.shortest_s))
 
 
 def addresses_here() -> list[Address]:

@@ -32,7 +32,7 @@ from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.asking import DaemonRefused, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import discovery
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, File
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, File, FoundWatchdog
 from opensvc_hb.cli.hbmgr.provisioning.joining import parse_rows
 from opensvc_hb.client import DaemonDown, is_locked
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
@@ -45,6 +45,7 @@ from opensvc_hb.linux.process.programs import (
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.finding.edge import was_reload_applied
 from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.requirements import require_hash
 from opensvc_hb.parsing.printable import escape_document, printable, sanitize
 from opensvc_hb.parsing.text_file import MAX_BYTES
 
@@ -238,7 +239,12 @@ def _validated_facts(reply: Mapping[str, Any]) -> dict[str, Any]:
     ]
     for file in (File(name, text, reply["modes"][name]) for name, text in reply["files"].items()):
         _require_safe_name(file)
-    return {**reply, "folder": _printable_text(reply["folder"]), "addresses": addresses, "disks": disks}
+    watchdog = None
+    if reply.get("watchdog"):
+        identity, needed_timeout_s = reply["watchdog"]
+        watchdog = FoundWatchdog(_printable_text(identity), needed_timeout_s + 0)
+    folder = _printable_text(reply["folder"])
+    return {**reply, "folder": folder, "addresses": addresses, "disks": disks, "watchdog": watchdog}
 
 
 def _printable_text(text: str) -> str:
@@ -261,6 +267,7 @@ def _require_safe_name(file: File) -> None:
 
 
 def _discover_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    require_hash()
     return {
         "node": node,
         "folder": str(root.hb),
@@ -271,6 +278,7 @@ def _discover_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[st
         "runs": is_locked(str(root.lock)),
         "can_start": drop_in.has_systemd(root),
         "knows": _known_nodes(root, node),
+        "watchdog": discovery.free_watchdog(root),
     }
 
 

@@ -87,13 +87,18 @@ def conflict(options: argparse.Namespace, local_facts: Mapping[str, Any], files:
         "--networks": options.networks and interfaces and wanted_interfaces != interfaces,
         "--timeout": options.timeout != cluster_plan.TIMEOUT_S and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
+        "--watchdog": options.watchdog and not _has_setting(files, r"watchdog\s*=\s*\S"),
     }
     return next((option for option, differs in conflict_by_flag.items() if differs), "")
 
 
 def _has_fences(files: Mapping[str, str]) -> bool:
+    return _has_setting(files, r"\[fence#")
+
+
+def _has_setting(files: Mapping[str, str], line_pattern: str) -> bool:
     conf_texts = (conf_text for name, conf_text in files.items() if name.endswith(".conf"))
-    return any(re.search(r"(?mi)^\s*\[fence#", conf_text) for conf_text in conf_texts)
+    return any(re.search(rf"(?mi)^\s*{line_pattern}", conf_text) for conf_text in conf_texts)
 
 
 def fence_names(node: str) -> tuple[str, str]:

@@ -27,7 +27,13 @@ from opensvc_hb.cli.hbmgr.arguments import (
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query_status
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Address, File, significant_lines
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
+    SECRET_MODE,
+    Address,
+    File,
+    WantedCluster,
+    significant_lines,
+)
 from opensvc_hb.cli.hbmgr.provisioning.joining import DISK_TYPES, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.setup.options import (
@@ -38,6 +44,7 @@ from opensvc_hb.cli.hbmgr.setup.options import (
     fence_names,
     parse_addresses,
 )
+from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog, require_watchdog
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
@@ -73,6 +80,7 @@ class Setup:
         self._facts: dict[str, dict[str, Any]] = {}
         self._written: dict[str, list[str]] = {}
         self._checks_passed = True
+        self._can_ask = False
         self._next_hint = "Next, a service: hbmgr add SVC"
         self.procedure = Procedure(options)
         self.procedure.result["written"] = self._written
@@ -88,6 +96,7 @@ class Setup:
 
     def set_up(self, host: str, interactive: bool) -> ExitCode:
         """Find out what is missing on each node, show it, and set it up."""
+        self._can_ask = interactive
         peer_client = self._connect(host)
         own = self._discover(self._local, interactive)
         peer = self._discover(peer_client, interactive)
@@ -140,6 +149,7 @@ class Setup:
     def _new_cluster_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps for two nodes of which neither is set up."""
         cluster, new_files = cluster_spec(self._options, self._facts[own_node], self._facts[peer_node])
+        cluster = self._with_watchdog(cluster)
         cluster_key = self._node_files(own_node).get("key") or self._node_files(peer_node).get("key")
         cluster_key = cluster_key or keyring.render(keyring.generate())
         new_files = [*new_files, File("key", cluster_key, SECRET_MODE), *cluster_plan.cluster_files(cluster)]
@@ -149,6 +159,12 @@ class Setup:
         self._validate_files(missing_files)
         self._show(new_files, ("nodes", "monitor", "conf.d"))
         return [self._write_step(node, files) for node, files in missing_files.items()]
+
+    def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
+        found = {node: self._facts[node].get("watchdog") for node in (cluster.here, cluster.there)}
+        if self._options.watchdog:
+            return require_watchdog(cluster, found)
+        return offer_watchdog(cluster, found, self._report, questions.confirm if self._can_ask else None)
 
     def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
@@ -389,6 +405,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "--card-user", "USER")
     add_file(parser, "--card-password-file")
     add_flag(parser, "--networks-alone", "no guard: cut off, each node runs the services")
+    add_flag(parser, "--watchdog", "reset a node that hangs; raises the timeout if the device needs that")
     add_value(
         parser,
         "--timeout",
@@ -402,4 +419,4 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_flag(parser, "--told", argparse.SUPPRESS)
 
 
-COMMANDS = {"setup": Command(run, _add_options, has_json_errors=True)}
+COMMANDS = {"setup": Command(run, _add_options, has_json_errors=True, uses_formats=True)}

@@ -17,10 +17,18 @@ from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_files
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, shared_disks, shared_nets
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
+    Address,
+    DiskInfo,
+    FoundWatchdog,
+    WantedCluster,
+    shared_disks,
+    shared_nets,
+)
 from opensvc_hb.cli.hbmgr.provisioning.joining import CannotJoin, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.run import Setup
+from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -49,6 +57,7 @@ class Pair:
         """What a node refuses, by its name."""
         self.disks = {}
         """Where a disk's name leads a node that sees another one."""
+        self.watchdogs = {}
         self.runs_check = False
         self.asks_nobody = False
         """Whether etcd and cards are believed in: there are none."""
@@ -69,6 +78,7 @@ class Pair:
             said = ask(request)
             if request["do"] == "look":
                 said["addresses"] = [("lo", ALL[name], 8, False)]
+                said["watchdog"] = self.watchdogs.get(name)
             return said
 
         return asked
@@ -598,3 +608,63 @@ def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp
             wait_for((tmp_path / "cleaned up").exists, "the step is interrupted")
         finally:
             step.kill()
+
+
+INTEL = FoundWatchdog("iTCO_wdt", 6)
+
+
+def test_watchdog_option_writes_the_device_and_a_timeout_that_fits(pair, disk):
+    pair.watchdogs = {"n1": INTEL, "n2": FoundWatchdog("Software Watchdog", 2)}
+    pair.asks_nobody = True  # a node with a root directory of its own refuses the setting
+    for _ in range(2):
+        code, output = pair.set_up("--disk", str(disk), "--watchdog")
+        assert code is ExitCode.DONE, output
+    files = pair.files("n2")
+    assert files["conf.d/watchdog.conf"].endswith("[hb]\nwatchdog = /dev/watchdog\n")
+    assert {row[-1] for row in parse_rows(files["monitor"])} == {"6"}
+
+
+def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
+    pair.watchdogs = {"n1": INTEL, "n2": INTEL}
+    _, output = pair.set_up("--disk", str(disk))
+    assert "Each node has a watchdog (iTCO_wdt on n1, iTCO_wdt on n2)" in output
+    assert not read_cluster_files(pair.roots["n1"], "n1").settings.watchdog
+    with pytest.raises(SetupRefused, match="otherwise than --watchdog says"):
+        pair.set_up("--disk", str(disk), "--watchdog")
+
+
+@pytest.mark.parametrize(
+    ("on_n2", "words", "reason"),
+    [(None, (), "/dev/watchdog on n2 is missing"), (INTEL, ("--timeout", "4"), "needs --timeout 6 or more")],
+)
+def test_watchdog_that_cannot_protect_is_refused(pair, disk, on_n2, words, reason):
+    pair.watchdogs = {"n1": INTEL, "n2": on_n2}
+    with pytest.raises(WrongInvocation, match=reason):
+        pair.set_up("--disk", str(disk), "--watchdog", *words)
+    assert pair.files("n1") == {}
+
+
+@pytest.mark.parametrize(("answer", "timeout_s"), [(True, 6), (False, 5)])
+def test_offer_of_a_watchdog_shows_its_timeout_and_follows_the_answer(answer, timeout_s):
+    asked = []
+
+    def confirm(question):
+        asked.append(question)
+        return answer
+
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
+    chosen = offer_watchdog(cluster, {"n1": INTEL, "n2": INTEL}, pytest.fail, confirm)
+    assert asked[0].endswith("Use it, with a timeout of 6 s?")
+    assert (chosen.uses_watchdog, chosen.timeout_s) == (answer, timeout_s)
+
+
+@pytest.mark.parametrize("command", ["setup n2 --networks-alone", "check", "keygen", "daemon"])
+def test_in_fips_mode_a_command_is_refused_in_one_line(tmp_path, command):
+    (tmp_path / "sitecustomize.py").write_text("import hashlib\nhashlib.blake2b = lambda data=b'': None\n")
+    environment = {**os.environ, "PYTHONPATH": str(tmp_path), "OSVC_ROOT": str(tmp_path / "root")}
+    argv = [sys.executable, "-m", "opensvc_hb.cli.hbmgr", *command.split()]
+    result = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
+    (line,) = result.stderr.splitlines()
+    assert "cannot run in FIPS mode" in line
+    assert result.returncode == ExitCode.CONFIGURATION
+    assert not (tmp_path / "root").exists()
