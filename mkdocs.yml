@@ -25,15 +25,6 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-# Messages of earlier releases print these addresses. Each page only links to its subject.
-not_in_nav: |
-  /monitoring.md
-  /notifications.md
-  /operations.md
-  /planned-work.md
-  /two-nodes.md
-  /vote.md
-
 nav:
   - Find your task: index.md
   - Tutorial:

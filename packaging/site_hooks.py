@@ -4,13 +4,15 @@ mkdocs.yml names this file, and MkDocs calls the functions whose names begin wit
 """
 
 import re
+import runpy
 import subprocess
 from pathlib import Path
 
 from markdown_it import MarkdownIt
-from mkdocs.structure.files import File
+from mkdocs.structure.files import File, InclusionLevel
 
 TOP = Path(__file__).resolve().parent.parent
+MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES"]
 LIST_INDENT = 4  # the columns that MkDocs demands for each level of a list
 
 
@@ -25,7 +27,7 @@ def on_config(config):
 
 
 def on_files(files, config):
-    """Add the top folder's pages, the manual pages and the style; index.md takes the place of README.md."""
+    """Add the top folder's pages, the manual pages, the moved pages and the style; index.md is the README."""
     for path in [*TOP.glob("*.md"), TOP / "LICENSE"]:
         if path.name == "README.md":
             continue
@@ -33,6 +35,8 @@ def on_files(files, config):
         files.append(File.generated(config, path.name, content=text))
     for path in (TOP / "docs/man").iterdir():
         files.append(File.generated(config, f"{path.name}.md", content=manual_page(path)))
+    for name, text in MOVED_PAGES.items():
+        files.append(File.generated(config, name, content=text, inclusion=InclusionLevel.NOT_IN_NAV))
     files.append(File.generated(config, "site.css", abs_src_path=str(TOP / "packaging/site.css")))
 
 

@@ -130,6 +130,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/share/doc/opensvc-hb/README.md",
         "usr/share/doc/opensvc-hb/docs/troubleshooting.md",
         "usr/share/doc/opensvc-hb/docs/performance.md",
+        "usr/share/doc/opensvc-hb/docs/vote.md",  # generated: an earlier release names it
         "usr/share/doc/opensvc-hb/examples/monitor",
         "usr/share/doc/opensvc-hb/examples/web.example.com.env",
     }

@@ -20,6 +20,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from documented import PAGES, TOP, sections
 
 ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/*.md")]
+MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES"]
 
 
 def test_every_link_to_a_heading_points_to_existing_heading():
@@ -47,13 +48,14 @@ def guides_named_in(source):
 
 def test_every_guide_mentioned_in_message_or_manual_page_exists():
     """These references are plain text, so no check of links sees them."""
-    assert [guide for guide in guides_named_in(TOP) if has_moved(TOP / guide)] == []
+    assert [guide for guide in guides_named_in(TOP) if not (TOP / guide).exists()] == []
 
 
 @pytest.mark.parametrize("commit", released.RELEASES)
 def test_every_guide_that_a_release_names_still_exists(source_of, commit):
     """Its name stays in logs, in an administrator's hb.conf, and on nodes that are not upgraded yet."""
-    assert [guide for guide in guides_named_in(source_of(commit)) if not (TOP / guide).exists()] == []
+    gone = {Path(guide).name for guide in guides_named_in(source_of(commit)) if not (TOP / guide).exists()}
+    assert gone <= MOVED_PAGES.keys()
 
 
 def test_the_navigation_of_the_site_lists_each_page_once():
@@ -64,10 +66,6 @@ def test_the_navigation_of_the_site_lists_each_page_once():
     assert sorted(listed) == sorted(pages + manual_pages)
 
 
-def has_moved(page):
-    return page.read_text(encoding="utf-8").startswith("# Moved: ")
-
-
 def linked_names(page):
     targets = re.findall(r"\]\(([^)#:]+)", page.read_text(encoding="utf-8"))
     return {Path(target).name for target in targets}
@@ -75,14 +73,15 @@ def linked_names(page):
 
 def test_first_page_links_to_each_page():
     """A reader on a node has no navigation bar."""
-    pages = {page.name for page in TOP.glob("docs/*.md") if not has_moved(page)}
+    pages = {page.name for page in TOP.glob("docs/*.md")}
     assert pages - linked_names(TOP / "docs/index.md") == {"index.md"}
 
 
-def test_no_link_leads_to_a_page_that_has_moved():
-    """These pages are only for the messages of earlier releases."""
-    moved = {page.name for page in ALL_PAGES if has_moved(page)}
-    assert [page.name for page in ALL_PAGES if linked_names(page) & moved] == []
+def test_moved_pages_replace_no_page_and_their_links_work():
+    for name, text in MOVED_PAGES.items():
+        assert not (TOP / "docs" / name).exists()
+        for target, anchor in re.findall(r"\]\(([^)#]+)#?([^)]*)\)", text):
+            assert anchor in {"", *sections(TOP / "docs" / target)}
 
 
 def test_page_of_limits_follows_the_code():

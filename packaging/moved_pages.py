@@ -1,0 +1,60 @@
+"""The pages that messages of earlier releases name, and that now only link to their subject.
+
+    python3 packaging/moved_pages.py FOLDER
+
+The deb, the rpm, the wheel and the site each generate them, so that no released address is lost.
+"""
+
+import sys
+from pathlib import Path
+
+MOVED_PAGES = {
+    "monitoring.md": """\
+# Moved: monitored resources
+
+For `monitor` and `monitor_action`, see [Restart an application that dies](restarts.md).
+For mails, Prometheus and Nagios, see [Monitor the cluster](monitor-cluster.md).
+""",
+    "notifications.md": """\
+# Moved: notifications
+
+See [Monitor the cluster](monitor-cluster.md).
+""",
+    "operations.md": """\
+# Moved: operations
+
+See [Troubleshooting](troubleshooting.md), or the tasks on [the first page](index.md).
+""",
+    "planned-work.md": """\
+# Moved: planned work
+
+- [Stop or hold a service](stop.md)
+- [Move a service, or test a takeover](move.md)
+- [Patch or reboot a node](patch-day.md)
+- [Change, rename or remove a service](change-service.md)
+- [Change the timeout, links or key](change-cluster.md)
+- [Add, replace or remove a node](more-nodes.md)
+""",
+    "two-nodes.md": """\
+# Moved: two nodes
+
+See [the tutorial](tutorial.md).
+""",
+    "vote.md": """\
+# Moved: etcd as a witness
+
+See [Set up a witness](witness.md), and its table [When it complains](witness.md#when-it-complains).
+""",
+}
+
+
+def write_pages(folder):
+    """Write the pages into a folder; return their paths."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, text in MOVED_PAGES.items():
+        (folder / name).write_text(text, encoding="utf-8")
+    return [str(folder / name) for name in MOVED_PAGES]
+
+
+if __name__ == "__main__":
+    write_pages(Path(sys.argv[1]))
