@@ -424,10 +424,12 @@ class Checker:
             return  # the daemon that acknowledged the offer is dead
         made_at = self.world.hosts[node].clock.true_time(intent.made_at)
         if self._suspend_checker.was_reverted_since(peer.node, made_at):
-            return  # the peer has forgotten what it acknowledged
+            return  # the agreement was true when it was given, before the snapshot erased it
         offered_at = (intent.incarnation, intent.sequence)
         if peer_core.dup_check is not None or has_clone_heard(self.world, peer.node, node, offered_at):
-            return  # a clone of the peer gave the acknowledgement
+            # A clone of the peer has agreed, and nobody can tell the two apart. The original hears nobody, so
+            # it needs the same proof for a start as any isolated node.
+            return
         peer_view = peer_core.peers[node]
         peer_saw_intent = (peer_view.incarnation, peer_view.sequence) >= offered_at
         self.must(peer_saw_intent, f"{error_prefix}: {peer.node} has not seen its offer", "offer")

@@ -60,6 +60,7 @@ class FailbackChecker:
                 and not core_state.lease.is_expired
                 and core_state.dup_check is None
                 and not core_state.in_standby()
+                # A service waits for its parent, even if its start has failed on the node that was to get it.
                 and unmet(core_state, service, node) is None
                 and not obstacle(core_state.config.services[service], instance)
                 and (target_order is None or target_order.state is TargetState.ON)
