@@ -359,7 +359,7 @@ def _handle_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         _refuse_for_state(turn, instance, event)
         return
     rule = matching_rule(turn.current(), instance, turn.now)
-    if rule.asks_consent:
+    if rule.needs_consent:
         instance = next_start.request_takeover(instance)
         rule = matching_rule(turn.current(), instance, turn.now)
     if event.force and rule.is_relation:  # only a relation blocks the start

@@ -222,7 +222,7 @@ def _reply_for_on(turn: Turn, instance: Instance, states: Mapping[str, State]) -
     if failed_text:
         is_start_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
         return None if is_start_tried else (ExitCode.FAILED, repair_hint)
-    if rule.asks_consent and not instance.next_start.takeover_requested:
+    if rule.needs_consent and not instance.next_start.takeover_requested:
         turn.put(next_start.request_takeover(instance))
         return None
     return _reply_if_blocked(turn, instance, states, rule)

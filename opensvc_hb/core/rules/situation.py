@@ -212,7 +212,7 @@ class Rule:
     wait: Optional[RelationWait] = None  # the event that a relation's row awaits for a limited time
 
     @property
-    def asks_consent(self) -> bool:
+    def needs_consent(self) -> bool:
         """Whether the row waits for an operator under `takeover = ask`."""
         return self.when.manual is True
 
