@@ -27,6 +27,11 @@ def command_line(url_or_command: str) -> str:
     if is_url(line):
         if not re.fullmatch(r"https?://[^\s/]\S*", line):
             raise WrongInvocation(f"add --app-check {line}: write http://HOST/, https://HOST/, or a command")
+        if re.match(r"https?://[^/?#]*@", line):
+            raise WrongInvocation(
+                "add --app-check: each user could read this URL's password in the service's file: put it "
+                f"into a file for root on each node, and write '{_CURL} --netrc-file FILE URL'"
+            )
         line = f"{_CURL} {shlex.quote(line)}"
     if not line:
         raise WrongInvocation("add --app-check is empty: write a URL or a command")

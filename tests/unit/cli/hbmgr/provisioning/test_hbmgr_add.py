@@ -271,6 +271,7 @@ class Terminal(io.StringIO):
         (("--ip", "10.0.0.5", "--check", "http://localhost/"), {}, "write --app-check http://localhost/"),
         (("--ip", "10.0.0.5", "--app-check", "/bin/true"), {}, "needs an application"),
         (("--unit", "a", "--app-check", ""), {}, "is empty"),
+        (("--unit", "a", "--app-check", "http://admin:secret@localhost/"), {}, "--netrc-file FILE URL"),
         (("--unit", "a", "--app-check", "tcp://localhost:1"), {}, "write http://HOST/"),
         (("--unit", "a", "--app-check", "localhost:80/up"), {}, "has no program localhost:80/up"),
         (("--kw", "app"), {}, "write SECTION.KEYWORD=TEXT"),
