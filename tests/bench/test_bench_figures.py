@@ -25,7 +25,6 @@ def aimed(limit, of="median"):
 
 
 def test_benchmark_target_is_judged_by_median_or_by_largest_sample():
-    """A median of 2 meets 2; a largest sample of 9 misses 8; no target, no verdict."""
     assert aimed(2.0).verdict == "ok"
     assert aimed(1.9).verdict == "MISSED"
     assert aimed(9.0, "max").verdict == "ok"
@@ -34,7 +33,6 @@ def test_benchmark_target_is_judged_by_median_or_by_largest_sample():
 
 
 def test_benchmark_ratio_compares_our_result_only_with_other_products_in_same_scenario():
-    """6 ms against 4 ms is 1.5 times keepalived; theirs is compared with nobody, another case neither."""
     other_case = Figure("takeover", "100 services, 1 s", OURS.what, "ms", "keepalived", (1.0,))
     everything = [OURS, THEIRS, other_case]
     assert figures.ratio_text(OURS, everything) == "1.50 x keepalived"
@@ -42,13 +40,11 @@ def test_benchmark_ratio_compares_our_result_only_with_other_products_in_same_sc
 
 
 def test_negative_benchmark_result_gets_no_ratio_to_other_products():
-    """A start before the timeout's end counted from the power cut is shown, and not divided."""
     early = Figure(OURS.benchmark, OURS.case, OURS.what, "ms", "opensvc_hb", (-5.0,))
     assert figures.ratio_text(early, [early, THEIRS]) == ""
 
 
 def test_benchmark_results_survive_json_round_trip(tmp_path):
-    """Written as JSON and read again, a run gives the same table."""
     results = Results({"kernel": "6"}, (OURS, THEIRS, aimed(1.0)))
     figures.write(results, tmp_path / "deep" / "run.json")
     assert figures.read(tmp_path / "deep" / "run.json") == results
@@ -56,7 +52,6 @@ def test_benchmark_results_survive_json_round_trip(tmp_path):
 
 
 def test_results_table_has_one_row_per_measurement_and_omits_repeated_cells():
-    """What a row has in common with the one above it is left out; ours and theirs stand together."""
     lines = figures.text_table(Results({"kernel": "6"}, (OURS, aimed(1.0), THEIRS))).splitlines()
     assert lines[0] == "kernel: 6"
     assert lines[3].startswith("takeover")
@@ -66,7 +61,6 @@ def test_results_table_has_one_row_per_measurement_and_omits_repeated_cells():
 
 
 def test_updating_benchmark_document_replaces_only_the_old_results_table():
-    """The text around the marks stays; a document without marks is refused."""
     page = f"above\n{figures.BEGIN.format('cost')}old\n{figures.END.format('cost')}below\n"
     filled = figures.with_table(page, "new\n", "cost")
     assert filled == page.replace("old\n", "\nnew\n\n")
@@ -76,7 +70,6 @@ def test_updating_benchmark_document_replaces_only_the_old_results_table():
 
 
 def test_updating_one_benchmark_table_leaves_the_other_table_unchanged():
-    """A run of one benchmark fills its own table, and names its machine."""
     names = ("takeover", "guards", "machine")
     page = "".join(f"{figures.BEGIN.format(name)}old {name}\n{figures.END.format(name)}" for name in names)
     machine = {"cpus": "2 x Z80", "memory": "1 GiB", "keepalived": "2.2"}
@@ -87,7 +80,6 @@ def test_updating_one_benchmark_table_leaves_the_other_table_unchanged():
 
 
 def test_benchmark_table_in_documentation_shows_samples_and_no_targets():
-    """Each software has a column; a row names the fewest samples that one of its cells has."""
     assert figures.markdown_table((THEIRS, OURS, aimed(1.0))).splitlines() == [
         "| | opensvc_hb | keepalived | samples |",
         "|---|--:|--:|--:|",
@@ -97,7 +89,6 @@ def test_benchmark_table_in_documentation_shows_samples_and_no_targets():
 
 
 def test_every_benchmark_has_a_table_in_the_documentation():
-    """No benchmark runs without a figure in docs/performance.md."""
     benchmarks = re.findall(r"(?m)^def bench_(\w+)", Path(__file__).with_name("benchmarks.py").read_text())
     assert sorted(name for names in figures.TABLES.values() for name in names) == sorted(benchmarks)
     page = (Path(__file__).parents[2] / "docs/performance.md").read_text()
@@ -105,7 +96,6 @@ def test_every_benchmark_has_a_table_in_the_documentation():
 
 
 def test_limit_comes_from_another_figure_of_the_run():
-    """If that figure is missing, the goal is not shown as met."""
     moved = Figure("switch", "100 services", goals.MOVE_OF_MANY, "ms", figures.OURS, (700.0,))
     pacemaker = replace(moved, software=figures.PACEMAKER, samples=(900.0,))
     assert goals.with_goals([moved, pacemaker])[0].target == Target(900.0)
@@ -113,7 +103,6 @@ def test_limit_comes_from_another_figure_of_the_run():
 
 
 def test_crash_may_cost_half_a_second_more_than_with_the_manager_alone():
-    """A start script is compared with the unit, also next to an agent."""
     alone = Figure("faults", "a unit", goals.CRASH, "s", figures.MANAGER, (0.25,))
     script = replace(alone, case="a start script", software=figures.AGENT_2)
     assert [figure.target for figure in goals.with_goals([alone, script])] == [None, Target(0.75)]
@@ -125,7 +114,6 @@ def test_power_cut_may_cost_two_seconds_more_with_an_installed_agent():
 
 
 def test_client_that_gave_up_meets_no_goal_and_gets_no_time(tmp_path):
-    """That also holds if the figure which gives the limit is infinite."""
     cut = Figure("faults", "a unit", goals.POWER_CUT, "s", figures.OURS, (math.inf,))
     figures.write(Results({}, (cut, replace(cut, what=goals.ONLY_WAITS))), tmp_path / "run.json")
     _, listener = goals.with_goals(figures.read(tmp_path / "run.json").figures)
@@ -138,7 +126,6 @@ def test_client_that_gave_up_meets_no_goal_and_gets_no_time(tmp_path):
     [(300.0, 200.0, "ok"), (300.0, 190.0, "MISSED"), (2000.0, 1800.0, "ok"), (2000.0, 1790.0, "MISSED")],
 )
 def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verdict):
-    """It is our time minus the plain script's; a run that is read again gets no second one."""
     ours = Figure("database", "PostgreSQL", goals.CUT, "ms", figures.OURS, (ours_ms,))
     judged = goals.with_goals([ours, replace(ours, software=figures.NO_CLUSTER, samples=(plain_ms,))])
     (share,) = (figure for figure in judged if figure.software == figures.OUR_SHARE)
@@ -148,7 +135,6 @@ def test_our_share_of_an_outage_may_be_100_ms_or_a_tenth(ours_ms, plain_ms, verd
 
 
 def test_cost_may_grow_as_fast_as_the_work():
-    """Nine times the time is good for ten times the services, and too much for eight times the nodes."""
     usual = Figure("growth", "a node for each service", "computing time", "ms", figures.USUAL_SIZE, (1.0,))
     services = replace(usual, software=figures.MANY_SERVICES, samples=(9.0,))
     nodes = replace(services, software=figures.MANY_NODES)
@@ -156,7 +142,6 @@ def test_cost_may_grow_as_fast_as_the_work():
 
 
 def test_failed_measurement_is_recorded_and_the_run_goes_on():
-    """A missing tool ends one measurement with a line, not the whole run with a traceback."""
     plan = Plan(figures.COLUMNS)
     with plan.attempt("database"):
         raise FileNotFoundError("no mmdebstrap")
@@ -164,7 +149,6 @@ def test_failed_measurement_is_recorded_and_the_run_goes_on():
 
 
 def test_repeated_measurement_replaces_earlier_one():
-    """A part of a run can be taken again; the facts of both are told, those that differ beside each other."""
     again = replace(OURS, samples=(1.0,))
     earlier = Results({"when": "monday", "python": "3.13"}, (OURS, THEIRS))
     run = figures.joined([earlier, Results({"when": "friday", "python": "3.13"}, (again,))])
@@ -172,13 +156,11 @@ def test_repeated_measurement_replaces_earlier_one():
 
 
 def test_machine_speed_is_shown_as_median_and_range():
-    """The median, and the range, in milliseconds."""
     assert figures.loop_text([0.02, 0.03, 0.05]) == "30 ms (20 .. 50)"
     assert figures.loop_s() > 0
 
 
 def test_cpu_steal_percentage_covers_only_the_measurement_period():
-    """What had run before the measurement counts for neither."""
     assert figures.taken_text((1000, 10), (3000, 110)) == "5.0%"
     assert figures.taken_text((1000, 10), (1000, 10)) == "0.0%"
 
@@ -195,6 +177,5 @@ def test_cpu_steal_percentage_covers_only_the_measurement_period():
     ],
 )
 def test_outage_lasts_from_the_last_answer_until_a_server_answers_steadily(answers, outage):
-    """Each letter is the process that answers in one second."""
     attempts = enumerate(None if letter == "-" else letter for letter in answers)
     assert first_outage(attempts, patience_s=10) == outage

@@ -16,7 +16,6 @@ def seen_by_owner(standby_state="STOPPED", owner_state="STARTED", liveness="aliv
 
 
 def test_cluster_is_ready_for_benchmark_when_service_runs_on_one_node_and_heartbeats_arrive():
-    """STARTED on n2, STOPPED on n1, which is alive and hears n2."""
     assert is_ready(seen_by_owner(), "n1", "n2")
     assert not is_ready(seen_by_owner(), "n2", "n1")
     assert not is_ready(seen_by_owner(owner_state="STARTING"), "n1", "n2")
@@ -24,5 +23,4 @@ def test_cluster_is_ready_for_benchmark_when_service_runs_on_one_node_and_heartb
 
 @pytest.mark.parametrize(("liveness", "hears_us"), [("left", False), ("unproven", False), ("alive", False)])
 def test_cluster_is_not_ready_for_benchmark_while_one_node_sends_no_heartbeats(liveness, hears_us):
-    """It left, and was switched on again: its old table says STOPPED, and it can take nothing over."""
     assert not is_ready(seen_by_owner(liveness=liveness, hears_us=hears_us), "n1", "n2")

@@ -34,13 +34,11 @@ TUTORIAL_ROWS = (GOLDEN / "tutorial-rows.txt").read_text().splitlines()
 
 
 def test_all_captured_opensvc_outputs_are_loaded_for_comparison():
-    """The comparison below means something: every captured tree and table is in it."""
     assert (len(TREES), len(TABLES), len(TUTORIAL_TREES), len(TUTORIAL_ROWS)) == (60, 12, 6, 10)
 
 
 @pytest.mark.parametrize("number", range(len(TREES)))
 def test_status_tree_matches_captured_opensvc_output_byte_for_byte(number):
-    """From its resources alone a tree of June 2014 comes out byte for byte, groups included."""
     expected = TREES[number] + "\n"
     rendered = render_tree(tree_reader.read_tree(TREES[number]))
     assert not JOINED_MESSAGES.search(rendered)
@@ -52,7 +50,6 @@ def test_status_tree_matches_captured_opensvc_output_byte_for_byte(number):
 
 @pytest.mark.parametrize("number", range(len(TABLES)))
 def test_svcmon_table_matches_captured_opensvc_output_byte_for_byte(number):
-    """svcmon's table of June 2014 comes out byte for byte, header and trailing blanks included."""
     head, _, _, *lines = TABLES[number].split("\n")
     width = head.index("service", 7)
     rows = []
@@ -73,7 +70,6 @@ def test_svcmon_table_matches_captured_opensvc_output_byte_for_byte(number):
 
 @pytest.mark.parametrize("flat", TUTORIAL_TREES, ids=range(len(TUTORIAL_TREES)))
 def test_status_tree_matches_the_one_in_the_opensvc_tutorial(flat):
-    """The tutorial's trees (whose line ends its copy lost) are rendered word for word."""
     lines = [line for line in flat.replace(" |- ", "\n|- ").replace(" '- ", "\n'- ").split("\n") if line]
     text = [lines[0].split(" ")[0], "overall"]
     for line in lines[1:]:
@@ -92,7 +88,6 @@ def test_status_tree_matches_the_one_in_the_opensvc_tutorial(flat):
 
 @pytest.mark.parametrize("row", TUTORIAL_ROWS, ids=range(len(TUTORIAL_ROWS)))
 def test_svcmon_row_matches_the_one_in_the_opensvc_tutorial(row):
-    """The tutorial's svcmon rows are rendered word for word."""
     name, kind, mode, *statuses, frozen = row.split()
     groups = ("container", "ip", "disk", "fs", "share", "app", "hb", "sync")
     text = render_table(
@@ -107,7 +102,6 @@ def test_svcmon_row_matches_the_one_in_the_opensvc_tutorial(row):
 
 @pytest.mark.parametrize("name", ["registry", "svc1"])
 def test_json_status_agrees_with_captured_opensvc_status_tree(name):
-    """`json status` says of a service what its captured tree says."""
     expected = json.loads((GOLDEN / f"json-2014-06-{name}.json").read_text())
     expected.pop("encap", None)
     rids = set(expected["resources"])
@@ -122,7 +116,6 @@ def test_json_status_agrees_with_captured_opensvc_status_tree(name):
 
 @pytest.mark.parametrize("number", range(len(TREES)))
 def test_json_status_contains_every_svcmon_column(number):
-    """The row read back from the JSON document equals the statuses it was made of."""
     status = tree_reader.read_tree(TREES[number])
     document = json.loads(json.dumps(status_document(status, 1795349237.776262), sort_keys=True))
     row = row_of_document(status.svcname, document)
@@ -138,14 +131,12 @@ LATER_TABLES = captures("tables-1.8.txt")
 
 @pytest.mark.parametrize("number", range(len(LATER_TREES)))
 def test_status_tree_in_style_of_opensvc_1_8_matches_captured_output(number):
-    """The look of 1.8 comes out byte for byte, escape sequences included."""
     status = tree_reader.read_later_tree(LATER_TREES[number])
     assert render_1_8.render_tree(status) == LATER_TREES[number] + "\n"
 
 
 @pytest.mark.parametrize("number", range(len(LATER_TABLES)))
 def test_svcmon_table_in_style_of_opensvc_1_8_matches_captured_output(number):
-    """svcmon of 1.8 comes out byte for byte, with the groups' columns too."""
     head, _, *lines = LATER_TABLES[number].split("\n")
     verbose = "sync" in head
     rows, codes = [], []

@@ -44,7 +44,6 @@ def without_time(text):
 
 
 def test_config_commands_print_same_output_as_captured_opensvc_session(tmp_path):
-    """A service under maintenance is configured; the file keeps its order, which the agent's lost."""
     capture = CAPTURE.read_text()
     config = re.search(rf"## config: /etc/opensvc/{FILE}\n(.*?)\n\n\$ ", capture, re.DOTALL).group(1)
     etc = tmp_path / "etc/opensvc"

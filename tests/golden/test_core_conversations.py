@@ -26,24 +26,21 @@ def performed(path):
 
 @pytest.mark.parametrize("path", PLAYS, ids=lambda path: path.stem)
 def test_scripted_cluster_scenario_produces_the_log_in_its_golden_file(path, golden):
-    """The world says today what the golden file says."""
     golden(path, performed(path)[0])
 
 
 @pytest.mark.parametrize("path", PLAYS, ids=lambda path: path.stem)
 def test_every_scenario_file_begins_with_a_descriptive_comment(path):
-    """The first lines tell what happens and what must follow."""
     first = path.read_text(encoding="utf-8").partition("\n\n")[0]
     assert all(line.startswith("# ") for line in first.splitlines()), "a comment, then an empty line"
 
 
 def test_running_a_scenario_twice_gives_the_same_log():
-    """Nothing in core or world depends on anything but the commands."""
     assert perform(PLAYS[0].read_text(encoding="utf-8")) == performed(PLAYS[0])
 
 
 @pytest.mark.patient
 def test_every_decision_rule_is_used_by_at_least_one_scenario():
-    """A row that no story needs has no reason to be in the table."""
+    """A rule that no scenario needs has no reason to be in the table."""
     used = frozenset().union(*(performed(path)[1] for path in PLAYS))
     assert {rule.id for rule in (*RULES, *MONITOR_RULES)} - used == set()

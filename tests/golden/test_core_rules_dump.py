@@ -44,18 +44,15 @@ def monitor_row_text(rule):
 
 
 def test_failover_decision_rules_match_golden_file(golden):
-    """Rows, conditions, sentences and their order are those of the golden file."""
     golden(Path(__file__).parent / "core" / "rules.txt", "".join(map(row_text, RULES)))
 
 
 def test_resource_monitor_rules_match_golden_file(golden):
-    """So are those of the resource monitor."""
     text = "".join(map(monitor_row_text, MONITOR_RULES))
     golden(Path(__file__).parent / "core" / "monitor-rules.txt", text)
 
 
 def test_documentation_lists_every_rule():
-    """docs/rules.md has a line for each row, with its id and its sentence."""
     text = (Path(__file__).parents[2] / "docs" / "rules.md").read_text(encoding="utf-8")
     rows = [(rule.id, rule.sentence) for rule in (*RULES, *MONITOR_RULES)]
     missing = [name for name, sentence in rows if f"| {name} |" not in text or sentence not in text]

@@ -88,19 +88,16 @@ def check(golden):
 
 
 def test_status_page_of_healthy_cluster_matches_golden_file(world, check):
-    """Peers, links, lease and services, and no word of alarm."""
     check("status.txt", status_text(page(world, NODES[0]), shows_all=True))
 
 
 def test_status_of_healthy_cluster_shows_only_verdict_services_and_one_summary_line(world, check):
-    """The verdict, the services, and one line for nodes and links."""
     world.command(NODES[1], "busybox", Verb.UNFREEZE)
     world.run(2)
     check("status-short.txt", status_text(page(world, NODES[0])))
 
 
 def test_short_status_page_still_shows_warnings_and_missing_split_brain_protection(world):
-    """A note that describes a guard is left out; the lack of a guard is not."""
     world.command(NODES[0], "registry", Verb.SWITCH)
     world.run(5)
     core = world.hosts[NODES[0]].core
@@ -118,13 +115,11 @@ def test_short_status_page_still_shows_warnings_and_missing_split_brain_protecti
 
 
 def test_hbmgr_without_arguments_lists_the_most_used_commands(capsys, check):
-    """Its exit status is still that of a wrong usage."""
     assert run([]) == 2
     check("help-daily.txt", capsys.readouterr().out)
 
 
 def test_the_status_page_puts_alarms_first(world, check):
-    """A silent peer, a failed start, a full disk and a wrong file, before all that is well."""
     world.kill(NODES[0])
     world.faults.failing.add((NODES[1], "registry", ActionVerb.START))
     world.run(20)
@@ -137,7 +132,6 @@ def test_the_status_page_puts_alarms_first(world, check):
 
 
 def test_status_page_shows_count_and_reason_of_rejected_heartbeats_on_silent_link(world):
-    """A peer with another key is silent on every link, and yet it lives."""
     world.kill(NODES[1])
     world.run(20)
     document = page(world, NODES[0])
@@ -152,14 +146,12 @@ def test_status_page_shows_count_and_reason_of_rejected_heartbeats_on_silent_lin
 
 
 def test_status_page_shows_who_froze_a_service_and_why(world, check):
-    """The colleague who finds it frozen need not ask around."""
     world.command(NODES[0], "registry", Verb.FREEZE_START, reason="kernel upgrade")
     world.run(1)
     check("status-frozen.txt", status_text(page(world, NODES[0])))
 
 
 def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world, check):
-    """Whoever is asked why it does not run need not know on which node that was said."""
     world.command(NODES[1], "registry", Verb.OFF, reason="its disk is moved")
     world.run(2)
     check("status-off.txt", status_text(page(world, NODES[0])))
@@ -179,13 +171,11 @@ def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world,
     ],
 )
 def test_status_page_shows_remaining_lease_time_or_why_there_is_no_lease(world, lease, words):
-    """How much is left, and by whom it was renewed; or why there is none."""
     core = replace(world.hosts[NODES[0]].core, lease=lease)
     assert words in status_text(status_document(core, {}, NOTHING, world.now), shows_all=True)
 
 
 def test_service_status_warns_of_split_brain_risk_only_where_it_applies(world):
-    """Networks only: a split brain is possible. A disk: said when the other node is gone."""
     core = world.hosts[NODES[0]].core
     instance = core.instances["registry"]
     assert instance_document(core, instance)["notes"] == []
@@ -199,7 +189,6 @@ def test_service_status_warns_of_split_brain_risk_only_where_it_applies(world):
 
 
 def test_link_listing_has_one_line_per_link_in_order_of_config_file(world, check):
-    """In the order of the file; the counters stand below each."""
     text = links_text(page(world, NODES[0])["links"])
     assert [line.split()[0] for line in text.splitlines() if not line.startswith(" ")] == [
         "net",
@@ -220,7 +209,6 @@ def test_status_prints_the_word_down_only_for_link_that_is_down(world):
 
 
 def test_coloured_status_output_has_same_text_as_plain_output(world):
-    """What a terminal shows is what a pipe gets."""
     plain = status_text(page(world, NODES[0]))
     coloured = status_text(page(world, NODES[0]), colours=True)
     assert "\033[32mSTARTED" in coloured
@@ -228,7 +216,6 @@ def test_coloured_status_output_has_same_text_as_plain_output(world):
 
 
 def test_event_listing_shows_rule_reason_and_inputs_of_each_decision(check):
-    """Enough to look the decision up, and to check it."""
     entries = [
         JournalRecord(
             at_s=12.0,
@@ -250,7 +237,6 @@ def test_event_listing_shows_rule_reason_and_inputs_of_each_decision(check):
     [(None, "never"), (0.31, "0.3 s"), (99, "99.0 s"), (600, "10 min"), (7200, "2 h"), (864000, "10 d")],
 )
 def test_duration_is_printed_in_the_largest_unit_that_fits(seconds, text):
-    """One unit, the largest that fits."""
     assert duration_text(seconds) == text
 
 
@@ -264,7 +250,6 @@ ORIGIN = {
 
 
 def test_status_after_takeover_shows_time_previous_node_and_reason(world, check):
-    """In the local time, with its offset."""
     document = page(world, NODES[0])
     document["services"]["registry"]["instances"][NODES[0]]["origin"] = ORIGIN
     check("status-origin.txt", status_text(document, zone=ZONE, shows_all=True))
@@ -276,7 +261,6 @@ def record(wall, text, reason="", rule=""):
 
 
 def test_status_page_of_one_service_shows_its_alarms_resources_and_recent_changes(world, check):
-    """Its alarms, states, resources and last changes, and only the links that are down."""
     document = page(world, NODES[0])
     document["services"] = {"registry": document["services"]["registry"]}
     document["other_alarms"] = 1
@@ -295,7 +279,6 @@ def test_status_page_of_one_service_shows_its_alarms_resources_and_recent_change
 
 
 def test_live_status_view_is_cut_to_terminal_height(world, check):
-    """Alarms first, then the services; what has no room is counted."""
     world.kill(NODES[1])
     world.run(20)
     document = page(world, NODES[0])
@@ -306,7 +289,6 @@ def test_live_status_view_is_cut_to_terminal_height(world, check):
 
 
 def test_guard_test_command_prints_each_split_brain_protection_check_with_its_remedy(check):
-    """One that would pass, one that hangs, one that is read from a file, and one that is not there."""
     found = [
         (
             GuardStep("lease", "lease, dio /dev/mapper/disk.hb.0", lambda: None, 5.0),
@@ -339,13 +321,11 @@ def test_guard_test_command_prints_each_split_brain_protection_check_with_its_re
 
 
 def test_help_groups_commands_by_purpose(check):
-    """At 80 columns."""
     parser = make_parser()
     check("help.txt", parser.format_help())
 
 
 def test_status_of_large_cluster_shows_active_and_next_node_of_each_service():
-    """In columns as long as they fit."""
     names = [f"node{number}" for number in range(1, 7)]
 
     def service(has_it, nodes, **why):

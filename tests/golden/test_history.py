@@ -57,7 +57,6 @@ def is_at(when, clock):
 
 @pytest.mark.parametrize("service", RAN)
 def test_history_built_from_journals_of_both_nodes_shows_where_service_ran(service):
-    """Also where nobody saw it go: then between two moments."""
     runs = histories(journals("n1", "n2"))[service].runs
     assert [run.node for run in runs] == [node for node, _begin, _end in RAN[service]]
     for run, (_node, begin, end) in zip(runs, RAN[service]):
@@ -66,7 +65,6 @@ def test_history_built_from_journals_of_both_nodes_shows_where_service_ran(servi
 
 
 def test_events_explain_and_report_commands_show_the_same_outage(golden):
-    """The lines of `events` by either journal, the story of the last move, and the report."""
     both = journals("n1", "n2")
     text = ""
     for node, journal in zip(("n1", "n2"), both):
@@ -86,7 +84,6 @@ def test_events_explain_and_report_commands_show_the_same_outage(golden):
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_takeover_notification_has_same_timestamps_as_event_history(node):
-    """As its node has told them, entry by entry."""
     [journal] = journals(node)
     happenings, told = EventFilter(), []
     for record in journal:

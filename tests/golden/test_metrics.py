@@ -31,7 +31,6 @@ def document(cluster, node, notices):
 
 
 def test_metrics_after_takeover_match_golden_file(golden):
-    """Each metric with its help and type; numbers of this node alone, so that sums over nodes are true."""
     cluster = Cluster()
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -42,7 +41,6 @@ def test_metrics_after_takeover_match_golden_file(golden):
 
 
 def test_quotes_and_newlines_in_metric_labels_are_escaped():
-    """The files of others may hold anything."""
     cluster = Cluster()
     told = document(cluster, "n1", DaemonProblems())
     told["services"] = {'a"b\\c\nd': told["services"]["web"]}
@@ -51,5 +49,4 @@ def test_quotes_and_newlines_in_metric_labels_are_escaped():
 
 
 def test_metrics_report_only_up_0_when_daemon_is_not_running():
-    """It says that nobody answers."""
     assert daemon_down_metrics().splitlines()[-1] == "opensvc_hb_up 0"

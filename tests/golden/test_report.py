@@ -58,7 +58,6 @@ def night():
 
 
 def test_report_page_shows_full_history_of_service(night, golden):
-    """As one reads it, without its colours."""
     page = page_text(told(night, "n1", "n2"), ZONE)
     body = page.partition("<body>")[2]
     text = unescape(re.sub(r"<[^>]+>", "", re.sub(r"</td><td[^>]*>|</i>|</span>|<br>", " | ", body)))
@@ -83,7 +82,6 @@ class Reader(HTMLParser):
 
 
 def test_html_report_loads_no_external_resources_and_escapes_operator_text(night):
-    """Whoever may give a reason writes no page for the boss."""
     page = page_text(told(night, "n1", "n2"), ZONE)
     reader = Reader()
     reader.feed(page)
@@ -97,13 +95,11 @@ def test_html_report_loads_no_external_resources_and_escapes_operator_text(night
 
 
 def test_report_from_one_node_journal_shows_same_service_locations_as_from_both_journals(night):
-    """Where the other node is off: but for the moments, and for why it gave a service away."""
     both, alone = (told(night, *nodes).services[1] for nodes in (("n1", "n2"), ("n1",)))
     assert [run.node for run in alone.runs] == [run.node for run in both.runs]
 
 
 def test_report_omits_events_before_its_period(night):
-    """The runs that reach into the time begin with it."""
     whole, later = told(night, "n1", "n2"), told(night, "n1", "n2", since_s=900.0)
     assert len(later.services[1].outages) == len(whole.services[1].outages) - 1
     assert later.services[1].runs[0].begin.at_s == later.begin_s == BEGAN.timestamp() + 900

@@ -29,7 +29,6 @@ def check(golden):
 
 
 def test_explain_command_shows_takeover_from_last_heartbeat_to_completed_start(check):
-    """Last beats by path, when the node was believed dead and why, the lease, the action, the outage."""
     cluster = Cluster()
     cluster.world.faults.action_s["n2", "web", ActionVerb.START] = 4.2
     cluster.world.run(30)
@@ -42,7 +41,6 @@ def test_explain_command_shows_takeover_from_last_heartbeat_to_completed_start(c
 
 
 def test_notification_and_explain_command_show_same_outage_times():
-    """Of a node that was still stopping the service, slowly, as it lost its power."""
     cluster = Cluster()
     cluster.world.faults.action_s["n1", "web", ActionVerb.STOP] = 30.0
     cluster.world.run(30)
@@ -59,7 +57,6 @@ def test_notification_and_explain_command_show_same_outage_times():
 
 
 def test_explain_shows_fence_device_result_and_duration(check):
-    """Who asked its device, what that said, and how long it took."""
     cluster = Cluster(fence_s=4.0)
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -68,7 +65,6 @@ def test_explain_shows_fence_device_result_and_duration(check):
 
 
 def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
-    """Its wall clock is off by 40 minutes, and what the nodes heard of each other tells that."""
     cluster = Cluster(wrong_by_s=2400.0)
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -79,7 +75,6 @@ def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
 
 
 def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check):
-    """It had ended the service before the other node could start it: the outage counts from there."""
     cluster = Cluster()
     cluster.world.run(30)
     hands = ScriptRunner(cluster.world)
@@ -90,7 +85,6 @@ def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check)
 
 
 def test_explain_of_planned_switch_begins_with_the_user_who_requested_it(check):
-    """Both nodes live: the service was away from its stop here to the end of its start there."""
     cluster = Cluster(wrong_by_s=-3.0)
     cluster.world.run(30)
     cluster.world.command("n1", "web", Verb.SWITCH, reason="new memory")
@@ -102,7 +96,6 @@ def test_explain_of_planned_switch_begins_with_the_user_who_requested_it(check):
 
 
 def test_explain_of_failed_switch_shows_return_to_original_node(check):
-    """The service was away from its stop here to its start here, and the try there stands between."""
     cluster = Cluster()
     cluster.world.command("n1", "web", Verb.SWITCH)
     cluster.world.run(30)
@@ -116,7 +109,6 @@ def test_explain_of_failed_switch_shows_return_to_original_node(check):
 
 
 def test_explain_of_failed_takeover_shows_start_failed_and_no_outage_duration(check):
-    """Nobody has the service: no outage that is over can be told."""
     cluster = Cluster()
     cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
     cluster.world.run(30)
@@ -128,7 +120,6 @@ def test_explain_of_failed_takeover_shows_start_failed_and_no_outage_duration(ch
 
 
 def test_after_power_cut_of_both_nodes_explain_shows_last_active_node(check):
-    """n1 had it, then n2; n1 was off when n2 took it over, and has it since both were switched on."""
     cluster = Cluster()
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -147,7 +138,6 @@ def test_after_power_cut_of_both_nodes_explain_shows_last_active_node(check):
 
 
 def test_explain_shows_service_restart_on_same_node_after_power_cut_of_both_nodes(check):
-    """Both nodes lost their power at once."""
     cluster = Cluster()
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -162,7 +152,6 @@ def test_explain_shows_service_restart_on_same_node_after_power_cut_of_both_node
 
 
 def test_explain_does_not_count_manual_restart_on_same_node_as_a_move():
-    """It was stopped and started where it was, after a boot too: the story is that of the takeover."""
     cluster = Cluster()
     cluster.world.run(30)
     cluster.world.kill("n1")
@@ -202,14 +191,12 @@ def test_journal_file_given_to_explain_replaces_stored_copy_of_that_nodes_journa
 
 
 def test_explain_reports_no_move_for_service_that_never_moved():
-    """One line says so, and what is missing."""
     cluster = Cluster()
     with pytest.raises(NothingToExplain, match="web: no journal tells that it came from another node"):
         cluster.story("n1", "n2")
 
 
 def test_each_service_move_is_listed_on_one_line_with_nodes_downtime_and_reason(golden):
-    """From, to, for how long it was away, and why, as the node knows it that is asked."""
     cluster = Cluster()
     cluster.world.run(60)
     cluster.world.command("n1", "web", Verb.SWITCH, reason="new memory")

@@ -29,13 +29,11 @@ def promtool(*words, text=""):
 
 
 def test_metrics_pass_promtool_check():
-    """Names, units, types and help of all that a node tells."""
     told = (TOP / "tests/golden/hbmgr/metrics.txt").read_text(encoding="utf-8")
     assert promtool("check", "metrics", text=told) == ""
 
 
 def test_prometheus_alert_rules_are_valid_and_fire_on_simulated_failures(tmp_path):
-    """A daemon that has died, a service that runs nowhere or twice, a takeover: and quiet times."""
     assert "SUCCESS" in promtool("check", "rules", RULES)
     for path in (RULES, TRIALS):
         shutil.copy(path, tmp_path)

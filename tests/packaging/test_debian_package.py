@@ -97,7 +97,6 @@ def on_debian(installed, tmp_path):
 
 
 def test_package_installs_commands_drivers_units_and_documents(installed):
-    """Each thing stands where the distribution wants it."""
     expected = {
         *(f"usr/bin/{command}" for command in (*COMMANDS, *MASS_COMMANDS)),
         *(f"usr/share/man/man1/{command}.1.gz" for command in MASS_COMMANDS),
@@ -149,7 +148,6 @@ def _files(root):
 
 
 def test_no_file_is_shipped_in_two_packages(unpacked):
-    """The daemon's package has nothing that an OpenSVC agent, or OpenHA, installs as well."""
     daemon, agent, openha = (_files(unpacked / name) for name in PACKAGES)
     assert not daemon & agent
     assert not (daemon | agent) & openha
@@ -161,7 +159,6 @@ def test_no_file_is_shipped_in_two_packages(unpacked):
 
 
 def test_daemon_package_works_without_the_service_agent_package(unpacked, tmp_path):
-    """Services of scripts alone need no more than opensvc-hb: all that it imports is in that package."""
     etc = tmp_path / "etc/opensvc/hb"
     etc.mkdir(parents=True)
     (etc / "services").write_text("registry /bin/true n1 n2 /bin/true\n")
@@ -184,7 +181,6 @@ def test_daemon_package_works_without_the_service_agent_package(unpacked, tmp_pa
 
 
 def test_every_driver_in_source_tree_is_installed_by_package(installed):
-    """A driver is one file, found by its path, and the package has them all."""
     target = installed / "usr/lib/python3/dist-packages/opensvc_hb/drivers"
     wanted = {path.relative_to(TOP / "drivers") for path in (TOP / "drivers").rglob("*.py")}
     wanted |= {"inspection" / path for path in wanted if path.parts[0] == "resource"}
@@ -194,7 +190,6 @@ def test_every_driver_in_source_tree_is_installed_by_package(installed):
 
 
 def test_packages_depend_only_on_packages_available_in_debian(packages):
-    """What they need is in Debian, by name, in versions that bookworm has."""
     depends = ", ".join(_run("dpkg-deb", "--field", path, "Depends").stdout for path in packages.values())
     libraries = ("cryptography", "psutil")
     for name in (*(f"python3-{library}" for library in libraries), "iproute2"):
@@ -205,13 +200,12 @@ def test_packages_depend_only_on_packages_available_in_debian(packages):
 
 
 def test_package_installs_no_cluster_config_files_of_its_own(control, installed):
-    """No upgrade asks about a file of his, while the old daemon runs on new files."""
+    """Otherwise an upgrade could stop at a question while the old daemon runs on new files."""
     assert (control / "opensvc-hb/conffiles").read_text() == "/etc/logrotate.d/opensvc-hb\n"
     assert list((installed / "etc/opensvc/hb").iterdir()) == []
 
 
 def test_package_removal_hands_services_over_and_upgrade_does_not(control):
-    """Before the daemon, or what drives its services, is removed the node leaves; an upgrade restarts it."""
     for name in ("opensvc-hb", "opensvc-hb-agent"):
         prerm = (control / name / "prerm").read_text()
         condition = prerm[: prerm.index("hbmgr leave")].splitlines()
@@ -220,7 +214,6 @@ def test_package_removal_hands_services_over_and_upgrade_does_not(control):
 
 
 def test_package_maintainer_scripts_do_not_touch_running_services(control):
-    """The scripts are sound, and none knows the slice: it holds what services left running."""
     scripts = [path for path in control.glob("*/*") if path.name.startswith(("pre", "post"))]
     assert len(scripts) > 8
     for script in scripts:
@@ -231,13 +224,11 @@ def test_package_maintainer_scripts_do_not_touch_running_services(control):
 
 @pytest.mark.nightly
 def test_lintian_finds_no_problems_in_packages(packages):
-    """Debian's own judge of packages."""
     judged = _run("lintian", "--allow-root", *packages.values())
     assert (judged.returncode, judged.stdout) == (0, ""), judged.stderr
 
 
 def test_systemd_unit_is_valid_and_starts_an_installed_command(installed):
-    """The daemon is told ready, watched, and not killed with what it started."""
     unit = (installed / "lib/systemd/system/opensvc-hb.service").read_text()
     start = re.search(r"^ExecStart=(\S+) daemon$", unit, re.MULTILINE)
     assert (installed / start.group(1).lstrip("/")).exists()
@@ -251,7 +242,6 @@ def test_systemd_unit_is_valid_and_starts_an_installed_command(installed):
 
 
 def test_installed_commands_import_only_python_libraries_packaged_by_debian():
-    """The checks around this one mean something: no library comes from elsewhere on this machine."""
     for library in ("cryptography", "psutil"):
         program = f"import {library}; print({library}.__file__)"
         environment = {"PATH": "/usr/bin", "PYTHONNOUSERSITE": "1"}
@@ -262,14 +252,12 @@ def test_installed_commands_import_only_python_libraries_packaged_by_debian():
 
 @pytest.mark.parametrize("command", [*COMMANDS, *MASS_COMMANDS])
 def test_each_installed_command_prints_help(on_debian, command):
-    """`--help` answers at once, with Debian's Python and libraries."""
     ended = on_debian(command, "--help")
     assert (ended.returncode, ended.stderr) == (0, "")
     assert "usage: " in ended.stdout.lower()
 
 
 def test_svcmon_and_status_work_without_a_daemon(on_debian, tmp_path):
-    """A node that has a service file, and nothing else yet, can look at it."""
     etc = tmp_path / "root/etc/opensvc"
     etc.mkdir(parents=True)
     launcher = tmp_path / "launcher"
@@ -289,7 +277,6 @@ def test_svcmon_and_status_work_without_a_daemon(on_debian, tmp_path):
 
 
 def test_keygen_creates_private_key_file_using_only_debian_libraries(on_debian, tmp_path):
-    """`hbmgr keygen` writes a file that only its owner reads."""
     made = on_debian("hbmgr", "keygen")
     assert made.returncode == 0, made.stderr
     key = tmp_path / "root/etc/opensvc/hb/key"
@@ -298,7 +285,6 @@ def test_keygen_creates_private_key_file_using_only_debian_libraries(on_debian, 
 
 
 def test_shipped_example_configs_are_valid(on_debian, installed, tmp_path):
-    """With a key beside them, the example files make a cluster and a service without an error."""
     etc = tmp_path / "root/etc/opensvc"
     (etc / "hb").mkdir(parents=True)
     examples = installed / "usr/share/doc/opensvc-hb/examples"
@@ -314,7 +300,6 @@ def test_shipped_example_configs_are_valid(on_debian, installed, tmp_path):
 
 
 def test_manual_pages_pass_mandoc_lint():
-    """mandoc has nothing to say."""
     linted = _run("mandoc", "-Tlint", "-Wwarning", *sorted((TOP / "docs/man").iterdir()))
     assert (linted.returncode, linted.stdout) == (0, "")
 
@@ -322,7 +307,6 @@ def test_manual_pages_pass_mandoc_lint():
 @pytest.mark.nightly
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_and_option_is_in_manual_page_and_bash_completion(on_debian, installed, command):
-    """Each command and each long option of `--help`, also below a command, has its place in both."""
     page = (TOP / f"docs/man/{command}.1").read_text().replace("\\-", "-")
     completion = (installed / "usr/share/bash-completion/completions/hbmgr").read_text()
     usage = on_debian(command, "--help").stdout
@@ -339,7 +323,6 @@ def test_every_command_and_option_is_in_manual_page_and_bash_completion(on_debia
 
 
 def test_bash_completion_offers_subcommands_and_service_names(installed, tmp_path):
-    """In bash, `hbmgr sw<TAB>` completes the verb and then the service."""
     etc = tmp_path / "etc/opensvc"
     etc.mkdir(parents=True)
     (etc / "web.env").write_text("")
@@ -356,7 +339,6 @@ def test_bash_completion_offers_subcommands_and_service_names(installed, tmp_pat
 
 @pytest.mark.nightly
 def test_two_package_builds_are_byte_identical(source, packages, tmp_path):
-    """Whoever builds the same source gets the same packages."""
     again = _run(source / "packaging/build-deb", tmp_path)
     assert again.returncode == 0, again.stderr
     for package in packages.values():
@@ -371,7 +353,6 @@ def _system_files(root):
 
 
 def test_hbmgr_install_writes_the_files_of_the_packages(installed, pip_hbmgr, tmp_path):
-    """An installation with pip differs only by `openha`, its record, and what the packages' scripts write."""
     (tmp_path / "root/usr/lib/python3/dist-packages/sos/report/plugins").mkdir(parents=True)
     assert pip_hbmgr("install").returncode == 0
     by_pip, by_debian = _system_files(tmp_path / "root"), _system_files(installed)

@@ -55,10 +55,6 @@ USAGE = "Usage: /usr/local/cluster/ezha {start|stop|kill|restart}"
 
 
 def test_apt_upgrades_last_release_and_dpkg_downgrades_again(released_source, tmp_path):
-    """Every file is as its package has it, no module of the other stays, and the old launcher answers.
-
-    The drivers are never missing: their package comes first, and one of the two alone is refused.
-    """
     if os.geteuid() != 0:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("installing a package needs root")
     for name, tree in (("release", released_source), ("today", released.TOP)):

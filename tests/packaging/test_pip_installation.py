@@ -49,7 +49,6 @@ def check(pip_hbmgr, top):
 
 
 def test_install_can_be_repeated_and_uninstall_leaves_only_the_settings(pip_hbmgr, top):
-    """Each unit's command and each link lead to a file; a disabled timer stays disabled."""
     result = pip_hbmgr("install")
     assert (result.returncode, result.stderr) == (0, "")
     assert f"write {top / DAEMON_UNIT}\n" in result.stdout
@@ -73,7 +72,6 @@ def test_install_can_be_repeated_and_uninstall_leaves_only_the_settings(pip_hbmg
 
 @pytest.mark.parametrize("commit", released.RELEASES[: released.RELEASES.index(released.PREVIOUS) + 1])
 def test_install_renews_units_that_were_copied_by_hand(pip_hbmgr, top, source_of, commit):
-    """No unit of a release counts as changed by the administrator, and an obsolete one is removed."""
     copy_units_by_hand(top, source_of(commit))
     assert "was changed here" not in pip_hbmgr("install").stdout
     shipped = {unit.name for unit in (released.TOP / "conf.d/systemd").iterdir()}
@@ -122,7 +120,6 @@ def test_uninstall_refuses_while_a_service_runs_without_the_daemon(pip_hbmgr, to
 
 
 def test_changed_files_are_kept_and_missing_lines_of_a_unit_are_named(pip_hbmgr, top):
-    """An edited unit, a masked timer and a command of the administrator survive both commands."""
     shipped = (released.TOP / "conf.d/systemd/opensvc-hb.service").read_text()
     write(top, DAEMON_UNIT, shipped.replace("Wants=opensvc-handover.service", "Wants=mine.service"))
     write(top, "usr/local/bin/svcmon", "#!/bin/sh\n")

@@ -53,7 +53,6 @@ def test_the_firewalld_service_opens_the_ports_of_eight_nodes():
 
 @pytest.mark.nightly
 def test_ansible_playbooks_pass_syntax_check(tmp_path):
-    """Debian's ansible-core knows every module and keyword."""
     playbooks = [EXAMPLES / "ansible-install.yml", EXAMPLES / "ansible-patch-day.yml"]
     command = ["ansible-playbook", "--inventory", "n1,n2", "--syntax-check", *playbooks]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "LANG": "C.UTF-8"}
@@ -67,7 +66,6 @@ def test_ansible_playbooks_pass_syntax_check(tmp_path):
 @pytest.mark.skipif(os.geteuid() != 0, reason="sos runs as root, on an /etc of its own")
 @pytest.mark.parametrize("has_plugin", [False, True])
 def test_sos_report_omits_cluster_key_when_our_sos_plugin_is_installed(tmp_path, has_plugin):
-    """Our plugin also works when only the plugin of the OpenSVC agent is selected."""
     program = Path(shutil.which("sos", path=folders_of("sos", "sos", "trixie")))
     shutil.copytree(program.parents[1] / "lib/python3/dist-packages", tmp_path / "modules")
     if has_plugin:

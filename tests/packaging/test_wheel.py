@@ -23,7 +23,6 @@ def _modules(source, target):
 
 
 def test_wheel_contains_every_module_and_driver_and_nothing_else(wheel):
-    """A new file in a room, or a new folder of drivers, is installed without a list to edit."""
     shipped = _modules("opensvc_hb", "opensvc_hb") | _modules("drivers", "opensvc_hb/drivers")
     shipped |= {
         f"opensvc_hb/conf_d/{path.relative_to(TOP / 'conf.d')}"
@@ -44,7 +43,6 @@ def test_wheel_contains_every_module_and_driver_and_nothing_else(wheel):
 
 
 def test_installed_wheel_works_without_source_tree(wheel, tmp_path):
-    """Drivers are found, and each command of the entry points answers, from the installed files alone."""
     zipfile.ZipFile(wheel).extractall(tmp_path / "site")
     environment = {**os.environ, "PYTHONPATH": str(tmp_path / "site"), "OSVC_ROOT": str(tmp_path / "root")}
     for command in ("hbmgr", "svcmgr", "svcmon"):

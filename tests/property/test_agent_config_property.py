@@ -28,7 +28,6 @@ TEXTS = st.lists(LINES, max_size=25).map("\n".join)
 
 @given(st.text())
 def test_any_config_text_is_parsed_or_raises_configuration_error(text):
-    """No text makes the reader fail in any other way than its own."""
     assert all(isinstance(error, ConfigurationError) for error in complaints(text))
 
 
@@ -54,7 +53,6 @@ FINDER = DriverFinder(None)
 
 @given(TEXTS)
 def test_any_service_file_is_loaded_or_refused_with_line_numbers(text):
-    """Every complaint names the file and a line of it; nothing else is ever raised."""
     try:
         service = ServiceBuilder("svc", parse(text, "f"), "n1", FINDER, no_context).build()
     except ConfigurationErrors as refused:
@@ -73,7 +71,6 @@ def test_any_service_file_is_loaded_or_refused_with_line_numbers(text):
     )
 )
 def test_written_config_section_is_read_back_unchanged(values):
-    """Keys and values of a section survive being written down."""
     text = "[fs#1]\n" + "".join(f"{key} = {value}\n" for key, value in values.items())
     file = parse(text, "f")
     assert {entry.key: entry.value for entry in file.entries("fs#1")} == {

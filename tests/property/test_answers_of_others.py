@@ -187,7 +187,6 @@ READERS = {
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(content=contents)
 def test_any_output_of_external_programs_is_parsed_or_rejected_without_crash(tmp_path, what, content):
-    """Nothing else is raised, and a refusal says something."""
     reads, kinds, refusals = READERS[what]
     with contextlib.suppress(*(refusals if isinstance(refusals, tuple) else (refusals,))):
         assert isinstance(reads(content, tmp_path), kinds)

@@ -117,7 +117,6 @@ def played(openha, deeds):
 @settings(max_examples=100, deadline=None, print_blob=True)
 @given(st.sampled_from(NODES), DEEDS)
 def test_openha_and_our_daemon_never_run_the_same_service_at_once(openha, deeds):
-    """Whoever is killed, booted, frozen, moved to the other program, at whatever moment."""
     pair = played([openha], deeds)
     assert not pair.doubles, pair.world.log
 
@@ -126,7 +125,6 @@ def test_openha_and_our_daemon_never_run_the_same_service_at_once(openha, deeds)
 @settings(max_examples=20, deadline=None, print_blob=True)
 @given(st.sampled_from(NODES), DEEDS)
 def test_service_runs_on_one_node_after_injected_faults_end(openha, deeds):
-    """Both nodes on, nothing frozen or failed: within a minute it is up on one of them."""
     pair = played([openha], [(d, n, s) for d, n, s in deeds if "moves" not in d])
     for node in NODES:
         pair.boot(node)
@@ -138,7 +136,6 @@ def test_service_runs_on_one_node_after_injected_faults_end(openha, deeds):
 
 
 def test_double_start_caused_by_openha_misreporting_its_state_is_not_counted_as_our_violation():
-    """Commands during its offer make it start what it says it has stopped: a double that is not ours."""
     deeds = [
         ("action svc1 start on {a} takes 7s", "deb1", 0.0),
         ("action svc1 stop on {a} takes 4s", "deb1", 0.0),

@@ -358,7 +358,6 @@ class Wild(Cluster):
 
 
 def test_node_without_its_store_starts_services_once_its_old_promise_to_restart_has_run_out():
-    """Both nodes have lost their stores, and the slot of one still promises a restart."""
     cluster = Wild()
     cluster.begin(
         links=("net", "dio"),

@@ -127,7 +127,6 @@ class Watched:
 def test_resource_monitor_restarts_or_moves_only_on_confirmed_failures_and_within_rate_limits(
     events, restarts, moves_max, action
 ):
-    """No restart or move but of what is down, no move to nobody, none beyond max_moves in the window."""
     watched = Watched(restarts, moves_max, action)
     for word, number in events:
         watched.now += 0.3 if word != "wait" else 1.0 + number

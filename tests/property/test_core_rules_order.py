@@ -44,5 +44,4 @@ def is_about(rule, situation):
 
 @given(situations)
 def test_first_matching_rule_of_decision_table_is_chosen(situation):
-    """Whatever the situation is: as if the rows were tried one after the other."""
     assert decide(situation) is next(rule for rule in RULES if is_about(rule, situation))

@@ -51,7 +51,6 @@ changes = st.dictionaries(st.sampled_from(SERVICES), instances, max_size=len(SER
 
 @given(st.lists(st.tuples(changes, st.booleans(), st.booleans()), max_size=6))
 def test_incrementally_updated_state_summary_equals_recomputed_summary(steps):
-    """Whatever changes: instances, this node's lease, and whether its first table was acknowledged."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     for changed, is_confirmed, is_broken in steps:
         new = {name: replace(instance, service=name) for name, instance in changed.items()}
@@ -63,7 +62,6 @@ def test_incrementally_updated_state_summary_equals_recomputed_summary(steps):
 
 
 def test_state_summary_snapshot_is_not_altered_by_later_state_changes():
-    """What the turn changes afterwards belongs to the next one."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     turn = Turn(state, NOW)
     turn.put(replace(turn.instances["svc1"], state=State.STARTED))
@@ -78,7 +76,6 @@ def test_state_summary_snapshot_is_not_altered_by_later_state_changes():
 
 
 def test_state_summary_reuses_entries_of_unchanged_services():
-    """A table that says the same is the same table: its bytes need not be made again either."""
     peer = make_peer(CONFIG, [make_entry(State.STOPPED, service=name) for name in SERVICES])
     state = make_node(CONFIG, [make_instance(State.STARTED, name) for name in SERVICES], peer)
     acting = RunningAction(1, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)

@@ -24,7 +24,6 @@ wishes = st.builds(
 
 @given(st.lists(st.none() | wishes, min_size=1, max_size=4))
 def test_newest_on_off_or_hold_command_wins_regardless_of_message_order_and_repetition(given_wishes):
-    """Both nodes come to the same word."""
     found = {reduce(newest, order) for order in permutations(given_wishes)}
     assert len(found) == 1
     [best] = found
@@ -33,13 +32,12 @@ def test_newest_on_off_or_hold_command_wins_regardless_of_message_order_and_repe
 
 @given(st.none() | wishes, wishes, st.sampled_from(TargetState))
 def test_new_on_off_or_hold_command_overrides_all_earlier_ones_known_to_its_node(before, other, word):
-    """Also above one that is more careful: an operator who knows of it has the last word."""
     known = newest(before, other)
     assert newest(known, next_target(known, word, "n1")).state is word
 
 
 def test_off_or_hold_command_wins_over_concurrent_on_command():
-    """Neither giver knew of the other's: a service that stays off is better than one that runs unwanted."""
+    """Neither operator knew of the other's command, and off is the safer result."""
     on, off, held = (next_target(None, word, node) for word, node in zip(TargetState, ("n3", "n2", "n1")))
     assert newest(on, held) is held
     assert newest(held, off) is off
@@ -48,7 +46,6 @@ def test_off_or_hold_command_wins_over_concurrent_on_command():
 
 @given(st.text())
 def test_any_reason_text_from_operator_is_normalized_to_one_storable_line(text):
-    """Surrogates, line ends and long stories included."""
     reason = next_target(None, TargetState.OFF, "n1", reason=text).reason
     assert len(reason.encode()) <= TEXT_BYTES_MAX
     assert "\n" not in reason

@@ -36,7 +36,6 @@ structures = st.builds(
 
 @given(structures)
 def test_any_openha_packet_survives_encode_and_decode(structure):
-    """Names, states and numbers come back."""
     data = encode(structure)
     assert len(data) == PACKET_BYTES
     assert decode(data) == structure
@@ -49,7 +48,6 @@ def damaged(data, position, new):
 
 @given(st.binary(max_size=300), st.integers(0, PACKET_BYTES - 1), st.integers(0, PACKET_BYTES))
 def test_any_bytes_decode_to_openha_packet_or_error(data, position, length):
-    """Bytes of no meaning, damaged structures, cut and lengthened ones, with and without a native beat."""
     reader = OpenHaReader(LINK, NODES[1], Opener(KEYRING, LINK, {}, NODES[1]))
     [native] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
     broken = damaged(PLAIN, position, data)
@@ -65,7 +63,6 @@ def test_any_bytes_decode_to_openha_packet_or_error(data, position, length):
 
 @given(st.lists(st.tuples(st.binary(max_size=40), st.integers(0, PACKET_BYTES - 1)), max_size=6))
 def test_arbitrary_content_of_openha_disk_heartbeat_area_raises_no_exception(changes):
-    """A slot that changes in any way is watched without an exception."""
     watch = OpenHaSlotWatch(OpenHaReader(LINK, NODES[1], None), LINK.timeout_s)
     content = PLAIN
     for read_at, (new, position) in enumerate(changes):
@@ -77,7 +74,6 @@ def test_arbitrary_content_of_openha_disk_heartbeat_area_raises_no_exception(cha
 
 @given(st.binary(max_size=300), st.integers(0, PACKET_BYTES - 1), st.integers(0, 20000))
 def test_decode_command_prints_text_or_one_line_error_for_any_file(tmp_path_factory, data, position, length):
-    """`hbmgr decode` of any file is a text or one line."""
     path = tmp_path_factory.mktemp("decode") / "captured"
     path.write_bytes((data + damaged(PLAIN, position, data) + data).ljust(length, b"\0"))
     try:

@@ -33,7 +33,6 @@ def says(text):
 
 @given(TEXTS, SECTIONS, NAMES, st.text(max_size=8))
 def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, key, value):
-    """The new text says the new value and everything else as before; or it is refused."""
     with contextlib.suppress(UnwritableError, ConfigurationErrors):
         before = says(text)
         after = set_value(text, section, key, value, may_add_section=True)
@@ -45,7 +44,6 @@ def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, k
 
 @given(TEXTS)
 def test_unsetting_a_keyword_restores_previous_service_file_settings(text):
-    """Unset takes back what set added; a section that is deleted takes its own keywords only."""
     with contextlib.suppress(ConfigurationErrors):
         before = says(text)
         with_one = set_value(text, "new", "key", "value", may_add_section=True)

@@ -48,14 +48,12 @@ RECORDS = st.builds(
 
 @given(RECORDS, NUMBERS)
 def test_stored_state_survives_encode_and_decode(stored, generation):
-    """A decoded copy says what was stored, whatever stands behind it in the file."""
     encoded = encode_copy(stored, generation, 65536)
     assert decode_copy(encoded + b"left over") == Copy(generation, 65536, stored)
 
 
 @given(st.lists(RECORDS, max_size=4), st.randoms(use_true_random=False))
 def test_cached_state_encoding_equals_uncached_encoding(records, random):
-    """Records of which parts stay, written one after the other: as if each were the first."""
     texts = RecordCache()
     last = {}
     for stored in records:
@@ -71,7 +69,6 @@ def test_cached_state_encoding_equals_uncached_encoding(records, random):
 
 @given(st.binary(max_size=300))
 def test_decoding_arbitrary_bytes_as_stored_state_gives_one_line_error(data):
-    """Any bytes that we did not write give a reason of one line."""
     answer = decode_copy(data)
     assert isinstance(answer, UnreadableCopy)
     assert answer.reason
@@ -80,7 +77,6 @@ def test_decoding_arbitrary_bytes_as_stored_state_gives_one_line_error(data):
 
 @given(RECORDS, st.data())
 def test_truncated_state_file_gives_error(stored, data):
-    """A copy cut anywhere gives a reason."""
     encoded = encode_copy(stored, 1, 65536)
     cut = data.draw(st.integers(min_value=0, max_value=len(encoded) - 1))
     assert isinstance(decode_copy(encoded[:cut]), UnreadableCopy)
@@ -91,7 +87,6 @@ def test_truncated_state_file_gives_error(stored, data):
 )
 @given(st.lists(RECORDS, min_size=1, max_size=4))
 def test_reading_store_returns_state_that_was_written_last(tmp_path_factory, records):
-    """Of several records written, the last one is read by the next daemon."""
     path = tmp_path_factory.mktemp("store") / "store"
     for stored in records:
         with closing(Store.open(path, 10)) as store:

@@ -61,14 +61,12 @@ def assert_refuted(found, row):
 
 @pytest.mark.parametrize("row", allowed_holds.WITHHELD_TAKEOVERS)
 def test_false_reason_against_a_takeover_is_refuted_at_once(row):
-    """A short silence is enough; the node need not stay off."""
     assert_refuted(violation(POWER_CUT, pretext(row), with_recovery=False), row)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("row", allowed_holds.HOLDS)
 def test_false_reason_for_an_outage_is_refuted(row, monkeypatch):
-    """Both nodes are healthy, and both name the row."""
     monkeypatch.delitem(allowed_holds.WITHHELD_TAKEOVERS, row, raising=False)  # that judge would come first
     assert_refuted(violation("5 stop svc1 on deb1", pretext(row), scene=RELATED), row)
 
@@ -76,7 +74,6 @@ def test_false_reason_for_an_outage_is_refuted(row, monkeypatch):
 @pytest.mark.nightly
 @pytest.mark.parametrize("row", allowed_holds.OUTAGES_WITHOUT_PEER)
 def test_false_reason_of_the_last_node_is_refuted(row, monkeypatch):
-    """The peer's machine stays on, so only the end of the trial judges."""
     monkeypatch.delitem(allowed_holds.WITHHELD_TAKEOVERS, row, raising=False)  # that judge would come first
     assert_refuted(violation("5 heal", pretext(row), scene=f"{LEASED} {RELATED} gone=daemon-kill@deb1"), row)
 
@@ -90,7 +87,6 @@ def test_false_reason_of_the_last_node_is_refuted(row, monkeypatch):
     ],
 )
 def test_order_that_has_ended_is_no_excuse(row, order, end):
-    """The reason was true earlier in the trial."""
     found = violation(f"5 {order}; 7 {end}; 20 stop svc1 on deb1", pretext(row))
     assert_refuted(found, row)
 
@@ -98,7 +94,6 @@ def test_order_that_has_ended_is_no_excuse(row, order, end):
 @pytest.mark.nightly
 @pytest.mark.parametrize("author", [*allowed_holds.FREEZE_CAUSES, "operator", ""])
 def test_freeze_without_its_cause_is_refuted(author, monkeypatch):
-    """An ordinary stop ends with a freeze that names this author."""
     monkeypatch.setattr("opensvc_hb.core.services.agent_freeze.FROZEN_BY_AGENT", "so that nothing thaws it")
     freeze = f"Freeze({author!r}, {allowed_holds.NEW_SERVICE_REASON!r}, '')"
     frozen = f"replace(instance, freeze={freeze}), State.FROZEN_STOP, reason"
@@ -165,7 +160,6 @@ def test_sound_core_passes_the_same_power_cut(scene):
 
 @pytest.mark.parametrize("was_heard", [False, True])
 def test_old_report_of_a_takeover_is_excused_only_if_no_beat_passed_between_the_takeovers(was_heard):
-    """The node obeys the report in both cases; only the witness differs."""
     scene, *lines = (line.split(maxsplit=1) for line in KEPT[TWO_TAKEOVERS].strip().splitlines())
     spec = parse_spec(scene[1].split())
     world, network = spec.world()
@@ -188,7 +182,6 @@ def test_failed_start_that_is_not_stopped_is_no_excuse():
 
 @pytest.mark.parametrize(("wait_s", "sentence"), [(60.0, "has not left"), (0.0, "before its link")])
 def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
-    """The core waits for the link too long, or not at all."""
     edit = Edit(link_wait.ends_at, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
     assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
 
@@ -202,7 +195,6 @@ def test_slow_start_that_stays_failed_although_it_is_up_is_found():
 
 
 def test_repeated_offers_are_found_without_a_command():
-    """The node withdraws each offer as soon as the peer agrees."""
     found = violation("5 heal", row="N1", verdict=Verdict.WITHDRAW, with_recovery=False)
     assert found is not None
     assert found.invariant == "offered again and again"

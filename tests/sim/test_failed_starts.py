@@ -33,7 +33,6 @@ def starts(cluster, node):
 @pytest.mark.parametrize("move", ["switch app on deb1", *NODE_MOVES])
 @pytest.mark.parametrize("is_slow", [False, True])
 def test_service_comes_back_after_a_start_that_left_something_active(relations, move, is_slow):
-    """The checker forbids a start before the other node has released everything."""
     cluster = cluster_of(relations)
     if is_slow:
         cluster.do("action app start on deb2 late 500s", run=0)
@@ -67,7 +66,6 @@ def test_old_node_gets_its_turn_after_a_stop_that_outlasts_the_pause_of_the_retr
 
 
 def test_start_that_fails_on_all_nodes_is_retried_with_growing_pauses():
-    """Between the tries no node keeps a resource."""
     cluster = cluster_of()
     fail_halfway(cluster, "deb1")
     fail_halfway(cluster, "deb2")
@@ -99,7 +97,6 @@ def test_failback_whose_start_fails_is_undone_and_not_repeated():
 
 
 def test_unknown_status_after_the_start_does_not_call_a_standby_off():
-    """Only a resource that is down moves a service."""
     cluster = cluster_of()
     cluster.do(NODE_MOVES[0], run=1.5)
     cluster.do("agent app on deb2 blind")

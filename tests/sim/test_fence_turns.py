@@ -77,7 +77,6 @@ CASES = {
 
 @pytest.mark.parametrize("case", CASES)
 def test_exactly_one_node_stays_on_and_runs_the_service(case):
-    """The invariants are checked at every step, and nobody boots the node that is off."""
     scene, schedule, survivor = CASES[case]
     spec = parse_spec(f"links=net:10 lease=no reboot_s=3600 {scene}".split())
     world, network = spec.world()
@@ -93,7 +92,6 @@ def test_exactly_one_node_stays_on_and_runs_the_service(case):
 
 
 def test_nodes_that_count_different_services_do_not_power_each_other_off():
-    """Both daemons restart; deb2 starts the service, and its slow store keeps that from deb1."""
     scene = (
         "seed=2155889838 links=net:0.5,unicast:0.5 rates=0.9843,1.0157 start_s=0.01 limit_s=1.5 heal=stop "
         "lease=no restart_within_s=2.0 leave_within_s=4.0 evaluate_every_s=0.5 reboot_s=1.921 kill_s=0.0097 "

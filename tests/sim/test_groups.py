@@ -52,7 +52,6 @@ def leave(cluster):
     ],
 )
 def test_takeover_passes_over_node_where_follower_cannot_serve(services, more, lines, fault):
-    """The leader starts only once, even if the second node has no file of the follower."""
     cluster = Cluster(FOLLOWS + more, services, 3, check_s=0.5, evaluate_every_s=1.0)
     cluster.do(*lines, run=2)
     cluster.do(fault, run=6)
@@ -71,7 +70,6 @@ def test_leader_moves_for_follower_whose_start_fails_but_tries_each_node_only_on
 @pytest.mark.parametrize("move", MOVES)
 @pytest.mark.parametrize("fault", ["fails", "breaks"])
 def test_planned_move_is_refused_if_check_of_member_has_just_gone_bad(move, fault):
-    """The last periodic result was a pass."""
     cluster = Cluster(FOLLOWS, check_s=0.5, evaluate_every_s=100.0)
     cluster.do(f"check app on deb2 {fault}", move, run=2)
     assert not stops(cluster)
@@ -80,7 +78,6 @@ def test_planned_move_is_refused_if_check_of_member_has_just_gone_bad(move, faul
 
 @pytest.mark.parametrize("move", ["switch db on deb1 force", "standby deb1 on deb1 forced", "leave deb1"])
 def test_forced_move_needs_no_passed_check(move):
-    """The operator overrules the refusal."""
     cluster = Cluster(FOLLOWS, check_s=0.5)
     cluster.do("check app on deb2 breaks")
     cluster.do(move)
@@ -99,7 +96,6 @@ def test_node_that_does_not_answer_request_for_checks_has_not_passed_unless_its_
 
 
 def test_refused_leave_names_the_check_and_the_last_node_may_still_leave():
-    """Without any other node there is nothing to choose."""
     cluster = Cluster("", "db", check_s=0.5)
     cluster.do("check db on deb2 fails", run=0)
     reply = leave(cluster)
@@ -112,7 +108,6 @@ def test_refused_leave_names_the_check_and_the_last_node_may_still_leave():
 
 @pytest.mark.parametrize(("relations", "name"), [(FOLLOWS, "app"), (FOLLOWS, "db"), (CHILD, "db")])
 def test_failed_check_of_member_moves_group_and_failback_returns_it(relations, name):
-    """Each member stops once for each way."""
     cluster = Cluster(relations, check_s=0.5, failback_s=2.0, evaluate_every_s=1.0)
     cluster.do(f"check {name} on deb1 fails", run=12)
     assert cluster.where() == AWAY
@@ -127,7 +122,6 @@ def test_failed_check_of_member_moves_group_and_failback_returns_it(relations, n
     "fault", ["app start on deb2", "db start on deb2", "app stop on deb1", "db stop on deb1"]
 )
 def test_planned_move_is_undone_as_a_whole(move, relations, fault):
-    """That needs no automatic move."""
     cluster = Cluster(relations, max_moves=0)
     cluster.do(f"action {fault} fails", move, run=24 if "stop" in fault else 8)
     assert cluster.where() == HOME
@@ -135,7 +129,6 @@ def test_planned_move_is_undone_as_a_whole(move, relations, fault):
 
 
 def test_switch_reports_failure_of_follower_and_group_returns_to_its_own_node():
-    """The first node of the list could run the group, too."""
     cluster = Cluster(FOLLOWS, nodes=3)
     cluster.command("switch db")
     cluster.do("action app start on deb3 fails", run=0)
@@ -149,7 +142,6 @@ def test_switch_reports_failure_of_follower_and_group_returns_to_its_own_node():
 @pytest.mark.parametrize("relations", [FOLLOWS, CHILD])
 @pytest.mark.parametrize("names", ["db", "app,db"])
 def test_giveback_is_answered_when_whole_group_is_back(node, relations, names):
-    """So the next command finds no member still starting."""
     cluster = Cluster(relations)
     cluster.command("switch db")
     assert cluster.where() == AWAY
@@ -161,7 +153,6 @@ def test_giveback_is_answered_when_whole_group_is_back(node, relations, names):
 
 @pytest.mark.parametrize("services", ["app@deb2+deb1,db", "app@deb1,db"])
 def test_child_that_does_not_move_with_its_parent_is_stopped_first_and_started_again(services):
-    """It runs on another node, or has no other node."""
     cluster = Cluster(CHILD, services)
     node = cluster.where()["app"]
     assert codes(cluster.command("switch db")) == {ExitCode.DONE}
@@ -172,7 +163,6 @@ def test_child_that_does_not_move_with_its_parent_is_stopped_first_and_started_a
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
 @pytest.mark.parametrize("after_s", [0.2, 2.2, 2.8])
 def test_move_keeps_its_order_and_its_node_across_restart_of_daemon(node, after_s):
-    """The child stops first, and starts last."""
     cluster = Cluster(CHILD)
     cluster.do("action app stop on deb1 takes 2s", "switch db on deb1", run=after_s)
     cluster.do(f"daemon-stop {node}", run=0.2)
@@ -183,7 +173,6 @@ def test_move_keeps_its_order_and_its_node_across_restart_of_daemon(node, after_
 
 @pytest.mark.nightly
 def test_flapping_service_stops_returning_but_always_leaves_a_failed_check():
-    """It returns again when the window has passed."""
     cluster = Cluster("", "db", check_s=0.5, failback_s=2.0, evaluate_every_s=1.0, move_window_s=100.0)
     for returns_to in ("deb1", "deb1", "deb2"):
         cluster.do("check db on deb1 fails", run=8)
@@ -195,7 +184,6 @@ def test_flapping_service_stops_returning_but_always_leaves_a_failed_check():
 
 
 def test_check_that_passes_again_just_before_the_move_moves_nothing():
-    """No periodic call lies between the failure and the move."""
     cluster = Cluster("", "db", check_s=0.1, evaluate_every_s=10.0)
     cluster.do("check db on deb1 fails", run=5)
     assert cluster.world.hosts["deb1"].core.instances["db"].move.to == "deb2"
@@ -205,7 +193,6 @@ def test_check_that_passes_again_just_before_the_move_moves_nothing():
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
 def test_on_obeys_soft_relation_wherever_it_is_typed(node):
-    """The other node is still frozen at that moment."""
     cluster = Cluster("app/soft_anti_affinity/db")
     cluster.command("off app")
     assert codes(cluster.command("on app", node)) == {ExitCode.DONE}

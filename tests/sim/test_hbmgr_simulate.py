@@ -30,7 +30,6 @@ def hbmgr(tmp_path, *words):
 
 
 def test_simulate_command_needs_no_configuration_and_is_deterministic(tmp_path):
-    """Exit status 0, one object of JSON, nothing on stderr, nothing written; text tells the same trace."""
     done = hbmgr(tmp_path, *WORDS, "--format", "json")
     assert (done.returncode, done.stderr) == (0, "")
     document = json.loads(done.stdout)
@@ -44,7 +43,6 @@ def test_simulate_command_needs_no_configuration_and_is_deterministic(tmp_path):
 
 
 def test_simulate_refuses_unknown_fault_profile(tmp_path):
-    """Wrong words: exit status 2."""
     assert hbmgr(tmp_path, "--faults", "gremlins").returncode == 2
 
 
@@ -60,7 +58,6 @@ def failing_run(profile, seed, steps, nodes):
 
 @pytest.mark.nightly
 def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invariant(tmp_path):
-    """The log, the schedule without what it does not need, and a conversation that does it again."""
     path = tmp_path / "failure.txt"
     told = []
     document = simulate(Profile.CHAOS, 1, 1000, path, told.append, failing_run)
@@ -78,6 +75,5 @@ def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invarian
 
 @pytest.mark.nightly
 def test_simulate_reports_unwritable_output_file_in_one_line(tmp_path):
-    """Not a traceback."""
     with pytest.raises(CannotSave, match="No such file or directory"):
         simulate(Profile.CHAOS, 1, 1000, tmp_path / "nowhere" / "failure.txt", None, failing_run)

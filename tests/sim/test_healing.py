@@ -45,7 +45,6 @@ def ended(*lines, scene="links=net:1,dio:1"):
     "gone", ["kill@deb1", "leave@deb1", "daemon-stop@deb1", "daemon-kill@deb1", "kill@deb2"]
 )
 def test_last_surviving_node_starts_every_service_it_is_allowed_to_run(links, gone):
-    """However the other one went."""
     assert ended(scene=f"links={links} gone={gone} restart_within_s=4.0") is None
 
 
@@ -74,13 +73,11 @@ def test_last_surviving_node_starts_every_service_it_is_allowed_to_run(links, go
     ids=lambda lines: lines[-1],
 )
 def test_blocked_service_starts_after_operator_follows_the_printed_advice(lines):
-    """Frozen, off, failed to start or stop, dead; failed there, then to stop here; held after a failure."""
     assert ended(*lines) is None
 
 
 @pytest.mark.nightly
 def test_simulator_flags_service_kept_down_by_rule_not_on_the_allowed_list(monkeypatch):
-    """No row may keep it down that is not on the list."""
     monkeypatch.setattr(
         "opensvc_hb.sim.invariants.liveness.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
     )
@@ -109,7 +106,6 @@ LATE_BESIDES = {
 @pytest.mark.parametrize("besides", LATE_BESIDES)
 @pytest.mark.parametrize("is_broken", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_simulator_flags_service_that_stays_down_after_its_slow_stop_has_finished(besides, is_broken):
-    """It is held by nobody any more, so that no row may have it wait for a person."""
     final = "stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None"
     rule = Mutant("forgotten", "", Profile.DISK, edits=(Edit(pending_stop.carry_over, final, "None"),))
     faults = [ScriptLine(5.0 + place / 2, line) for place, line in enumerate(LATE)] + LATE_BESIDES[besides]
@@ -121,7 +117,6 @@ def test_simulator_flags_service_that_stays_down_after_its_slow_stop_has_finishe
 
 
 def test_saved_simulator_failure_scenario_includes_the_recovery_steps():
-    """Without that the text would not lead there."""
     scene = parse_spec(["links=net:1", "gone=kill@deb2"])
     done = execute_trial(scene, [*OPENING, ScriptLine(4.0, "heal")])
     failed = replace(done, violation=Violation(NOT_UP_INVARIANT, "as if", done.tally.simulated_s))
@@ -130,7 +125,6 @@ def test_saved_simulator_failure_scenario_includes_the_recovery_steps():
 
 
 def test_documentation_lists_every_rule_that_may_keep_a_service_down():
-    """They exist, and a newcomer finds them."""
     text = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]
     rows = {*HOLDS, *OUTAGES_WITHOUT_PEER}

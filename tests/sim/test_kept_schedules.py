@@ -712,7 +712,6 @@ has_twins=True
 
 @pytest.mark.parametrize("what", KEPT)
 def test_saved_fault_sequences_that_once_broke_an_invariant_now_pass(what):
-    """Faults, and then what follows when they stop."""
     scene, *deeds = (line.split(maxsplit=1) for line in KEPT[what].strip().splitlines())
     schedule = [ScriptLine(float(at), line) for at, line in deeds]
     outcome = execute_trial(parse_spec(scene[1].split()), schedule)

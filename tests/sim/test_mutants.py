@@ -21,7 +21,6 @@ def first_failure(mutant):
 
 
 def test_every_mutation_patch_still_applies_to_current_source():
-    """A change of the core that moves one is told at once, and not by the long runs."""
     for mutant in MUTANTS:
         with applied(mutant):
             pass
@@ -32,7 +31,6 @@ def test_every_mutation_patch_still_applies_to_current_source():
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_simulator_detects_each_deliberately_broken_rule(mutant):
-    """Without the clause some invariant fails, and with it the very same run is sound."""
     with applied(mutant):
         broken = first_failure(mutant)
     assert broken.failure is not None, f"not found in {RUNS_MAX} runs of {STEPS} steps: {mutant.clause}"

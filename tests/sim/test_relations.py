@@ -84,7 +84,6 @@ def codes(replies):
 
 
 def test_dependent_service_starts_after_its_parent_on_first_start_and_on_takeover():
-    """The wait is no alarm, and the last table of the dead node does not count."""
     cluster = Cluster("app/parents/db")
     assert codes(cluster.answer) == {ExitCode.DONE}
     assert not [line for line in cluster.world.log if "[alarm" in line.text]
@@ -97,7 +96,6 @@ def test_dependent_service_starts_after_its_parent_on_first_start_and_on_takeove
 
 
 def test_service_whose_parent_is_turned_off_raises_alarm_and_starts_only_if_forced():
-    """A running child stays, but is not switched while its parent is down."""
     cluster = Cluster("app/parents/db")
     cluster.command("off db")
     assert cluster.where() == {"app": "deb1", "db": ""}
@@ -123,7 +121,6 @@ def test_waiting_for_parent_service_longer_than_its_start_timeout_raises_alarm()
 
 
 def test_pending_start_of_dependent_service_is_cancelled_when_its_parent_stops():
-    """The parent stops between the offer and its acknowledgement."""
     cluster = Cluster("app/parents/db")
     cluster.command("off app")
     cluster.do("on app on deb1", "freeze-stop db on deb2", "freeze-stop db on deb1")
@@ -132,7 +129,6 @@ def test_pending_start_of_dependent_service_is_cancelled_when_its_parent_stops()
 
 
 def test_a_follower_starts_on_the_node_of_its_leader():
-    """It does not wait for the nodes that come earlier in its own list."""
     cluster = Cluster("app/hard_affinity/db", "app,db@deb3+deb1+deb2", 3)
     assert cluster.where() == {"app": "deb3", "db": "deb3"}
     assert cluster.at("app", "-> STARTING") - cluster.at("db", "STARTING -> STARTED") < 1.0
@@ -140,7 +136,6 @@ def test_a_follower_starts_on_the_node_of_its_leader():
 
 
 def test_services_that_avoid_each_other_never_meet():
-    """The smaller priority chooses first; on the last node the other service stays down."""
     cluster = Cluster("app/hard_anti_affinity/db,db/hard_anti_affinity/app", priorities={"db": 1})
     assert cluster.where() == {"app": "deb2", "db": "deb1"}
     assert codes(cluster.command("switch db")) == {ExitCode.REFUSED}
@@ -150,7 +145,6 @@ def test_services_that_avoid_each_other_never_meet():
 
 
 def test_service_avoided_by_another_is_placed_first_and_soft_affinity_only_selects_the_node():
-    """A soft relation delays no switch, and prevents no takeover."""
     assert Cluster("app/soft_affinity/db", "app,db@deb2+deb1").where() == {"app": "deb2", "db": "deb2"}
     cluster = Cluster("app/soft_anti_affinity/db")
     assert cluster.where() == {"app": "deb2", "db": "deb1"}
@@ -161,7 +155,6 @@ def test_service_avoided_by_another_is_placed_first_and_soft_affinity_only_selec
 
 
 def test_services_ready_to_start_at_the_same_time_start_in_priority_order():
-    """The order of the names does not matter."""
     cluster = Cluster("", "a,b,c", priorities={"c": 1, "b": 2})
     cluster.do("kill deb1")
     assert sorted("abc", key=lambda name: cluster.index(f"{name} [action] start done")) == ["c", "b", "a"]
@@ -169,7 +162,6 @@ def test_services_ready_to_start_at_the_same_time_start_in_priority_order():
 
 @pytest.mark.parametrize("names", ["db", "app", "app,db"])
 def test_colocated_services_switch_together_to_a_node_that_can_run_all_of_them(names):
-    """Either service may be named; a frozen one keeps both where they are."""
     cluster = Cluster("app/hard_affinity/db", nodes=3)
     cluster.command("freeze-stop app", "deb2")
     assert codes(cluster.command(f"switch {names}")) == {ExitCode.DONE}
@@ -180,7 +172,6 @@ def test_colocated_services_switch_together_to_a_node_that_can_run_all_of_them(n
 
 
 def test_colocated_service_moves_back_when_the_service_it_follows_fails_to_start_on_new_node():
-    """It does not wait for the end of its own switch."""
     cluster = Cluster("app/hard_affinity/db")
     cluster.do("action db start on deb2 fails")
     assert codes(cluster.command("switch db")) == {ExitCode.FAILED}
@@ -188,7 +179,6 @@ def test_colocated_service_moves_back_when_the_service_it_follows_fails_to_start
 
 
 def test_colocated_service_moves_to_node_of_service_it_follows_or_raises_alarm_if_it_cannot():
-    """The move follows as soon as the other node can take it."""
     cluster = Cluster("app/hard_affinity/db")
     cluster.command("freeze-stop app", "deb2")
     cluster.command("freeze-stop db")
@@ -199,7 +189,6 @@ def test_colocated_service_moves_to_node_of_service_it_follows_or_raises_alarm_i
 
 
 def test_node_standby_moves_colocated_services_together_or_is_refused():
-    """Children do not prevent a standby; a follower without a node does."""
     cluster = Cluster("app/hard_affinity/db,db/children/app", nodes=3)
     cluster.command("freeze-stop app", "deb2")
     cluster.do("standby deb1 on deb1 entering")
@@ -222,14 +211,12 @@ def test_colocated_service_does_not_fail_back_without_the_service_it_follows():
 
 
 def test_resource_monitor_does_not_move_colocated_service_away_from_the_service_it_follows():
-    """No other node has the service that it follows."""
     cluster = Cluster("app/hard_affinity/db", monitor="switch", evaluate_every_s=0.5)
     cluster.do("resource app down on deb1")
     assert [it.subject for it in cluster.alarms()] == ["app#1 M11"]
 
 
 def test_service_with_anti_affinity_moves_away_when_avoided_service_arrives_on_its_node():
-    """Only the service that states the relation moves."""
     cluster = Cluster("app/hard_anti_affinity/db")
     assert cluster.where() == {"app": "deb2", "db": "deb1"}
     cluster.command("switch db")
@@ -249,7 +236,6 @@ def test_circular_anti_affinity_does_not_move_services_endlessly():
 
 @pytest.mark.parametrize("verb", ["stop", "freeze-stop", "off"])
 def test_parent_service_stops_only_together_with_its_dependents_and_after_them(verb):
-    """The refusal has the command that works."""
     cluster = Cluster("db/children/web,web/parents/db", "db,web")
     (refusal,) = cluster.command(f"{verb} db")
     assert refusal.code is ExitCode.REFUSED
@@ -270,7 +256,6 @@ def test_turning_parent_service_off_waits_for_dependent_on_another_node_unless_f
 
 
 def test_leaving_node_stops_dependent_services_first_but_limits_the_wait_for_them():
-    """The parent's stop begins after half of leave_within at the latest."""
     cluster = Cluster("db/children/web", "db,web", leave_within_s=10.0)
     cluster.do("action web stop on deb1 takes 8s", "leave deb1", run=4)
     assert cluster.status()["services"]["db"]["rule"]["id"] == "R12"
@@ -279,7 +264,6 @@ def test_leaving_node_stops_dependent_services_first_but_limits_the_wait_for_the
 
 
 def test_parent_service_stops_without_waiting_for_its_dependent_when_lease_expires():
-    """The other node takes both services over."""
     cluster = Cluster("db/children/web", "db,web")
     cluster.do("action web stop on deb1 takes 8s", "switch db,web on deb1", "cut net deb1<>deb2", run=0)
     cluster.do("disk deb1 fails", run=10)
@@ -288,14 +272,12 @@ def test_parent_service_stops_without_waiting_for_its_dependent_when_lease_expir
 
 @pytest.mark.parametrize("wrong", ["app/parents/db,db/hard_affinity/app", "app/parents/nobody"])
 def test_circular_or_unknown_service_dependencies_are_ignored_with_an_alarm(wrong):
-    """The services start."""
     cluster = Cluster(wrong)
     assert cluster.where() == {"app": "deb1", "db": "deb1"}
     assert [it.id for it in cluster.alarms()] == ["relation-ignored"]
 
 
 def test_long_service_dependency_chain_is_resolved_in_one_evaluation_step():
-    """Each link may cost a round of evaluation."""
     names = [f"s{number:02}" for number in range(30)]
     chain = ",".join(f"{name}/soft_affinity/{after}" for name, after in zip(names, names[1:]))
     cluster = Cluster(chain, ",".join(names))
@@ -387,5 +369,4 @@ def test_dependency_scenario_fails_if_the_rule_it_covers_is_broken(rule):
 
 @pytest.mark.slow
 def test_forced_start_overrides_affinity_even_if_takeover_needs_operator_consent():
-    """In this run the peer is gone, `takeover = ask` is set, and a hard affinity cannot be met."""
     assert campaign.run(Profile.PLACEMENT, 35, 4600).failure is None

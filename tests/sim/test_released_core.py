@@ -27,7 +27,6 @@ def laid_out(released_source, tmp_path_factory):
 
 
 def test_data_structures_of_previous_release_convert_to_current_field_names_and_back(laid_out):
-    """A record of the release survives the way to today and back."""
     translator = released_core.Translator()
     old = importlib.import_module(f"{released_core.PACKAGE}.core.node_state")
     moved = {"yielding": old.Purpose.LEASE, "handing_until": 5.0}
@@ -79,7 +78,7 @@ def perform(scene, deeds, released):
 @pytest.mark.nightly
 @pytest.mark.parametrize("profile", PROFILES)
 def test_previous_and_current_release_never_run_the_same_service_at_once(laid_out, profile):
-    """What two released ones do as well is theirs: it was mended since."""
+    """A double start that two released nodes also make is a fault of the release, and does not count."""
     number = done = 0
     while done < STEPS:
         scene, deeds = trial.draw_trial(Profile(profile), 5, number)

@@ -61,7 +61,6 @@ def kinds(events, kind):
 
 
 def test_disk_heartbeat_write_is_timestamped_with_its_start_time():
-    """`began_at` is when the write was begun, not when it was known to be there."""
     bench = Bench()
     bench.paths[0].slow_s = 0.5
     bench.run(1.0)
@@ -71,7 +70,6 @@ def test_disk_heartbeat_write_is_timestamped_with_its_start_time():
 
 
 def test_newest_heartbeat_replaces_pending_write_on_hung_disk():
-    """A hung disk, awake again, writes what is true then, not a queue of the past."""
     bench = Bench()
     bench.paths[0].hangs = True
     for sequence in (60, 61, 62, 63):
@@ -83,7 +81,6 @@ def test_newest_heartbeat_replaces_pending_write_on_hung_disk():
 
 
 def test_reading_disk_heartbeat_back_detects_lost_and_torn_writes():
-    """Neither is a renewal; the next one is."""
     bench = Bench()
     bench.paths[0].loses, bench.paths[0].tears = 1, 1
     for sequence in (60, 61, 62):
@@ -94,7 +91,6 @@ def test_reading_disk_heartbeat_back_detects_lost_and_torn_writes():
 
 
 def test_old_data_found_on_heartbeat_disk_at_startup_is_not_counted_as_heartbeat():
-    """Unchanged since the first read has ended; then every change is a beat."""
     bench = Bench()
     bench.offer(60)
     bench.run(1.0)
@@ -112,7 +108,6 @@ def test_old_data_found_on_heartbeat_disk_at_startup_is_not_counted_as_heartbeat
 
 
 def test_unreadable_or_outdated_disk_heartbeat_never_proves_that_peer_lease_expired():
-    """Never written, torn, of an older life: none of these is a lease's."""
     bench = Bench(floor=4)
     bench.reader.begin()
     bench.run(0.5)
@@ -130,7 +125,6 @@ def test_unreadable_or_outdated_disk_heartbeat_never_proves_that_peer_lease_expi
 
 
 def test_disk_heartbeat_with_lower_sequence_number_counts_only_once_the_number_advances():
-    """As `links/threads/slot_watch.py`: a node that begins low after its slot was torn is heard."""
     bench = Bench()
     bench.offer(60)
     bench.run(1.0)
@@ -146,7 +140,6 @@ def test_disk_heartbeat_with_lower_sequence_number_counts_only_once_the_number_a
 
 
 def test_own_sequence_number_found_on_disk_is_reported_and_not_overwritten_by_lower_one():
-    """A node whose store is lost finds its earlier lives there; a failure has it look again."""
     bench = Bench()
     bench.offer(60)
     bench.run(1.0)
@@ -168,7 +161,6 @@ def test_own_sequence_number_found_on_disk_is_reported_and_not_overwritten_by_lo
 
 
 def test_failed_disk_read_restarts_measurement_of_peer_silence():
-    """Nobody knows what stood there meanwhile; the answer has no view at all."""
     bench = Bench()
     bench.offer(60)
     bench.run(0.5)
@@ -185,7 +177,6 @@ def test_failed_disk_read_restarts_measurement_of_peer_silence():
 
 
 def test_query_for_peer_disk_heartbeat_is_answered_only_by_read_started_after_the_query():
-    """One that hangs answers when it wakes."""
     bench = Bench()
     bench.offer(60)
     bench.run(0.5)

@@ -172,7 +172,6 @@ def _words(runs):
     [pytest.param(each, marks=() if each is Profile.CHAOS else pytest.mark.nightly) for each in Profile],
 )
 def test_service_history_from_journals_matches_where_simulator_ran_each_service(profile):
-    """Where each service ran, and from when to when; also where that was more than one node."""
     for number in range(int(os.environ.get("HISTORY_TRIALS", "1"))):
         scene, deeds = draw_trial(profile, 1, number)
         world, network = scene.world()

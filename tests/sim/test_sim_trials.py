@@ -50,7 +50,6 @@ LEASED = Spec(links="net:2,dio:2", seed=7)
     ids=lambda profile: profile.value,
 )
 def test_simulation_with_same_seed_gives_same_trace(profile):
-    """One seed, one trace; another seed, another one. In chaos all may go wrong that another profile has."""
     first, again, other = run_trial(profile, 5, 0), run_trial(profile, 5, 0), run_trial(profile, 6, 0)
     assert first.trace == again.trace
     assert first.tally == again.tally
@@ -60,7 +59,7 @@ def test_simulation_with_same_seed_gives_same_trace(profile):
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 def test_safety_invariants_hold_in_simulation_under_every_fault_profile(profile):
-    """A fixed seed, so that a failure is the doing of a change."""
+    """The seed is fixed, so only a change of the code can cause a failure."""
     done = run(profile, 1, STEPS)
     assert done.failure is None, str(done.failure.violation)
     assert done.tally.steps >= STEPS
@@ -72,13 +71,13 @@ def test_safety_invariants_hold_in_simulation_under_every_fault_profile(profile)
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 @pytest.mark.parametrize("seed", [1, 2026, 4028925356])
 def test_safety_invariants_hold_in_long_simulation(profile, seed):
-    """Always these seeds, that a failure is a change's; `make sim` goes through new ones."""
+    """The seeds are fixed, so only a change of the code can cause a failure. `make sim` draws new ones."""
     done = run(profile, seed, LONG_STEPS)
     assert done.failure is None, f"seed {seed}, trial {done.failed_trial}: {done.failure.violation}"
 
 
 def test_make_sim_draws_new_seeds_unless_one_is_given_and_covers_each_profile_and_size(monkeypatch, capsys):
-    """Old seeds find only what has been fixed."""
+    """Old seeds find only faults that have been fixed."""
     runs = []
 
     def recorded(profiles, seeds, *_arguments):
@@ -96,7 +95,6 @@ def test_make_sim_draws_new_seeds_unless_one_is_given_and_covers_each_profile_an
 
 
 def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
-    """The rule that keeps a node from starting next to a running peer is taken away."""
     with applied(
         Mutant(
             "always offer", "a running peer forbids a start", Profile.QUIET, row="S4", verdict=Verdict.START
@@ -113,7 +111,6 @@ def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
 
 @pytest.mark.nightly
 def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
-    """A campaign's parts have the traces of the same runs here."""
     parts = {part.seed: part for part in campaign([Profile.QUIET], [3, 4], 1, 2)}
     assert {seed: part.trace for seed, part in parts.items()} == {
         seed: run(Profile.QUIET, seed, 1, nodes=node_count_for(seed)).trace for seed in (3, 4)
@@ -123,7 +120,6 @@ def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
 @pytest.mark.nightly
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 def test_simulated_faults_stay_within_clock_drift_and_pause_limits_that_lease_assumes(profile):
-    """Clock rates, and pauses of whole machines whose clocks go on: what the schedules say of them."""
     for number in range(150):
         scene, deeds = draw_trial(profile, 11, number)
         rates = [float(rate) for rate in scene.rates.split(",")]
@@ -145,7 +141,6 @@ def test_simulated_faults_stay_within_clock_drift_and_pause_limits_that_lease_as
 
 
 def test_generated_clusters_vary_in_all_parameters():
-    """Links, timeouts, services, leases, roles: none is always the same."""
     scenes = [draw_trial(profile, 1, number)[0] for profile in Profile for number in range(60)]
     for name in ("links", "uneven", "services", "wait_for_peer_s", "takeover", "heal", "lease", "holds_more"):
         assert len({getattr(scene, name) for scene in scenes}) > 1, name
@@ -171,7 +166,6 @@ def violation_of(scene, deeds, prepare=lambda world: None):
 
 
 def test_isolated_node_stops_service_before_peer_starts_it():
-    """The lease holds: slow stops are killed, what a kill does not end is reset."""
     assert violation_of(LEASED, (*OPENING, *ISOLATED)) is None
     hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
     assert violation_of(LEASED, (*OPENING, hangs, *ISOLATED)) is None
@@ -180,14 +174,12 @@ def test_isolated_node_stops_service_before_peer_starts_it():
 
 
 def test_excessive_clock_drift_breaks_lease_safety():
-    """The owner's clock counts too slowly: its deadline comes after its peer's."""
     slow = parse_spec([*LEASED.line().split()[1:], "rates=0.6,1.0"])
     hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
     assert violation_of(slow, (*OPENING, hangs, *ISOLATED)) == ONE_INSTANCE
 
 
 def test_service_that_survives_kill_and_reset_breaks_lease_safety():
-    """Neither a kill nor a reset ends the instance."""
     endless = parse_spec([*LEASED.line().split()[1:], "resets=False"])
     deeds = [
         ScriptLine(5.0, "action svc1 stop on deb1 hangs"),
@@ -197,8 +189,6 @@ def test_service_that_survives_kill_and_reset_breaks_lease_safety():
 
 
 def test_nodes_using_different_lease_disks_break_lease_safety():
-    """Each node writes a disk of its own, and reads it: the other's slot never changes there."""
-
     def two_disks(world):
         for node in NODES:
             world.disks[node, "/dev/shared"] = Disk()
@@ -219,7 +209,7 @@ def test_nodes_using_different_lease_disks_break_lease_safety():
 
 
 def test_long_machine_pause_breaks_lease_safety():
-    """Its guardian sleeps, too: that needs a watchdog device."""
+    """The guardian is paused too. Only a watchdog device covers this case."""
     deeds = (*OPENING, ScriptLine(6.0, "pause deb1"), ScriptLine(11.0, "resume deb1"))
     assert violation_of(LEASED, deeds) == ONE_INSTANCE
 
@@ -241,7 +231,6 @@ def paused_while_ending(share):
 
 
 def test_machine_pause_within_documented_limit_keeps_lease_safe():
-    """At the worst moments, and with clocks as far apart as they may be. Twice as long is too long."""
     assert paused_while_ending(MACHINE_PAUSE_SHARE) == {None}
     assert ONE_INSTANCE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)
     promise = (Path(__file__).parents[2] / "docs/lease.md").read_text()
@@ -277,7 +266,6 @@ def shortest(failure):
 @pytest.mark.nightly
 @MADE_SHORT_ONCE
 def test_failing_fault_schedule_is_reduced_to_minimal_steps(failure, shortest):
-    """Only what the failure needs is left, and the same invariant fails."""
     assert shortest.violation.invariant == failure.violation.invariant == ONE_INSTANCE
     lines = [deed.line for deed in shortest.schedule]
     assert "heal" not in lines
@@ -289,7 +277,6 @@ def test_failing_fault_schedule_is_reduced_to_minimal_steps(failure, shortest):
 @pytest.mark.nightly
 @MADE_SHORT_ONCE
 def test_failing_fault_schedule_can_be_saved_as_replayable_scenario(shortest):
-    """The text alone leads to the same two instances."""
     text = format_replay_script(shortest, "a test")
     play = Play()
     assert play.perform(text).startswith("# Found by the simulator (a test): two instances")

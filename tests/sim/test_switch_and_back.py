@@ -10,7 +10,6 @@ from opensvc_hb.sim.invariants.checker import Checker
 
 
 def test_nodes_do_not_wait_for_each_other_until_the_time_limit_of_the_start():
-    """Each node has handed the service to the other one. The first starts it after two timeouts."""
     world = World(tuple(make_config(node, ("net",), TIMEOUT_S, ("svc1",)) for node in NODES))
     checker = Checker(world, forbid_double_run=True)
 

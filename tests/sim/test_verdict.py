@@ -95,7 +95,6 @@ def green_outputs(status):
     ],
 )
 def test_verdict_agrees_with_the_power_cut_that_follows(settings, order, protection, words):
-    """All nodes and all outputs say the same, and the service survives exactly if it was protected."""
     cluster = Cluster(**settings)
     cluster.do(order)
     is_protected = protection == "protected"
@@ -122,7 +121,6 @@ def test_verdict_agrees_with_the_power_cut_that_follows(settings, order, protect
     ],
 )
 def test_missing_evidence_makes_readiness_unknown(node, missing, words):
-    """No output is green, and the answer has the reason."""
     cluster = Cluster()
     status = cluster.status(node, replace(evidence_of(cluster.world, node), **missing))
     assert status["verdict"] == {
@@ -134,7 +132,6 @@ def test_missing_evidence_makes_readiness_unknown(node, missing, words):
 
 
 def test_what_a_parent_lacks_leaves_its_child_unprotected():
-    """The finding is shown on the other node too, but only its own node has it as an alarm."""
     cluster = Cluster(relations="app/parents/db")
     evidence = evidence_of(cluster.world, "deb1")
     svcname = cluster.world.hosts["deb2"].config.services["db"].svcname
@@ -149,7 +146,6 @@ def test_what_a_parent_lacks_leaves_its_child_unprotected():
 
 
 def test_accepted_service_is_quiet_until_it_is_down():
-    """The first line still counts it."""
     cluster = Cluster()
 
     def verdict():
@@ -190,7 +186,6 @@ def test_both_nodes_advise_the_thaw_of_a_service_that_the_agent_has_frozen():
 
 
 def test_heartbeat_overrules_an_older_report():
-    """The line of hb#0 has the same reason."""
     cluster = Cluster()
     evidence = evidence_of(cluster.world, "deb1")
     cluster.do("freeze-stop app on deb2")
@@ -210,7 +205,6 @@ def test_spare_node_is_not_ready_while_a_heartbeat_disk_fails(node):
 
 
 def test_readiness_follows_the_answer_of_the_fence_devices():
-    """A device that was not asked yet is unknown."""
     inputs = Cluster().inputs("deb2")
     state = replace(inputs.state, config=replace(inputs.state.config, fenced=frozenset({"deb1"})))
     devices = [{"deb1": True}, {"deb1": False}, {}]
@@ -246,12 +240,10 @@ def test_report_counts_only_while_its_daemon_renews_it():
     "document", [{}, [], {"findings": [{}], "services": {}}, {"findings": [], "services": 1}]
 )
 def test_unreadable_report_is_no_report(document):
-    """Its node then counts as unknown."""
     assert decode_report("deb2", document) is None
 
 
 def test_simulator_finds_a_false_ready(monkeypatch):
-    """A forecast that overlooks a frozen spare node violates the invariant."""
     cluster = Cluster()
     cluster.do("freeze-stop app on deb2")
     monkeypatch.setattr(invariant, "forecast_takeovers", lambda *_: {"app": READY, "db": READY})

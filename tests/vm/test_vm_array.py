@@ -36,7 +36,6 @@ def has_array(node):
 
 
 def test_md_array_is_assembled_only_on_node_that_runs_service(bed, tell):
-    """It moves in order, and after a power cut, with what was written; a boot leaves it to the cluster."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, SERVICE)

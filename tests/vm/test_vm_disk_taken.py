@@ -53,7 +53,6 @@ def must_end(cluster, node, other):
 
 
 def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
-    """Once with both nodes alive and all networks cut, once suspended and taken over from."""
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, SERVICE, File.of(f"{ETC}/hb/monitor", MONITOR))

@@ -14,7 +14,6 @@ SHUT_DOWN = "import fcntl, os; fcntl.ioctl(os.open('/srv/db', 0), 0x8004587D, by
 
 
 def test_file_system_aborted_by_kernel_is_reported_down_until_remounted(unbooted_bed, tell):
-    """The disk of an xfs, then of an ext4, fails for a moment. A freeze or a harmless error is no failure."""
     node = unbooted_bed.deb1
     with open(node.disks[0], "wb") as disk:
         disk.truncate(DISK_MIB << 20)

@@ -26,11 +26,6 @@ def kill_daemon(node):
 
 
 def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
-    """deb1's daemon is killed and stays dead: the guardian stops its instance, deb2 starts it.
-
-    When a file system of the instance cannot be unmounted, the node is reset: by the kernel, or by the
-    watchdog. Each time deb2 starts the service, and deb1 comes back without it.
-    """
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, ON_AN_IMAGE, settings=BY_SYSRQ)

@@ -36,7 +36,6 @@ PORTS = f"sg_persist --in --read-full-status {STACK_DISK}"
 
 
 def test_node_with_new_iscsi_initiator_port_regains_its_reservation(bed, tell):
-    """The array knows its key and not its port: a start mends it, and a stop ends clean."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, GROUP)

@@ -26,11 +26,6 @@ def app_pid(node):
 
 
 def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(bed, tell):
-    """Installed, it waits for a configuration; configured, its daemon comes and goes without its service.
-
-    The daemon tells systemd when it is ready and that it lives, and is replaced when it stands still; a
-    reboot hands the service over, with no need to find out that this node is gone.
-    """
     deb1, deb2 = bed.nodes
     waits_for_a_configuration(deb1)
     tell("the unit waits for a configuration, and a wrong one is told")

@@ -44,11 +44,6 @@ def assert_kept_out(node):
 
 
 def test_former_active_node_cannot_write_to_disk_after_takeover(bed, tell):
-    """deb1's plug is pulled: deb2 has the stack, and what deb1 had written. deb1 boots, and cannot write.
-
-    The service is handed back. Then deb1 is paused, as a virtual machine that is moved, and wakes in the
-    belief that it owns the service: none of its writes reaches the disk, and it ends its instance.
-    """
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     cluster.configure(

@@ -127,7 +127,6 @@ def cluster(bed):
 
 
 def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, tell):
-    """The owner's plug is pulled; the copies lose each other; then all links of the owner are cut at once."""
     deb1, deb2 = bed.nodes
     tell("deb1 has the service")
     deb1.pull_plug()
@@ -163,7 +162,6 @@ def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, 
 
 
 def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluster, bed, tell):
-    """A halt, then one plug after the other: who wrote last starts alone, and the other one waits."""
     deb1, deb2 = bed.nodes
     deb1.run("systemctl poweroff")
     deb1.wait_off(2 * STATE_LIMIT_S)
@@ -196,7 +194,6 @@ def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluste
 
 
 def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cluster, bed, tell):
-    """The service runs on meanwhile. The printed commands first save what only the lost copy has."""
     deb1, deb2 = bed.nodes
     deb2.pull_plug()
     deb1.run(f"dd if=/dev/urandom of={MOUNT_POINT}/much bs=1M count=20 conv=fsync", 300).check()

@@ -14,10 +14,6 @@ LOOP = f"#!/bin/sh\nwhile :; do hbmgr freeze-stop {WEB}; hbmgr unfreeze {WEB}; d
 
 
 def test_stored_state_survives_power_cut_during_write(bed, tell):
-    """A service is frozen and unfrozen without end, the plug is pulled: one of the two states is back.
-
-    And a freeze that was acknowledged before the cut is in force after it.
-    """
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     cluster.configure(WEB, APP_ONLY, File.of("/root/loop", LOOP, 0o755))

@@ -32,10 +32,6 @@ def wait_for_alarm(cluster, text):
 
 
 def test_suspended_machine_stops_service_on_learning_that_peer_took_over(bed, tell):
-    """Its lease is young by its own clock. With a watchdog it is reset; without one it ends the service.
-
-    Each time deb2 keeps the service, and deb1 says what happened.
-    """
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes
     for node in bed.nodes:

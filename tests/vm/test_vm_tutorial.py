@@ -142,7 +142,6 @@ def replay(bed):
 
 
 def test_tutorial_services_run_without_a_cluster_as_the_tutorial_shows(replay, tell):
-    """Two docker services on real volume groups: their status on both nodes, and their stop."""
     replay.install()
     tell("both services are up, their configuration is on both nodes")
     for group in groups(read_transcript(TEXT / "services.txt")):
@@ -151,7 +150,6 @@ def test_tutorial_services_run_without_a_cluster_as_the_tutorial_shows(replay, t
 
 
 def test_tutorial_cluster_starts_fails_over_and_fails_back_as_the_tutorial_shows(bed, replay, tell):
-    """On real disks, networks and power. The cluster is the first to start the containers."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     replay.install(starts=False)

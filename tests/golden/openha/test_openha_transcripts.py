@@ -313,7 +313,6 @@ def mismatch(entry, parts):
 
 @pytest.mark.parametrize("path", sorted(TRANSCRIPTS.glob("*.txt")), ids=lambda path: path.stem)
 def test_every_recorded_openha_command_prints_same_output_with_our_implementation(path, tmp_path):
-    """Same words, columns and exit codes; the exceptions are listed above, and are exceptions."""
     players = {}
     wrong, unused = [], []
     exceptions = {begin: False for file, begin in DIFFERENT if path.name.startswith(file)}

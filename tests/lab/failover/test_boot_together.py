@@ -17,7 +17,6 @@ WAIT_S = 4.0
 
 @pytest.mark.nightly
 def test_nodes_that_boot_together_start_a_service_once(lab):
-    """Time and again the power of both nodes is cut and comes back at once: one start each time."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -42,7 +41,6 @@ def test_nodes_that_boot_together_start_a_service_once(lab):
 
 
 def test_a_node_that_boots_alone_waits_for_its_peer_and_then_starts(lab):
-    """Only n2, the secondary, gets its power back, and no lease settles it: it waits, then starts web."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=WAIT_S, more="lease = no\n")
     lab.start_daemons()
     lab.hand_over("web")

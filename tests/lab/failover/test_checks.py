@@ -28,7 +28,6 @@ def block(first_line):
 
 
 def test_service_address_moves_to_node_with_healthy_proxy_and_later_fails_back(lab_of_three):
-    """It passes over a node without a proxy, and stays up when no node has one."""
     if not (shutil.which("haproxy") and shutil.which("curl")):
         pytest.skip("needs haproxy and curl")
     lab = lab_of_three

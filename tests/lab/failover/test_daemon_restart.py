@@ -35,7 +35,6 @@ def ready(lab, timeout_s=TIMEOUT_S):
 
 @pytest.mark.any_agent
 def test_service_keeps_running_through_clean_daemon_restart(lab):
-    """SIGTERM, a wait of twice the timeout, a new start: no takeover, and the new daemon owns web."""
     ready(lab)
     n1, n2 = lab.nodes
     assert n1.stop_daemon(signal.SIGTERM) == 0
@@ -50,11 +49,6 @@ def test_service_keeps_running_through_clean_daemon_restart(lab):
 
 @pytest.mark.parametrize("node_dies", [pytest.param(True, marks=pytest.mark.nightly), False])
 def test_peer_takes_over_if_daemon_is_not_back_within_its_announced_restart_time(lab, node_dies):
-    """n1's daemon says that it restarts within 10 s, and never does: n2 waits these 10 s, not longer.
-
-    So it is when n1 dies meanwhile, and when it lives: then its guardian ends web before the 10 s are over,
-    by its stop action or, where the machine is too slow for that, by a kill.
-    """
     lab.configure(LONG_TIMEOUT_S, [ProbeService("web")], more=f"restart_within = {WITHIN_S:g}\n")
     lab.start_daemons()
     lab.hand_over("web")
@@ -77,7 +71,6 @@ def test_peer_takes_over_if_daemon_is_not_back_within_its_announced_restart_time
 
 @pytest.mark.nightly
 def test_killed_daemon_restarted_before_timeout_keeps_its_service_running(lab):
-    """SIGKILL and an immediate start: no takeover, the same process goes on."""
     ready(lab, KILLED_TIMEOUT_S)
     n1, n2 = lab.nodes
     assert n1.stop_daemon(signal.SIGKILL) == -9
@@ -90,7 +83,6 @@ def test_killed_daemon_restarted_before_timeout_keeps_its_service_running(lab):
 
 @pytest.mark.nightly
 def test_both_daemons_killed_and_restarted_adopt_running_service(lab):
-    """Both daemons die at once; when they are back, web is where it was, the same process."""
     ready(lab, KILLED_TIMEOUT_S)
     for node in lab.nodes:
         assert node.stop_daemon(signal.SIGKILL) == -9
@@ -102,7 +94,6 @@ def test_both_daemons_killed_and_restarted_adopt_running_service(lab):
 
 
 def test_a_second_daemon_on_the_same_node_is_refused(lab):
-    """Two daemons on one root would be two voices of one node: the second one goes, with a reason."""
     ready(lab)
     second = lab.node("n1").hbmgr("daemon")
     assert second.status not in (0, None)

@@ -17,7 +17,6 @@ def alarms(node):
 
 
 def test_cloned_node_starts_no_service_and_original_node_keeps_running(lab):
-    """The clone has the addresses, the key and the store of n1, and its beats would be newer."""
     lab.configure(TIMEOUT_S, [ProbeService("web"), ProbeService("mail")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -36,10 +35,6 @@ def test_cloned_node_starts_no_service_and_original_node_keeps_running(lab):
 
 @pytest.mark.nightly
 def test_cloned_node_detects_original_node_without_help_of_peer(lab):
-    """Networks alone, and the other node is dead: nothing but the clone's own lines tells of n1.
-
-    Its cables come later than its daemon, too.
-    """
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=60.0, more="lease = no\n")
     monitor = (lab.node("n1").root / "etc/opensvc/hb/monitor").read_text().splitlines()
     for node in lab.nodes:

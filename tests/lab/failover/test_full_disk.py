@@ -32,7 +32,6 @@ def small_var(lab):
 
 @pytest.mark.nightly
 def test_start_script_that_writes_output_succeeds_on_full_disk(lab):
-    """n2's var, where the output of web's script is kept, is full: the script's writes still succeed."""
     small_var(lab)
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -45,10 +44,6 @@ def test_start_script_that_writes_output_succeeds_on_full_disk(lab):
 
 
 def test_takeover_succeeds_on_node_with_full_disk(lab):
-    """n2's var is full to the last byte; n1 is killed; n2 takes web over as ever.
-
-    Restarted by SIGKILL, its daemon knows what it had announced, whatever happened last.
-    """
     small_var(lab)
     lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", silent=True), ProbeService("other")])
     lab.start_daemons()

@@ -25,11 +25,6 @@ def listener(node, port):
 
 
 def test_million_forged_heartbeats_cause_no_failover(lab):
-    """Garbage, truncated, flipped, replayed and foreign beats arrive where n2 listens to n1 on eth1.
-
-    They come from n1's own network. Web stays where it is, no node counts as dead, and true
-    beats are accepted all the while.
-    """
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")

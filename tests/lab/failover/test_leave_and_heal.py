@@ -27,7 +27,6 @@ def ready(lab, more="", timeout_s=TIMEOUT_S):
 
 
 def test_leaving_node_hands_services_over_without_waiting_for_timeout(lab):
-    """`hbmgr leave` on n1 stops web there, in order, and n2 starts it at once."""
     ready(lab, timeout_s=KILLED_TIMEOUT_S)
     n1 = lab.node("n1")
     n1.hbmgr("leave").check()
@@ -59,12 +58,6 @@ def test_node_leave_is_cancelled_if_service_fails_to_start_on_peer_that_lacks_it
 
 
 def test_healed_split_brain_ends_with_service_on_one_node(lab):
-    """Without any guard, and with all links of n1 cut, both run web; mended, one of the two yields.
-
-    That it can come to this is said beforehand, once, where an operator looks.
-
-    The node that took over has the higher epoch and stays; the other one is FROZEN_STOP.
-    """
     ready(lab, more="lease = no\n")
     n1, n2 = lab.nodes
     assert sum("split brain" in note for note in n1.status()["notes"]) == 1
@@ -86,7 +79,6 @@ def test_healed_split_brain_ends_with_service_on_one_node(lab):
 
 @pytest.mark.nightly
 def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
-    """n2's script fails on takeover: START_FAILED with an alarm; once it is mended nobody types anything."""
     ready(lab)
     n1, n2 = lab.nodes
     script = lab.workdir / "services" / "web"
@@ -102,7 +94,6 @@ def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
 
 @pytest.mark.nightly
 def test_killed_action_runner_process_is_replaced_and_service_can_still_be_moved(lab):
-    """The process that runs actions is killed on both nodes; a switch works all the same."""
     ready(lab)
     for node in lab.nodes:
         found = node.run(["pgrep", "-f", "opensvc_hb.runner.process"]).check().out.split()
@@ -114,7 +105,6 @@ def test_killed_action_runner_process_is_replaced_and_service_can_still_be_moved
 
 
 def test_service_runs_exactly_once_after_daemon_is_killed_during_start(lab):
-    """SIGKILL of n1's daemon while the start script is at work: one instance in the end, and never two."""
     lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", start_waits=True)])
     lab.start_daemons()
     lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")

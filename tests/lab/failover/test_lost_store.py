@@ -12,12 +12,6 @@ TIMEOUT_S = 2.0
 
 @pytest.mark.nightly
 def test_nodes_that_lost_stored_state_still_exchange_heartbeats_over_disk(lab):
-    """Both lose power and their stores: no record knows of earlier lives, but each slot holds
-    its node's second one.
-
-    Each begins above what its slot holds, so that the other takes its beats for new ones: both are
-    heard, and web is handed over as in a new cluster.
-    """
     lab.interfaces = ()
     ready(lab, TIMEOUT_S)
     for node in lab.nodes:

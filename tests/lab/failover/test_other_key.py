@@ -14,7 +14,6 @@ KEY = "etc/opensvc/hb/key"
 
 
 def test_mismatched_cluster_key_blocks_service_starts_until_key_is_copied(lab):
-    """Beats arrive that nobody understands: both nodes name the key, and neither starts the service."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0)
     _n1, n2 = lab.nodes
     key = (n2.root / KEY).read_text()
@@ -38,7 +37,6 @@ def test_mismatched_cluster_key_blocks_service_starts_until_key_is_copied(lab):
 
 @pytest.mark.nightly
 def test_node_that_missed_a_key_rotation_step_does_not_take_over_services(lab):
-    """The next round is refused, also by the reload; after --force the other node knows that we live."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0, more="lease = no\n")
     n1, n2 = lab.nodes
     lab.start_daemons()

@@ -33,10 +33,6 @@ def alarms_of(node):
 
 @pytest.mark.nightly
 def test_node_with_read_only_var_directory_raises_alarm_and_still_takes_over(lab):
-    """n2's var is read-only: both nodes tell, `check` fails; n2 takes web over, and gives it back.
-
-    Its daemon is restarted in between, and finds what it had stored, though not on that disk.
-    """
     n1, n2 = lab.nodes
     own_var(n2)
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -60,7 +60,6 @@ class Sticky(Resource):
 
 
 def test_resource_left_active_after_stop_blocks_start_on_peer(lab):
-    """A stop that ends well and leaves something: it is named, and started elsewhere when it is gone."""
     place = "/srv/thing"
     more = f"[fs#1]\ntype = sticky\npath = {place}\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=more)])
@@ -81,7 +80,6 @@ def test_resource_left_active_after_stop_blocks_start_on_peer(lab):
 
 
 def test_resources_left_running_by_killed_service_start_are_stopped_and_reported(lab):
-    """Daemon, guardian and all actions die at once: the script may have an address that no file names."""
     takes = lab.workdir / "takes.sh"
     takes.write_text(TAKES)
     takes.chmod(0o755)
@@ -105,7 +103,6 @@ def test_resources_left_running_by_killed_service_start_are_stopped_and_reported
 
 @pytest.mark.nightly
 def test_service_stays_starting_until_slow_start_script_is_ready(lab):
-    """STARTING until it answers, and the page says what for; a stop meanwhile waits for nothing."""
     late = lab.workdir / "late.sh"
     late.write_text(LATE)
     late.chmod(0o755)
@@ -128,7 +125,6 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
 
 @pytest.mark.nightly
 def test_failed_optional_resource_does_not_fail_service_start_and_dead_resource_raises_alarm(lab):
-    """The application's process dies, and nobody monitors it: `hbmgr status` says so until it is up again."""
     lab.configure(TIMEOUT_S, [ProbeService("web", more=OPTIONAL)], more="status_interval = 2\n")
     lab.start_daemons()
     lab.hand_over("web")

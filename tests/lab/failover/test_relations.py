@@ -9,7 +9,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 
 def test_an_application_starts_after_its_database_at_a_takeover(lab_of_three):
-    """The database goes to n2 and the application to n3, which waits for as long as the database starts."""
     lab = lab_of_three
     n1, n2, n3 = lab.nodes
     db, app = ProbeService("db", ("n1", "n2"), start_takes_s=2.0), ProbeService("app", ("n1", "n3"))

@@ -34,10 +34,6 @@ def own_disk(lab, node):
 
 
 def test_node_whose_local_disk_hangs_is_not_declared_dead(lab):
-    """An operator freezes web while the disk hangs: beats go on, and n2 starts nothing.
-
-    The operator is answered, and n2 told, when it is stored.
-    """
     n1, n2 = lab.nodes
     with own_disk(lab, n1) as disk:
         ready(lab, TIMEOUT_S)

@@ -25,10 +25,6 @@ def now():
 
 @pytest.mark.any_agent
 def test_peer_takes_over_service_after_node_loses_power(lab):
-    """n1 runs web, with an address and a file system; its power is cut; n2 runs web soon after the timeout.
-
-    The file system's content moves along, and the two instances never ran at once.
-    """
     web = ProbeService(
         "web",
         fs_image=str(lab.workdir / "web.img"),
@@ -67,11 +63,7 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
 
 @pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])
 def test_no_takeover_happens_while_one_network_still_carries_heartbeats(lab, alive):
-    """The other network and the disk are cut for three timeouts, this one beats: nothing moves.
-
-    When it is cut too, n2 does take over, so the silence before was a decision. The disk alone is as good:
-    `test_lease_takeover`.
-    """
+    """The last cut causes a takeover, which shows that the node could have taken over earlier."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -102,7 +94,6 @@ def mend_deafness(lab):
 
 @pytest.mark.nightly
 def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
-    """n1, which runs web, hears n2 on no link, but n2 hears n1: nobody moves, and n2 raises an alarm."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], more="lease = no\n")
     lab.start_daemons()
     lab.hand_over("web")
@@ -119,10 +110,6 @@ def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
 
 @pytest.mark.nightly
 def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(lab):
-    """The same with a lease: no acknowledgement and no slot of its own, so n1 ends web; never two.
-
-    n2 hears that n1 lives, and says that it is not heard. When n1 hears again, web is up in one place.
-    """
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -141,7 +128,6 @@ def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(l
 
 
 def test_switch_command_moves_service_to_peer_and_back(lab):
-    """`hbmgr switch` stops web here and starts it there, and the same again moves it back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -159,7 +145,6 @@ def test_switch_command_moves_service_to_peer_and_back(lab):
 
 @pytest.mark.nightly
 def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
-    """n1 is killed, n2 takes web over, n1 boots again: web stays on n2 until somebody switches it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -176,7 +161,6 @@ def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
 
 @pytest.mark.nightly
 def test_slow_start_of_one_service_does_not_delay_takeover_of_another(lab):
-    """Two services fail over together; the start of one does not end, the other is up at once."""
     lab.configure(TIMEOUT_S, [ProbeService("quick")])
     lab.start_daemons()
     lab.hand_over("quick")

@@ -39,7 +39,6 @@ def runs_on(lab, name):
 
 
 def test_services_of_each_failed_node_move_to_next_node_in_their_node_list(trio):
-    """Then nobody is left who may run the service of the two dead ones, and all else runs."""
     trio.node("n1").kill()
     for name, node in (("s12", "n2"), ("s23", "n2"), ("s31", "n3"), ("all", "n2")):
         trio.wait(lambda name=name, node=node: runs_on(trio, name) == [node], f"{name} runs on {node}")
@@ -49,7 +48,6 @@ def test_services_of_each_failed_node_move_to_next_node_in_their_node_list(trio)
 
 
 def test_switch_command_moves_service_to_next_node_or_to_named_node(trio):
-    """Not to one on which it is frozen; and a node that is cut off gives its services away."""
     n1, n2, n3 = trio.nodes
     n2.hbmgr("freeze-stop", "all").check()
     n1.hbmgr("switch", "all").check()
@@ -68,10 +66,6 @@ def test_switch_command_moves_service_to_next_node_or_to_named_node(trio):
 
 @pytest.mark.parametrize("was_upgraded", [False, True], ids=["today's", "upgraded"])
 def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_upgraded):
-    """By hand: the files everywhere, a reload, its daemon, then the service's file.
-
-    Two nodes of a release become today's before, one after the other, and the service runs on.
-    """
     lab = lab_of_three
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2, n3 = lab.nodes
@@ -115,7 +109,6 @@ def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_u
 
 
 def test_node_added_by_setup_command_can_receive_a_switched_service(lab_of_three):
-    """As docs/more-nodes.md has it. The join neither stops nor moves the service."""
     lab = lab_of_three
     for node in lab.nodes:
         node.machine.environment["PATH"] = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -154,7 +147,6 @@ def alarms(node):
 
 
 def test_nodes_with_differing_config_files_run_service_on_one_node_only_and_report_difference(trio):
-    """One node is told that it alone runs a service, and has other timeouts: the status names both."""
     n1, _, n3 = trio.nodes
     alone = ProbeService("all", nodes=("n3",)).env_text(trio.script_of("all"))
     n3.write("etc/opensvc/all.env", alone)
@@ -168,7 +160,6 @@ def test_nodes_with_differing_config_files_run_service_on_one_node_only_and_repo
 
 
 def test_dead_node_can_be_replaced_and_another_node_removed_permanently(trio):
-    """A new machine has a dead one's name and files, and nothing else; then the first node is taken out."""
     n1, n2, n3 = trio.nodes
     n2.kill()
     trio.wait(lambda: runs_on(trio, "s23") == ["n3"], "n3 has the service of the dead one")

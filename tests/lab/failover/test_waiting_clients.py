@@ -133,7 +133,6 @@ def cut_power(lab, name, groups, after_s=LISTED_AFTER_S):
 
 
 def test_clients_are_reset_after_switch_and_power_cut_and_no_file_names_them(lab, client):
-    """Clients of the node's own address keep their connections."""
     n1, n2 = lab.nodes
     start_web(lab)
     bystanders = Waiters(lab, client, (lab.switch.address(1, "eth1"), IPV4_PORT))
@@ -207,7 +206,6 @@ def test_clients_of_a_port_that_docker_publishes_are_reset_after_a_power_cut(lab
 
 
 def test_release_that_knows_no_list_of_clients_is_not_disturbed_by_one(lab, client, source_of):
-    """That release rejects no heartbeat, and takes the service."""
     n1, n2 = lab.nodes
     n2.runs_from(released.install(source_of("7b56ebec"), lab.workdir / "installed"))
     start_web(lab)

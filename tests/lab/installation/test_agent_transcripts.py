@@ -154,7 +154,6 @@ def removed(name):
 
 
 def test_failed_start_is_rolled_back_as_in_recorded_opensvc_session(tmp_path, needs_root):
-    """Loop, image and launcher services: failures, rollback, idempotence, stop."""
     between = {
         2: [attached("c.img")],
         6: [touched("db.broken")],
@@ -175,7 +174,6 @@ def test_failed_start_is_rolled_back_as_in_recorded_opensvc_session(tmp_path, ne
 def test_node_specific_and_standby_resources_give_same_output_as_recorded_opensvc_session(
     tmp_path, needs_root, name, node
 ):
-    """One service seen from three nodes: scopes, standby, flags, implicit syncs."""
     for folder in ("def", "onnodes"):
         (tmp_path / "srv" / folder).mkdir(parents=True)  # earlier captures had made them
     replay(tmp_path, name, node)

@@ -72,7 +72,6 @@ def svcmon_cell(column: str, table: str) -> str:
 
 
 def test_demo_shows_heartbeat_status_before_and_after_takeover_on_two_screens(workdir):
-    """svcmon and print status report hb#0 as up on n1, then on n2; the service's own log agrees."""
     output = demo_on_terminal(workdir)
     before, _power_cut, after = output.partition("n1 loses power")
     for node, transcript in (("n1", before), ("n2", after)):
@@ -91,7 +90,6 @@ def test_demo_shows_heartbeat_status_before_and_after_takeover_on_two_screens(wo
 @pytest.mark.nightly
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_interrupted_demo_ends_its_nodes(workdir, signum):
-    """Daemons, guardians and the service end with the demo."""
     with start_demo(workdir) as demo:
         assert any("hb.openha" in line for line in demo.stdout)
         demo.send_signal(signum)

@@ -46,7 +46,6 @@ def _found(readers, node):
 def test_add_command_moves_docker_volume_to_shared_disk_and_remove_command_leaves_it_there(
     readers, containers
 ):
-    """Without a word about it `add` refuses; a volume that is left behind is a warning until it is listed."""
     n1, n2 = readers.nodes
     run = f"podman run --detach --network host --cgroup-parent=/{containers.group}/n1"
     readers.type(
@@ -73,7 +72,6 @@ def test_add_command_moves_docker_volume_to_shared_disk_and_remove_command_leave
 
 
 def test_running_container_can_be_added_as_service(readers, containers):
-    """It runs on; the other node makes one like it, and a removed service leaves neither running."""
     n1, n2 = readers.nodes
     group = f"--network host --cgroup-parent=/{containers.group}/n1"
     readers.type(n1, f"podman run --detach --name shop {group} --env COLOUR=green shop:1 /bin/work --all")

@@ -69,7 +69,6 @@ def _picture(node):
 
 
 def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
-    """Its output shows where the heartbeat has the service; a person's orders and a power cut move it."""
     n1, n2 = lab.nodes
     _wait_shown(lab, n1="up", n2="down")
 
@@ -122,7 +121,6 @@ def _edit(lab, old, new):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
 def test_service_commands_work_from_either_node_when_opensvc_agent_is_installed(lab):
-    """Each is judged by the address."""
     n1, n2 = lab.nodes
     steps = [
         (n2, "switch --to n2", "n2"),
@@ -153,7 +151,6 @@ def test_service_commands_work_from_either_node_when_opensvc_agent_is_installed(
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
 def test_daemon_restarts_failed_resource_through_opensvc_agent_then_moves_service(lab):
-    """It restarts a resource once, then moves the service; the agent's screen says that it is unprotected."""
     n1, n2 = lab.nodes
     _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 1\n")
     n1.agent("web", "stop", "--rid", "ip#1", *([] if lab.kind.family is Family.V2 else ["--cluster"])).check()
@@ -172,7 +169,6 @@ def test_daemon_restarts_failed_resource_through_opensvc_agent_then_moves_servic
 @pytest.mark.parametrize("timeout_s", [10.0])
 @pytest.mark.parametrize("lab", [REAL or "2.1"], indirect=True)
 def test_service_of_same_name_in_another_namespace_is_managed_separately(lab):
-    """It is made while the daemons run. Whatever is done to it leaves the original alone."""
     if lab.kind.family is not Family.V2:
         pytest.skip("only agent 2.1 has namespaces")
     n1, n2 = lab.nodes
@@ -206,7 +202,6 @@ def test_active_ip_address_that_was_removed_from_service_file_is_released_by_a_s
 @pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop
 def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
-    """Its lease runs out, and the service is stopped there by the agent before the other node starts it."""
     lab.isolate("n1")
     lab.wait_state("n2", "web", "STARTED")
     assert lab.overlaps("web") == []
@@ -218,7 +213,6 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [20.0])
 def test_resource_starts_by_hand_on_only_one_node_unless_a_person_overrules_the_refusal(lab):
-    """This also holds while the service is off."""
     n1, n2 = lab.nodes
     start = ("start", "--rid", "app#1", *([] if lab.kind.family is Family.V2 else ["--cluster"]))
     _assert_refused(n2.agent("web", *start), "web runs or may start on n1")

@@ -143,7 +143,6 @@ def take_over(workdir, system, request):
 
 
 def test_make_deb_builds_packages_or_reports_missing_dependencies(system):
-    """On a clean system, with `make` alone: nobody is told what to install, root gets it and the packages."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
     assert "as root: apt install" in system.run("su nobody -s /bin/sh -c '! make -C /src deb 2>&1'")
@@ -151,7 +150,6 @@ def test_make_deb_builds_packages_or_reports_missing_dependencies(system):
 
 
 def test_make_demo_works_on_clean_system_with_only_make_installed(system):
-    """It brings what the product itself needs, and nothing that runs from then on."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
     enabled = "find /etc/systemd/system -type l | sort"
@@ -163,7 +161,6 @@ def test_make_demo_works_on_clean_system_with_only_make_installed(system):
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, system, request):
-    """apt brings what they depend on, two nodes take over, purge leaves people's files and names them."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && cd /src && {INSTALL} ./opensvc-hb*.deb")
     system.run("dpkg --verify && svcmon && svcmgr --version && /usr/local/cluster/bin/openha status")
@@ -187,7 +184,6 @@ def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, sys
 
 
 def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_hat, request):
-    """rpm finds what they need by name and runs their scripts in a root of their own; two nodes take over."""
     packages = red_hat.ours()
     red_hat.rpm("--install", *packages.values())
     assert red_hat.rpm("--verify", *packages) == ""
@@ -199,7 +195,6 @@ def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_ha
 
 
 def test_dpkg_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_removal(workdir, system):
-    """Beside an agent's package ours is enough; that is upgraded, ours removed: the driver is its newest."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "debs"], check=True)
     for release in (1, 2):
         tree = agent_tree(workdir, release)
@@ -222,7 +217,7 @@ def test_dpkg_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_r
 
 
 def test_rpm_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_removal(workdir, red_hat):
-    """rpm knows no diversion: the triggers of ours put the driver back after each upgrade of the agent."""
+    """rpm has no diversions, so our triggers put the driver back after each upgrade of the agent."""
     ours = red_hat.ours()["opensvc-hb"]
     first, second = (
         red_hat.build("opensvc", AGENT_SPEC.format(release=release, tree=agent_tree(workdir, release)))
@@ -242,7 +237,6 @@ def test_rpm_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_re
 
 @pytest.mark.parametrize("source", ["wheel", "folder"])
 def test_cluster_installed_with_pip_performs_takeover(workdir, lab, source):
-    """From a wheel, and from a clone as docs/install.md has it: two nodes, a power cut, a takeover."""
     installed = workdir / "installed"
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"]
     subprocess.run([released.TOP / "packaging/copy-tree", workdir / "source"], check=True)

@@ -83,10 +83,7 @@ def keep_files(lab, folder):
 
 
 def test_json_output_keeps_every_key_of_last_release(lab, request):
-    """Frozen, starting, watched, running here and there, beside a dead node.
-
-    `pytest --rewrite` plays the same on two nodes of the newest release, and adds their keys to the list.
-    """
+    """`pytest --rewrite` runs the same steps on the newest release, and adds its keys to the list."""
     rewrite = request.config.getoption("--rewrite")
     if rewrite:
         source = request.getfixturevalue("source_of")(released.LAST)

@@ -64,10 +64,6 @@ def probe(lab, service, node, verb):
 
 
 def test_lab_node_has_its_own_hostname_processes_and_network(lab):
-    """A node sees its own host name, few processes, its own interfaces, and its own root directory.
-
-    And it works nowhere near the tests' directory, from which its Python would import.
-    """
     node = lab.node("n2")
     assert node.run(["uname", "-n"]).check().out == "n2\n"
     assert node.run(["cat", "/proc/1/comm"]).check().out.startswith("python")
@@ -78,7 +74,6 @@ def test_lab_node_has_its_own_hostname_processes_and_network(lab):
 
 
 def test_command_on_lab_node_returns_output_exit_status_and_signal(lab):
-    """Output, errors, exit status, death by signal, input and a time limit all come back."""
     node = lab.node("n1")
     result = node.run(["sh", "-c", "cat; echo bad >&2; exit 7"], text="given")
     assert (result.out, result.err, result.status) == ("given", "bad\n", 7)
@@ -90,7 +85,6 @@ def test_command_on_lab_node_returns_output_exit_status_and_signal(lab):
 
 
 def test_lab_nodes_reach_each_other_on_each_network_but_nothing_outside_the_lab(lab):
-    """Both cables carry both ways; a node reaches nothing outside the lab."""
     for cable in ("eth1", "eth2"):
         assert ping(lab, "n1", "n2", cable)
         assert ping(lab, "n2", "n1", cable)
@@ -98,7 +92,6 @@ def test_lab_nodes_reach_each_other_on_each_network_but_nothing_outside_the_lab(
 
 
 def test_cutting_one_cable_leaves_other_cable_working(lab):
-    """Cutting one end stops both directions and the carrier; healing brings them back."""
     lab.cut("n1", "eth1")
     assert not ping(lab, "n2", "n1", "eth1")
     assert not ping(lab, "n1", "n2", "eth1")
@@ -110,7 +103,6 @@ def test_cutting_one_cable_leaves_other_cable_working(lab):
 
 
 def test_cut_network_cable_stays_cut_after_lab_node_reboots(lab):
-    """Turning a node off and on does not put a cable back."""
     lab.cut("n1", "eth2")
     lab.node("n1").kill()
     lab.boot("n1")
@@ -122,7 +114,6 @@ def test_cut_network_cable_stays_cut_after_lab_node_reboots(lab):
 
 @pytest.mark.parametrize("cable", ["eth1", "eth2"])
 def test_multicast_passes_between_lab_nodes_until_cable_is_cut(lab, cable):
-    """A group joined on a cable hears what the other node sends on that cable, and a cut stops it."""
     log = lab.workdir / "heard"
     there, here = (lab.switch.address(number, cable) for number in (1, 2))
     lab.node("n1").spawn(python(HEAR_MULTICAST, there), log)
@@ -140,7 +131,6 @@ def test_multicast_passes_between_lab_nodes_until_cable_is_cut(lab, cable):
 
 
 def test_cable_cut_in_one_direction_passes_multicast_only_the_other_way(lab):
-    """A cable cut in one direction carries multicast the other way only, until it is mended."""
     lab.deafen("n1", "eth1")
     logs = {number: lab.workdir / f"heard{number}" for number in (1, 2)}
     address = {number: lab.switch.address(number, "eth1") for number in (1, 2)}
@@ -160,7 +150,6 @@ def test_cable_cut_in_one_direction_passes_multicast_only_the_other_way(lab):
 
 
 def test_power_off_kills_every_process_at_once(lab):
-    """After kill() nothing of the node runs, daemons with sessions of their own included."""
     log = lab.workdir / "count"
     node = lab.node("n1")
     node.spawn(["setsid", "--fork", *python(COUNT, str(log))])
@@ -178,7 +167,6 @@ def test_power_off_kills_every_process_at_once(lab):
 
 
 def test_rebooted_lab_node_keeps_files_but_loses_mounts_and_processes(lab):
-    """Its root directory survives a power cut; mounts, /run and processes do not."""
     node = lab.node("n1")
     node.write("etc/kept", "kept")
     node.write("run/lost", "lost")
@@ -197,7 +185,6 @@ def test_rebooted_lab_node_keeps_files_but_loses_mounts_and_processes(lab):
 
 
 def test_a_mount_of_one_node_is_not_seen_by_others(lab):
-    """A file system mounted on one node is mounted on that node alone."""
     node = lab.node("n1")
     node.run(["mount", "-t", "tmpfs", "tmpfs", "/mnt"]).check()
     node.run(["touch", "/mnt/mine"]).check()
@@ -206,7 +193,6 @@ def test_a_mount_of_one_node_is_not_seen_by_others(lab):
 
 
 def test_a_paused_node_does_nothing_until_resumed(lab):
-    """pause() stops every process, a forking one too, and resume() lets all run on."""
     log = lab.workdir / "count"
     node = lab.node("n1")
     counter = node.spawn(python(COUNT, str(log)))
@@ -232,7 +218,6 @@ def ping_of_paused(lab):
 
 
 def test_write_to_shared_disk_is_visible_on_other_lab_node(lab):
-    """What one node writes past its cache to the shared device, the other reads."""
     write = f"printf 'beat of n1' | dd of={lab.disk.path} bs=512 count=1 conv=sync oflag=direct status=none"
     lab.node("n1").run(["sh", "-c", write]).check()
     read = f"dd if={lab.disk.path} bs=512 count=1 iflag=direct status=none | head -c 10"
@@ -240,7 +225,6 @@ def test_write_to_shared_disk_is_visible_on_other_lab_node(lab):
 
 
 def test_the_shared_disk_can_fail_on_one_node(lab):
-    """A failed disk gives one node nothing and takes nothing from it; the other node notices nothing."""
     write = f"printf again | dd of={lab.disk.path} bs=512 count=1 conv=sync,notrunc oflag=direct status=none"
     read = f"dd if={lab.disk.path} bs=512 count=1 iflag=direct status=none | head -c 5"
     lab.disk.fail("n1")
@@ -288,7 +272,6 @@ else:
 
 
 def test_hangable_test_disk_passes_writes_between_lab_nodes(hanging_lab):
-    """What n1 writes through the passthrough n2 reads, and the other way round, whole and at once."""
     path = str(hanging_lab.disk.path)
     for number, letter in enumerate("abcdefghij"):
         writer, reader = hanging_lab.nodes if number % 2 else reversed(hanging_lab.nodes)
@@ -297,7 +280,6 @@ def test_hangable_test_disk_passes_writes_between_lab_nodes(hanging_lab):
 
 
 def test_shared_disk_can_hang_on_one_node_while_other_node_keeps_writing(hanging_lab):
-    """n1's write waits in state D, where SIGKILL does not end it; n2 writes all the while; n1's goes on."""
     n1, n2 = hanging_lab.nodes
     path = str(hanging_lab.disk.path)
     hanging_lab.disk.hang("n1")
@@ -314,7 +296,6 @@ def test_shared_disk_can_hang_on_one_node_while_other_node_keeps_writing(hanging
 
 
 def test_lab_closes_despite_hung_disk(workdir, needs_root):
-    """With a writer in state D, close() leaves no process, mount or loop device."""
     interfaces = set(os.listdir("/sys/class/net"))
     lab = Lab(workdir, hangable=["n1"])
     lab.disk.hang("n1")
@@ -325,7 +306,6 @@ def test_lab_closes_despite_hung_disk(workdir, needs_root):
 
 
 def test_lab_node_that_resets_itself_is_powered_off_and_can_boot_again(lab):
-    """Process 1 agrees to be ended from inside, as a guardian does; the node can be booted again."""
     node = lab.node("n1")
     assert "OPENSVC_HB_RESET=process1" in Path(f"/proc/{node.machine.pid}/environ").read_text().split("\0")
     node.spawn(python("import ctypes; ctypes.CDLL(None).reboot(0x01234567)"))
@@ -356,7 +336,6 @@ def ask_until_refused(node):
 
 
 def test_dummy_service_logs_on_which_node_it_ran(lab):
-    """Start, status and stop of a probe service; its log shows two instances at once, or none."""
     lab.add_service(ProbeService("web"))
     assert probe(lab, "web", "n1", "status").status == 1
     assert probe(lab, "web", "n1", "start").check().out == "up\n"
@@ -375,7 +354,6 @@ def test_dummy_service_logs_on_which_node_it_ran(lab):
 
 
 def test_dummy_service_log_shows_gap_during_node_pause_and_still_detects_double_run(tmp_path):
-    """Silence while paused is not life, but what runs on after it is."""
     log = tmp_path / "log"
     lines = [(1.0, "n1", "a", "started"), (1.2, "n1", "a", "alive"), (2.0, "n2", "b", "started")]
     lines += [(x / 10, "n2", "b", "alive") for x in range(21, 60)] + [(5.0, "n1", "a", "alive")]
@@ -387,14 +365,12 @@ def test_dummy_service_log_shows_gap_during_node_pause_and_still_detects_double_
 
 
 def test_wait_timeout_in_lab_test_prints_log_of_every_node(lab):
-    """A wait that fails names what it waited for and shows what the nodes wrote."""
     lab.node("n2").spawn(["echo", "last words of n2"]).wait(5)
     with pytest.raises(LabError, match=r"the moon(.|\n)*last words of n2"):
         lab.wait(lambda: False, "the moon", limit_s=0.1)
 
 
 def test_closing_lab_leaves_no_process_mount_or_loop_device(workdir, needs_root):
-    """No process, loop device, mount or interface remains after close()."""
     interfaces = set(os.listdir("/sys/class/net"))
     lab = Lab(workdir)
     lab.node("n1").spawn(["sleep", "1000"])
@@ -407,7 +383,6 @@ def test_closing_lab_leaves_no_process_mount_or_loop_device(workdir, needs_root)
 
 
 def test_killed_test_process_leaves_no_lab_process_or_device(workdir, needs_root):
-    """The same after SIGKILL of the process that made the lab, with a disk that hangs."""
     interfaces = set(os.listdir("/sys/class/net"))
     script = (
         "import sys, time; from lab import Lab; lab = Lab(sys.argv[1], hangable=['n1'])\n"

@@ -70,7 +70,6 @@ def upgrade(node):
 
 
 def test_pip_upgrade_leaves_service_running_and_failover_works_afterwards(systems):
-    """The service keeps its process through both upgrades and a demo; then a switch, a power cut, removal."""
     with SystemdNode(systems[0], "n1") as n1, contextlib.ExitStack() as stack:
         with SystemdNode(systems[1], "n2") as n2:
             n1.connect(n2)

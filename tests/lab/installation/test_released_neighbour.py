@@ -82,7 +82,6 @@ def frozen_idle(node):
 def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_other(
     lab, source_of, release, old, protocol
 ):
-    """One node runs the release: links both ways, a planned switch each way, a power cut of each node."""
     n1, n2 = lab.nodes
     lab.node(old).runs_from(released.install(source_of(release), lab.workdir / "installed"))
     lab.configure(TIMEOUT_S, [ProbeService("web")], more=f"protocol = {protocol}\n")
@@ -120,7 +119,6 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
 def test_guardian_process_of_previous_release_kills_unstoppable_services_when_node_leaves(
     lab, released_source
 ):
-    """The release's own guardian does so before the lease has run out: today's node then starts it."""
     n1 = lab.node("n1")
     n1.runs_from(released.install(released_source, lab.workdir / "installed"))
     lab.configure(LONG_TIMEOUT_S, [ProbeService("web", stubborn=True)], more="leave_within = 1\n")
@@ -146,11 +144,6 @@ def test_guardian_process_of_previous_release_kills_unstoppable_services_when_no
     ],
 )
 def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, release, number):
-    """Both nodes run the release; on n1 today's files replace it, then its daemon is stopped, or killed.
-
-    web stays the one process that it is, and the peer keeps out of it. What was frozen is frozen for the same
-    reason, the journal goes on, the launchers for OpenHA's commands answer, and another guardian guards.
-    """
     n1, n2 = lab.nodes
     for node in lab.nodes:
         node.runs_from(released.install(source_of(release), lab.workdir / f"{node.name}-installed"))
@@ -196,11 +189,6 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
 @pytest.mark.parametrize("release", released.OLDEST_AND_NEWEST)
 @pytest.mark.parametrize("guards", ["release", "today"])
 def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, release, guards):
-    """The release started web, its files are replaced, and a daemon dies for good: that, or the next one.
-
-    The release's guardian stops web by a module of today's. Today's kills what the release has started, and
-    what does not want to end: it must know it by its marks.
-    """
     n1 = lab.node("n1")
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(source_of(release), installed))
@@ -223,7 +211,6 @@ def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, rele
 
 @pytest.mark.nightly
 def test_service_start_in_progress_continues_through_upgrade(lab, released_source):
-    """web takes 6 s to start; meanwhile the files are replaced and the daemon is restarted: one process."""
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(released_source, installed))
@@ -243,7 +230,6 @@ def test_service_start_in_progress_continues_through_upgrade(lab, released_sourc
 @pytest.mark.nightly
 @pytest.mark.parametrize("release", released.OLDEST_AND_NEWEST)
 def test_downgrade_keeps_services_running(lab, source_of, release):
-    """On n1 the release's files replace today's, and the daemon is restarted: web is the same process."""
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(released.TOP, installed))

@@ -10,7 +10,6 @@ pytestmark = pytest.mark.lab
 
 @pytest.mark.nightly
 def test_lab_node_can_run_command_on_peer_over_ssh_by_hostname(lab):
-    """As root, without a password, with the other node's environment, also after it was off."""
     ssh = SshNodes(lab)
     n1, n2 = lab.nodes
     for node in lab.nodes:

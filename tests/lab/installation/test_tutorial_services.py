@@ -79,7 +79,6 @@ def servers(workdir, needs_root, request):
 
 
 def test_docker_tutorial_steps_work_from_service_creation_to_failback(servers):
-    """Two docker services get a cluster; deb1 loses its power, deb2 has every container; deb1 comes back."""
     replay = LabServices(servers)
     deb1, deb2 = servers.nodes
     began = time.monotonic()

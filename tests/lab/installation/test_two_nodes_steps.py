@@ -158,7 +158,6 @@ def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
 
 @pytest.mark.nightly
 def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
-    """Each command succeeds; service and disk go to n2 after a power cut, return, and are removed."""
     n1, n2 = readers.nodes
     *before_the_cut, explain, switch, remove = steps("tutorial.md")
     assert explain.command == EXPLAIN
@@ -190,7 +189,6 @@ def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
 
 @pytest.mark.nightly
 def test_manual_configuration_equals_that_of_setup_command(readers):
-    """So `hbmgr setup` finds nothing to do."""
     read(readers, steps("cluster-files.md", "nodes"))
     read(readers, steps("cluster-files.md", "monitor"))
     read(readers, steps("change-cluster.md", "form-a-cluster-without-hbmgr-setup"))
@@ -200,7 +198,6 @@ def test_manual_configuration_equals_that_of_setup_command(readers):
 
 @pytest.mark.nightly
 def test_setup_without_options_asks_on_a_terminal(readers):
-    """The README's command, answered as somebody without a shared disk answers it."""
     assert f"    {SET_UP}  " in (TREE / "README.md").read_text()
     typed = f"printf '{ANSWERS}' | script -qec '{SET_UP}' /dev/null"
     read(readers, [Step("n1", typed, text="now start the daemon"), Step("both", "hbmgr links")])

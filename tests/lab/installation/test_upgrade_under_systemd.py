@@ -89,10 +89,6 @@ def must_live_apart(n1, n2):
 
 
 def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair, release):
-    """The service stays the process that it is, on n1, until its packages are removed: then n2 has it.
-
-    Between the upgrade and the removal the service is switched, and taken over after a power cut.
-    """
     n1, n2 = pair
     n2.wait(STATES, "FROZEN_STOP   FROZEN_STOP")
     n1.run("hbmgr unfreeze web")
@@ -143,7 +139,6 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
 
 
 def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):
-    """Their units are ordered for a halt; systemd leaves out neither at the boot."""
     system = CleanSystem(workdir / "n1")
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
@@ -165,7 +160,6 @@ def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_r
 def test_boot_starts_standby_resources_and_autostart_services_but_upgrade_does_not_repeat_it(
     workdir, needs_root, suite
 ):
-    """The heartbeat's service stays down; neither an upgrade nor a restart of the daemon repeats the boot."""
     system = CleanSystem(workdir / "n1", suite)
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)

@@ -24,7 +24,6 @@ def confirm_dead(node, dead_name):
 
 
 def test_confirmed_node_that_boots_next_to_an_isolated_survivor_starts_nothing(lab):
-    """n1 runs web without a lease. n2 waits for a person, who finds n1 off and confirms that."""
     power_n2_off(lab)
     n1, n2 = lab.nodes
     assert "twice" not in confirm_dead(n1, "n2")
@@ -42,7 +41,6 @@ def test_confirmed_node_that_boots_next_to_an_isolated_survivor_starts_nothing(l
 
 @pytest.mark.nightly
 def test_confirmation_that_cannot_be_written_is_an_alarm_until_the_disk_is_back(lab):
-    """The command states the risk, and typed again after the repair it no longer does."""
     power_n2_off(lab)
     n1 = lab.node("n1")
     lab.disk.fail("n1")

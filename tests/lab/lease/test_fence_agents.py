@@ -69,7 +69,6 @@ def shown(node):
 
 
 def test_takeover_waits_until_bmc_confirms_silent_node_is_powered_off(lab):
-    """Networks alone. n1 falls silent; n2 has what ran there once the card of n1 says that it is off."""
     with PowerStrip(lab) as strip:
         more = f"lease = no\n{lab.serve(strip)}"
         lab.configure(1.0, [ProbeService("web")], more=more)

@@ -39,7 +39,6 @@ def heal_all(lab):
 
 
 def test_network_split_fences_second_node_and_keeps_first_node_running_the_service(lab, strip):
-    """All links are cut while n1's action runner hangs: n2 is off before it starts anything."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
     n1 = lab.node("n1")
@@ -61,7 +60,6 @@ def test_network_split_fences_second_node_and_keeps_first_node_running_the_servi
 
 
 def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
-    """n2 runs the service, and the strip needs much longer than `fence_delay`: n2 still gives no order."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], more=f"lease = no\nfence_delay = 1\n{strip.sections()}")
     lab.start_daemons()
     lab.hand_over("web")
@@ -84,7 +82,6 @@ def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
 
 
 def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip):
-    """n1 loses its power. While nobody can tell that, web stays where it was; then n2 has it."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
     n2 = lab.node("n2")
@@ -103,7 +100,6 @@ def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip
 
 @pytest.mark.nightly
 def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, strip):
-    """The networks are back before the strip has the order: both nodes live, also when it is quick again."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
     strip.take_long()
@@ -119,7 +115,6 @@ def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, s
 
 @pytest.mark.nightly
 def test_service_can_define_its_own_fence_device(lab, strip):
-    """By its own section, as the agents have it; hb.conf names no device."""
     section = "[stonith#1]\ntype = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more="lease = no\n")
     lab.start_daemons()
@@ -140,7 +135,6 @@ def shown(node):
 
 @pytest.mark.nightly
 def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
-    """Before it is needed: what is wrong with a section, with the device, and the way to try it."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")
     n1 = lab.node("n1")
     assert "fence_strip" in n1.hbmgr("fence", "list").check().out.split()
@@ -163,7 +157,6 @@ def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
 
 @pytest.mark.nightly
 def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
-    """And not in the night in which it is needed; what is right is shown with its age."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")
     lab.start_daemons()
     n1 = lab.node("n1")
@@ -182,7 +175,6 @@ def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 def test_hundred_network_splits_each_leave_exactly_one_node_running(lab, strip):
-    """With random phases: one of the two survives, never none, and the service never ran twice."""
     phases = random.Random(20)
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")

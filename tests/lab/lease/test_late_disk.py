@@ -33,7 +33,6 @@ def alarms_of(node):
 
 @pytest.mark.nightly
 def test_without_lease_disk_service_starts_only_while_peer_is_reachable(lab):
-    """Two nodes that hear each other start the service; one alone first reads the other's slot."""
     n1, n2 = lab.nodes
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     for node in lab.nodes:

@@ -42,10 +42,6 @@ def answers(node):
 
 @pytest.mark.nightly
 def test_hung_lease_disk_causes_no_failover_while_networks_work(hanging_lab):
-    """The disk of n1 hangs for three timeouts: acknowledged beats renew the lease, web stays, n1 answers.
-
-    Its daemon can be stopped meanwhile, and another one begins.
-    """
     lab = hanging_lab
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -67,10 +63,6 @@ def test_hung_lease_disk_causes_no_failover_while_networks_work(hanging_lab):
 
 
 def test_node_with_hung_disk_and_cut_networks_stops_service_before_peer_starts_it(hanging_lab):
-    """The disk of n1 hangs and its networks are cut: web ends there by 0.9 T and begins on n2 after T.
-
-    When all is mended, n1 is in order again: what waited for the disk went on, and renewed nothing.
-    """
     lab = hanging_lab
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -95,7 +87,6 @@ def test_node_with_hung_disk_and_cut_networks_stops_service_before_peer_starts_i
 
 @pytest.mark.nightly
 def test_node_whose_lease_disk_hangs_does_not_take_over(hanging_lab):
-    """n2, which runs web, dies while the disk of n1 hangs: n1 cannot claim, says so, and claims later."""
     lab = hanging_lab
     ready(lab, SHORT_TIMEOUT_S, first="n2")
     n1, n2 = lab.nodes

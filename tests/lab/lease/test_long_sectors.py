@@ -12,7 +12,6 @@ TIMEOUT_S = 2.0
 
 @pytest.mark.nightly
 def test_nodes_with_different_sector_sizes_exchange_disk_heartbeats(lab):
-    """With the disk as their only path they go on hearing each other: none touches the other's slot."""
     n1, n2 = lab.nodes
     lab.disk.lengthen_sectors("n2", 4096)
     ready(lab, TIMEOUT_S)
@@ -26,7 +25,6 @@ def test_nodes_with_different_sector_sizes_exchange_disk_heartbeats(lab):
 
 
 def test_heartbeat_areas_sharing_a_4k_sector_are_refused_and_valid_offset_is_suggested(lab):
-    """What holds for short sectors does not for long ones: the daemon's check says what does."""
     lab.configure()
     n1, n2 = lab.nodes
     lab.disk.lengthen_sectors("n2", 4096)

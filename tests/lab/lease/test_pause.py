@@ -18,12 +18,7 @@ GAP_S = 1.0
 
 @pytest.mark.parametrize("lease", ["auto", pytest.param("no", marks=pytest.mark.nightly)])
 def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease):
-    """n1, guardian included, is paused for three timeouts; n2 takes web over; n1 wakes and ends it.
-
-    Exactly one instance remains, n2's, and n1 has an alarm. How long both ran after the waking is
-    measured: a pause of the whole node is outside every guarantee but a watchdog device's or a fence's.
-    Its kernel answers for web's address all the while: with a lease that is known to be no objection.
-    """
+    """Only a watchdog or a fence device covers a pause of a whole node, so the overlap is only measured."""
     address = ADDRESS if lease == "auto" else ""
     lab.configure(TIMEOUT_S, [ProbeService("web", address=address)], more=f"lease = {lease}\n")
     lab.start_daemons()
@@ -51,11 +46,7 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
 
 @pytest.mark.nightly
 def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
-    """A node that stands still for a third of a timeout keeps its service, and takes none over on waking.
-
-    Its lease is what bounds it: at 0.6 T without a renewal an instance ends, however young the pause. The
-    timeout is long, so that a slow machine does not make a longer pause of this one.
-    """
+    """The timeout is long, so that a slow machine does not stretch the pause beyond the lease."""
     timeout_s = 5.0
     lab.configure(timeout_s, [ProbeService("one"), ProbeService("two")])
     lab.start_daemons()
@@ -72,7 +63,6 @@ def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
 
 @pytest.mark.nightly
 def test_paused_passive_node_does_not_take_over_on_resume(lab):
-    """n2 stands still for three timeouts and wakes to a queue of old beats: it lets web where it is."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")

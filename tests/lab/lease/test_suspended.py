@@ -30,7 +30,6 @@ def with_a_clock_of_its_own(lab, node):
     "resets", [False, pytest.param(True, marks=pytest.mark.nightly)], ids=["ends its services", "is reset"]
 )
 def test_suspended_node_stops_service_on_learning_that_peer_took_over(lab, resets):
-    """Its lease is young by its own clock: the other node's word has it end web, or reset itself, at once."""
     n1 = lab.node("n1")
     stood_still = with_a_clock_of_its_own(lab, n1)
     ready(lab, TIMEOUT_S, more="reset = process1\n" if resets else "")

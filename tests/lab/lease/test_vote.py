@@ -40,7 +40,6 @@ def hears_all(node):
 
 
 def test_service_runs_on_the_node_that_still_reaches_etcd_after_split(lab):
-    """Without cables between them nothing moves, as beats go by etcd; then n1 loses its way there."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link brings beats")
@@ -60,7 +59,6 @@ def test_service_runs_on_the_node_that_still_reaches_etcd_after_split(lab):
 
 @pytest.mark.nightly
 def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
-    """It hangs, and every beat goes on; n1 dies, and n2 has web; etcd dies as well, and n2 ends web."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link brings beats")
@@ -84,7 +82,6 @@ def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
 
 @pytest.mark.nightly
 def test_node_connected_to_different_etcd_than_its_peer_gets_no_lease(lab):
-    """What n1 reaches by the same URL is not what n2 reads; then all cables between them are cut."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link brings beats")
@@ -109,7 +106,6 @@ def test_node_connected_to_different_etcd_than_its_peer_gets_no_lease(lab):
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 def test_forty_network_splits_each_leave_service_on_exactly_one_node(lab):
-    """With random phases, and a random node that loses its way to etcd: web runs on the other, and once."""
     chance = random.Random(23)
     ready(lab, TIMEOUT_S)
     for number in range(1, 41):

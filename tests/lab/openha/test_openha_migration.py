@@ -88,10 +88,6 @@ def change_protocol(pair, before, after):
 
 @pytest.mark.nightly
 def test_running_openha_cluster_migrates_node_by_node_without_service_restart(lab):
-    """registry runs on n1, busybox on n2; first n1, then n2 changes over, as the guide says it.
-
-    What each side shows of the other is what the guide says. At the end n2 takes registry over.
-    """
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, n2 = lab.nodes
     pair.run_openha()
@@ -167,12 +163,6 @@ def test_running_openha_cluster_migrates_node_by_node_without_service_restart(la
 
 @pytest.mark.nightly
 def test_migration_back_to_openha_leaves_services_running(lab):
-    """n1, on which registry runs, goes back to the C program by hand; n2, with busybox, stays with us.
-
-    Both spoke natively: first they learn to understand the C program.
-    Nothing ends it once the daemon's promise to be back has run out: it was frozen. Then n1's power
-    is cut, and n2 takes registry over.
-    """
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, n2 = lab.nodes
     run_ours(pair, "native", more=f"restart_within = {RETURN_S}\n")
@@ -207,10 +197,6 @@ def test_migration_back_to_openha_leaves_services_running(lab):
 
 @pytest.mark.nightly
 def test_migrate_command_converts_node_and_reverts_it_while_peer_runs_openha(lab):
-    """n2 runs the C program all the while: hbmgr migrate refuses what is too early, and names the step.
-
-    n1 comes, goes back and comes again, and no service's process notices.
-    """
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, n2 = lab.nodes
     pair.run_openha()
@@ -269,7 +255,6 @@ main(sys.argv[2:])
 
 @pytest.mark.nightly
 def test_interrupted_openha_migration_resumes_when_command_is_run_again(lab, workdir):
-    """There and back, as by a connection that is lost: the service's process notices nothing."""
     pair = Pair(lab, [REGISTRY], TIMEOUT_S)
     n1, n2 = lab.nodes
     pair.run_openha()
@@ -299,10 +284,6 @@ def test_interrupted_openha_migration_resumes_when_command_is_run_again(lab, wor
 
 @pytest.mark.nightly
 def test_last_migration_step_enables_lease_without_restarting_services(lab):
-    """both becomes native by a reload on each node, everything frozen: the processes are the same.
-
-    Then n1's power is cut: n2 takes registry over, which now needs the lease of the shared disk.
-    """
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, n2 = lab.nodes
     run_ours(pair, "both")
@@ -331,7 +312,7 @@ def test_last_migration_step_enables_lease_without_restarting_services(lab):
 
 @pytest.mark.nightly
 def test_import_leaves_openha_tree_unchanged(lab):
-    """The import reads OpenHA's tree and writes nothing there: the way back needs it."""
+    """The way back to OpenHA needs that tree."""
     pair = Pair(lab, [REGISTRY, BUSYBOX], TIMEOUT_S)
     n1, _ = lab.nodes
     pair.make_key()

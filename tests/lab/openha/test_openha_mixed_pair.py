@@ -108,10 +108,6 @@ def seen_by_us(pair, c, ours, times):
 @pytest.mark.nightly
 @pytest.mark.parametrize("protocol", ["openha", "both"])
 def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol):
-    """On all links, and on the disk alone; either way. How long it took is printed.
-
-    web runs under the C program on n1; n2 is frozen and unfrozen, n1 is frozen while started.
-    """
     pair, c, ours = mixed(lab, "n1", protocol)
     lab.wait(lambda: each_shows_the_process_of_the_other(pair, c, ours), "each shows the other's process")
     net = {"seen by C": seen_by_openha(pair, c, ours, 4), "seen by us": seen_by_us(pair, c, ours, 4)}
@@ -130,10 +126,6 @@ def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol)
 
 @pytest.mark.parametrize("openha", ["n1", pytest.param("n2", marks=pytest.mark.nightly)])
 def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, openha):
-    """n1 runs web and loses its power; n2 takes it over; n1 is back, and a freeze on n2 moves web home.
-
-    Once n1 has the C program and n2 our daemon, once the other way round.
-    """
     pair, c, ours = mixed(lab, openha)
     n1, n2 = lab.nodes
     n1.kill()
@@ -165,7 +157,6 @@ def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, 
 
 @pytest.mark.nightly
 def test_freeze_moves_service_between_openha_and_our_node_over_disk_heartbeat_alone(lab):
-    """Both networks are cut: the offer stands for a timeout more, and there are never two."""
     pair, c, ours = mixed(lab, "n1")
     for cable in lab.interfaces:
         lab.cut("n2", cable)
@@ -202,7 +193,6 @@ def clusters(workdir, needs_root):
 
 @pytest.mark.nightly
 def test_openha_and_our_node_booting_together_start_service_on_one_node_only(clusters):
-    """No instance is frozen, and both nodes boot together: one of them starts web, ten times of ten."""
     pairs = []
     for number, lab in enumerate(clusters):
         pair = Pair(lab, [WEB], TIMEOUT_S)

@@ -30,13 +30,11 @@ MANY = [(f"svc{number:03}", number % 10) for number in range(128)]
 def test_simulated_openha_packet_matches_packet_captured_from_real_openha(
     capture, up, place, states, numbers
 ):
-    """What the C program sent on a network or wrote to a disk, made again from its values."""
     made = openha_program.structure(DEB1, up, *place, states, numbers)
     assert made == (CAPTURES / f"{capture}.bin").read_bytes()[: openha_program.BYTES]
 
 
 def test_simulated_openha_updates_its_state_files_from_captured_packet(tmp_path, monkeypatch):
-    """A listener writes what it hears into the files that are there, and tells the sender's process."""
     monkeypatch.setattr(openha_program, "EZ", tmp_path)
     (tmp_path / "log").mkdir()
     for name in ("registry", "busybox"):

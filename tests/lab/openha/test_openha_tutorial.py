@@ -106,7 +106,6 @@ def debs(workdir, needs_root, request):
 
 
 def test_openha_tutorial_steps_work_from_configuration_to_failback(debs):
-    """Two services are made, started, unfrozen; deb1 is halted, deb2 takes both; deb1 comes back."""
     entries = [entry for entry in read_transcript(SESSION) if " docker " not in entry.command]
     cluster = Cluster(debs)
     deb1, deb2 = debs.nodes

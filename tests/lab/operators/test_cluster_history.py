@@ -19,7 +19,6 @@ def boot_and_join(lab: Lab, name: str, services):
 
 @pytest.mark.nightly
 def test_explain_command_merges_journals_of_both_nodes_once_peer_is_back(lab: Lab):
-    """While n1 is gone nobody waits for it; later its last entries arrive."""
     n1, n2 = lab.nodes
     lab.configure(2.0, [ProbeService("web")])
     lab.start_daemons()
@@ -63,7 +62,6 @@ def facts_on(node):
 
 @pytest.mark.nightly
 def test_outage_statistics_count_power_cuts_but_not_drills_or_reboots_as_unplanned(lab: Lab):
-    """Two drills, a reboot and two power cuts, with two services."""
     n1, n2 = lab.nodes
     services = ["db", "web"]
     lab.configure(3.0, map(ProbeService, services))

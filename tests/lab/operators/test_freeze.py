@@ -11,11 +11,6 @@ TIMEOUT_S = 2.0
 
 
 def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
-    """Both services begin FROZEN_STOP; each unfreeze moves one instance, and nothing else.
-
-    n1 alone sees UNKNOWN for n2; with n2 up all are FROZEN_STOP; unfreeze on n1 starts the
-    service there; unfreeze on n2 makes it STOPPED, ready to take over.
-    """
     services = ("registry", "busybox")
     lab.configure(TIMEOUT_S, [ProbeService(name) for name in services])
     n1, n2 = lab.nodes
@@ -57,7 +52,6 @@ def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
 
 @pytest.mark.nightly
 def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
-    """freeze-stop on the idle side forbids a takeover there; unfreeze allows it again."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -74,7 +68,6 @@ def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
 
 @pytest.mark.nightly
 def test_freeze_stop_command_stops_running_service_and_peer_starts_it(lab):
-    """freeze-stop where it runs stops it, frozen, and the other node, not frozen, starts it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -90,10 +83,6 @@ def test_freeze_stop_command_stops_running_service_and_peer_starts_it(lab):
 
 @pytest.mark.nightly
 def test_service_in_maintenance_is_not_taken_over_until_its_node_is_confirmed_dead(lab):
-    """A service frozen where it runs is under maintenance: its node may go, and nobody takes over.
-
-    An operator who confirms the node dead ends that.
-    """
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")

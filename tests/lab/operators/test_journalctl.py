@@ -39,7 +39,6 @@ for service in ("web", "db"):
 
 @pytest.mark.nightly
 def test_journalctl_can_filter_daemon_decisions_by_service(needs_root):
-    """Those of another service are not shown."""
     apart = [
         "unshare",
         "--mount",

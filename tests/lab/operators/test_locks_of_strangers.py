@@ -14,7 +14,6 @@ OLD_LOCKS = ("run/opensvc/hb.lock", "run/opensvc/guardian.lock", "var/lib/opensv
 
 @pytest.mark.nightly
 def test_lock_files_held_by_ordinary_user_do_not_block_daemon_or_service_start(lab):
-    """On n1: daemon and guardian begin, and the service starts; afterwards nobody else can open a lock."""
     n1, _ = lab.nodes
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.workdir.chmod(0o755)

@@ -10,7 +10,6 @@ pytestmark = pytest.mark.lab
 
 @pytest.mark.nightly
 def test_missing_start_script_on_peer_blocks_move_and_start_is_retried_once_script_exists(lab):
-    """Both nodes tell what is missing on n2; n1 dies, and nobody types anything on n2."""
     lab.configure(2.0, [ProbeService("web")])
     n1, n2 = lab.nodes
     script, away = lab.script_of("web"), lab.workdir / "away"

@@ -28,7 +28,6 @@ def told(node):
 
 @pytest.mark.nightly
 def test_takeover_is_notified_even_if_notify_command_hangs(lab):
-    """The command hangs as the takeover begins: the service starts all the same, and its start is told."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes
     for node in lab.nodes:

@@ -21,7 +21,6 @@ def alarms(node, service="web"):
 
 @pytest.mark.nightly
 def test_new_service_file_is_copied_to_peer_and_later_takeover_appears_in_event_log(lab):
-    """The alarm names the missing file; where both have it all is up; the survivor tells who had it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes
     there = n2.root / "etc/opensvc/web.env"
@@ -53,7 +52,6 @@ def test_new_service_file_is_copied_to_peer_and_later_takeover_appears_in_event_
 
 @pytest.mark.nightly
 def test_hung_service_stop_reports_blocking_process_and_continues_when_it_is_killed(lab):
-    """With the program that it waits for; the stop goes on when that is ended."""
     lab.configure(TIMEOUT_S, [ProbeService("web", stubborn=True)])
     for node in lab.nodes:
         path = node.root / "etc/opensvc/web.env"

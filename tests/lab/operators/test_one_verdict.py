@@ -35,7 +35,6 @@ def test_verdict_stays_green_after_a_switch_a_reload_and_a_check(pair):
 
 
 def test_crash_of_a_daemon_is_an_alarm_on_all_nodes_but_a_restart_is_not(pair):
-    """The command of the alarm ends it."""
     n1, n2 = pair.nodes
     n2.stop_daemon()
     n2.start_daemon()

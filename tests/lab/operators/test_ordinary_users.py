@@ -27,7 +27,6 @@ def as_somebody(node, group, *words):
 
 
 def test_unix_groups_grant_read_or_control_access_and_journal_records_user(lab):
-    """With a service that moves by the word of a member of the second group."""
     lab.workdir.chmod(0o755)
     groups = "control_group = adm\ncontrol_admin_group = mail\n"
     lab.configure(TIMEOUT_S, [ProbeService("web")], more=groups)

@@ -19,7 +19,6 @@ def places(lab):
 
 @pytest.mark.timeout(300)
 def test_rolling_maintenance_raises_no_alarm_and_returns_services_to_preferred_nodes(lab_of_three):
-    """Each standby is typed on another node; the services have `failback`."""
     lab, home = lab_of_three, {name: [nodes[0]] for name, nodes in RING.items()}
     more = "failback = 3\n"
     lab.configure(TIMEOUT_S, [ProbeService(name, nodes=nodes, hb_more=more) for name, nodes in RING.items()])
@@ -55,7 +54,6 @@ def test_rolling_maintenance_raises_no_alarm_and_returns_services_to_preferred_n
 
 
 def test_node_of_previous_release_takes_over_services_but_refuses_standby_mode(lab):
-    """The older node reads why it cannot hand a service back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes
     source = released.unpack(lab.workdir / "released", BEFORE_STANDBY)

@@ -249,7 +249,6 @@ class Judge:
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(SEED, SEED + ROUNDS))
 def test_after_random_operator_commands_each_service_runs_on_one_node_and_status_is_correct(lab, seed):
-    """A round of random use; then all is mended, and all must run."""
     services = [
         MoodyService("web", address="10.101.0.100"),
         MoodyService(

@@ -24,7 +24,6 @@ def wish(node, service="web"):
 
 
 def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(lab):
-    """on starts a new service; off on the standby ends it, its node dies and boots; on gives it back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     n1, n2 = lab.nodes
@@ -54,7 +53,6 @@ def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(
 
 @pytest.mark.nightly
 def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
-    """A force-stop on n1 looks at web, whose check hangs there."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -72,7 +70,6 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
 
 @pytest.mark.nightly
 def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab, released_source):
-    """It reads our beats as ever, starts nothing that is off here, and takes over what is on."""
     n1, n2 = lab.nodes
     n2.runs_from(released.install(released_source, lab.workdir / "installed"))
     lab.configure(TIMEOUT_S, [ProbeService("web")])
@@ -93,7 +90,6 @@ def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab
 
 
 def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab):
-    """The switch fails, says so, and web runs where it ran; one word mends the other node."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -113,7 +109,6 @@ def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab)
 
 @pytest.mark.nightly
 def test_returning_node_starts_service_that_peer_cannot_start(lab):
-    """n1 loses power, and n2 lacks what web needs: web is down until n1 has booted, and no longer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
@@ -131,7 +126,6 @@ def test_returning_node_starts_service_that_peer_cannot_start(lab):
 
 @pytest.mark.nightly
 def test_turning_service_on_restarts_it_if_it_died_unnoticed(lab):
-    """By its state it runs, on the other node: it is looked at there before the answer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.nodes[0].hbmgr("on", "web").check()

@@ -22,7 +22,6 @@ def words(node):
 
 
 def test_web_page_shows_service_running_on_peer_and_then_its_takeover(lab, workdir):
-    """The address, the start time and the move come from the daemon and the journals, without root."""
     lab.configure(TIMEOUT_S, [ProbeService("web", address="10.101.0.100")])
     n1, n2 = lab.nodes
     workdir.chmod(0o755)

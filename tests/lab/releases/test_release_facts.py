@@ -24,7 +24,6 @@ from releases.release_facts import Difference, changes, json_values, metrics
     ],
 )
 def test_only_a_lost_or_changed_value_is_a_difference(reader, old, new, expected):
-    """Sentences and counters may change."""
     assert list(changes(reader(0, old), reader(0, new))) == expected
 
 

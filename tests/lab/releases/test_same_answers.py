@@ -348,7 +348,6 @@ STATES = (
 
 
 def test_each_difference_from_a_release_is_a_listed_correction(twins):
-    """release_corrections.py has the list."""
     twins.both(set_up)
     for play in STATES:
         twins.state = play.__name__.replace("_", " ")

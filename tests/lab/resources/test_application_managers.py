@@ -72,7 +72,6 @@ def site(workdir, needs_root):
 
 @pytest.mark.timeout(1500)
 def test_services_start_and_stop_as_under_their_own_managers_and_spare_the_bystanders(site):
-    """A restart policy, a tie, a reverted drop-in, a slow save and a failed stop, one after the other."""
     n1, n2 = site.nodes
     proxies = [node.run(f"{STATE_OF} stacks-proxy-1") for node in site.nodes]
     site.start_all()

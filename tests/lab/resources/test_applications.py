@@ -368,7 +368,6 @@ def site(workdir, needs_root, request):
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
 @pytest.mark.parametrize("started_by", ["today", "66a4db5f"])
 def test_process_spawned_by_external_process_manager_moves_with_its_service(site, started_by, tmp_path):
-    """It is no process of the unit or the script that has asked for it, and moves with the service."""
     n1, n2 = site.nodes
     site.boot(n1, n2)
     if started_by != "today":
@@ -406,7 +405,6 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [APPLICATIONS], indirect=True, ids=["applications"])
 def test_each_application_runs_on_only_one_node_through_switches_crashes_and_reboots(site):
-    """Started, switched, cut off, upgraded, without a daemon, without power, booted, halted."""
     n1, n2 = site.nodes
     site.boot(n1, n2)
     site.start_all()
@@ -439,7 +437,6 @@ def test_each_application_runs_on_only_one_node_through_switches_crashes_and_reb
 
 
 def test_private_docker_engine_finds_its_container_whatever_store_the_node_uses(workdir, needs_root):
-    """One node plays both: its daemon.json chooses the store, as Docker 29 and its predecessors would."""
     system = CleanSystem(workdir / "n1", SUITE, NEEDS)
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
     write_image(system.root / "srv/image.tar", {"work": WORK})

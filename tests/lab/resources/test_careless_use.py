@@ -47,7 +47,6 @@ def with_storage(lab, **settings):
 
 
 def test_switch_ends_what_the_file_or_a_stop_script_has_forgotten(lab):
-    """app#2 and fs#2 are deleted, app#3 is disabled, and app#5 is started by hand. 6 and 7 are bystanders."""
     deleted = application(lab, 2) + "[fs#2]\ntype = tmpfs\ndev = none\nmnt = /srv/web/cache\n"
     kept = application(lab, 3) + application(lab, 4) + application(lab, 6) + "always_on = nodes\n"
     ready(lab, TIMEOUT_S, with_storage(lab, more=deleted + kept))

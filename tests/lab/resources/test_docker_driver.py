@@ -139,7 +139,6 @@ def texts(result) -> list:
 
 @pytest.mark.nightly
 def test_service_with_own_docker_daemon_starts_and_stops_leaving_no_processes(site):
-    """Daemon first, then sets in order; again, nothing happens; behind the last container all is gone."""
     node = site.lab.node("n1")
     refused = site.docker_on(node, "ps")
     assert "the docker daemon data dir is handled by the fs#1 resource in down state." in refused.err
@@ -177,7 +176,6 @@ def test_service_with_own_docker_daemon_starts_and_stops_leaving_no_processes(si
 
 @pytest.mark.nightly
 def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
-    """Their daemon killed, they are no "down": a status warns, a start begins anew, a stop ends them."""
     node = site.lab.node("n1")
     site.bring_image(node)
     node.svcmgr("-s", SVC, "start").check()
@@ -211,7 +209,6 @@ def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
 
 @pytest.mark.nightly
 def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_crash(site):
-    """After a power cut they are marked running in the data; a pid file of before names a stranger."""
     first, second = site.lab.nodes
     site.bring_image(first)
     first.svcmgr("-s", SVC, "start").check()
@@ -229,7 +226,6 @@ def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_cr
 
 @pytest.mark.nightly
 def test_container_with_docker_restart_policy_causes_warning(site):
-    """A restart policy, of our container or a stranger's, is a warning; strangers end with the daemon."""
     node = site.lab.node("n1")
     site.bring_image(node)
     node.svcmgr("-s", SVC, "start").check()
@@ -248,7 +244,6 @@ def test_container_with_docker_restart_policy_causes_warning(site):
 
 @pytest.mark.nightly
 def test_failed_start_stops_private_docker_daemon_before_unmounting_its_data(site):
-    """The rollback can unmount: a daemon that only the failed start needed has ended before."""
     node = site.lab.node("n1")
     site.bring_image(node)
     node.svcmgr("-s", SVC, "stop").check()
@@ -273,7 +268,6 @@ print(json.dumps(sorted({member.process.name for member in members})))
 
 
 def test_guardian_process_finds_and_kills_every_container_process(site):
-    """Daemon, containerd, shims and what runs in containers, also one whose shim was killed."""
     node = site.lab.node("n1")
     site.bring_image(node)
     node.svcmgr("-s", SVC, "start").check()

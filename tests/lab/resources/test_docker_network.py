@@ -101,7 +101,6 @@ def site(lab):
 
 @pytest.mark.nightly
 def test_each_service_stays_reachable_on_its_ports_while_others_start_and_stop(site):
-    """By its own container, with the client's address; behind the last stop nothing of it is left."""
     own = site.start_docker_of_the_node()
     site.node.svcmgr("-s", "a", "start").check()
     site.expect_answers("a")

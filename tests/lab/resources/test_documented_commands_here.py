@@ -74,7 +74,6 @@ def settle(lab: Lab) -> Node:
 
 
 def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
-    """All end by 0, but those of another case, and the service has never run twice."""
     with_commands(lab)
     ssh = SshNodes(lab)
     for node in lab.nodes:

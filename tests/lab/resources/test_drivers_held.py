@@ -356,7 +356,6 @@ TOOLS = {
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)
 def test_service_stop_releases_resource_even_while_a_user_is_using_it(scenario, tmp_path):
-    """A stop leaves nothing, whatever a person did."""
     run_scenario(scenario, tmp_path, folders_of(*TOOLS[scenario]) if scenario in TOOLS else "")
 
 

@@ -416,7 +416,6 @@ def scenario_loopback(work):
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)
 def test_ip_driver_scenarios_pass_on_real_kernel(scenario, tmp_path):
-    """Each driver does with the real kernel what its scenario's first line says."""
     run_scenario(scenario, tmp_path)
 
 

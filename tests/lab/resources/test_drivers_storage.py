@@ -329,7 +329,6 @@ def scenario_refusals(work):
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)
 def test_storage_driver_scenario_passes_on_real_kernel(scenario, tmp_path):
-    """Each driver does with the real kernel what its scenario's first line says."""
     run_scenario(scenario, tmp_path)
 
 

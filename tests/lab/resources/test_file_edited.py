@@ -17,7 +17,6 @@ def alarms(node):
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_briefly_invalid_service_file_does_not_disturb_running_service(lab):
-    """Empty, cut and away on both nodes; a copy beside it on both: each takes over, and boots, as ever."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")

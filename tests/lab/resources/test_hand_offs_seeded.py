@@ -241,7 +241,6 @@ def play(site, judge, names, ending):
 
 @pytest.mark.timeout(1500)
 def test_no_way_to_start_and_to_end_puts_a_file_system_or_an_address_on_two_nodes(workdir, needs_root):
-    """Each way to start meets each way to end. A tmux session and a container of the node stay."""
     chance = random.Random(SEED)
     names = chance.sample(list(SECTIONS), len(SECTIONS))
     # The program of a start script would get the whole `stop_timeout` to end.

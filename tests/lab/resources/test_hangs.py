@@ -42,7 +42,6 @@ def stalled_ports(node):
 
 
 def test_each_stalled_port_is_reported_and_only_a_tagged_server_that_hangs_is_restarted(lab):
-    """The last server has a network of its own, as a container does."""
     sections = [
         f"[app#{port}]\ntype = simple\nstart = {command}\n{keywords}"
         for port, (command, keywords, _request) in SERVERS.items()

@@ -150,7 +150,6 @@ def scenario_address_on_another_interface(work):
 
 @pytest.mark.parametrize("scenario", scenarios(globals()), ids=short_name)
 def test_resource_is_released_only_if_the_kernel_shows_no_holder(scenario, tmp_path):
-    """It does not matter who has started the holder."""
     run_scenario(scenario, tmp_path)
 
 

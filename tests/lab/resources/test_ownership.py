@@ -67,7 +67,6 @@ def site(workdir, needs_root):
 
 @pytest.mark.timeout(3000)
 def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failover(site):
-    """The node's own container and unit keep their processes, whatever happens to the services."""
     n1, n2 = site.nodes
     site.boot(n1, n2)
     # Each import makes an image with an ID of its own, and `hbmgr check` would warn of that difference.

@@ -91,7 +91,6 @@ def site(lab):
 
 
 def test_podman_container_runs_on_exactly_one_node_through_switch_and_faults(site):
-    """Switched, its node's daemon killed, and its node cut off."""
     n1, n2 = site.lab.nodes
     site.lab.wait(site.runs, "it runs")
     n1.hbmgr("switch", "web").check()

@@ -32,7 +32,6 @@ def texts(lab, node, rule):
 
 @pytest.mark.any_agent
 def test_an_application_that_dies_is_restarted_where_it_ran(lab):
-    """Its process is killed; a new one runs on the same node, and nothing has moved."""
     lab.configure(TIMEOUT_S, [watched(restarts=2)], more=PACE)
     lab.start_daemons()
     lab.hand_over("web")
@@ -48,7 +47,6 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_node(lab):
-    """No restart is allowed: freeze-stop here, takeover there; the frozen side says why."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()
     lab.hand_over("web")
@@ -65,7 +63,6 @@ def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
-    """The service is frozen on the other node: it stays here, with an alarm; unfrozen there, it moves."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()
     lab.hand_over("web")
@@ -84,7 +81,6 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
 
 @pytest.mark.nightly
 def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
-    """`svcmgr resource monitor` says nothing while all is up; else it restarts, in the agents' words."""
     lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")
     lab.start_daemons()
     lab.hand_over("web")
@@ -102,7 +98,6 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
-    """The cable of its interface is out, and the nodes hear each other by the other one. Then both are."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
     lab.start_daemons()
@@ -191,7 +186,6 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
 @pytest.mark.nightly
 @pytest.mark.parametrize("operator", ["n1", "n2"])
 def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link(lab, operator):
-    """`hold` and `off` end the wait. `on` then chooses the node that users can reach."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     address += "restart = 5\nready_timeout = 600\n"
     lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)

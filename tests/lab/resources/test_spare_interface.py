@@ -14,7 +14,6 @@ TIMEOUT_S = 3.0
 
 @pytest.mark.nightly
 def test_arp_reply_from_another_interface_of_same_node_is_not_an_ip_address_conflict(lab):
-    """It spoils neither the probe in advance of a switch, nor the takeover from a node that hangs."""
     n1, n2 = lab.nodes
     for node in lab.nodes:
         node.run(["ip", "link", "add", "name", "spare", "link", "eth1", "up", "type", "macvlan"]).check()

@@ -10,7 +10,6 @@ TIMEOUT_S = 10.0
 
 @pytest.mark.any_agent
 def test_switch_unmounts_file_system_despite_bind_mounts_and_containers_using_it(lab):
-    """Its mount point is a link; it is bound elsewhere, and a container has it: n1 has none of it after."""
     web = ProbeService("web", fs_image=str(lab.workdir / "web.img"), fs_mount="/srv/link")
     n1, n2 = lab.nodes
     for node in lab.nodes:

@@ -43,7 +43,6 @@ def _is_shown(lab, text):
 
 
 def test_disk_or_address_on_the_spare_node_is_an_alarm_until_it_is_released(lab):
-    """The alarm names the mount, the program or the address."""
     spare = lab.node("n2")
     with ExitStack() as cleanup:
         disk = SharedDisk(lab.workdir / "data.img", lab.workdir / "data", size=16 << 20)

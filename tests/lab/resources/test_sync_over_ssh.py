@@ -47,7 +47,6 @@ def said(result):
 
 @pytest.mark.nightly
 def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
-    """Only from the node that runs it; a node that does not answer is an error."""
     with_commands(lab)
     ssh = SshNodes(lab)
     n1, n2 = lab.nodes

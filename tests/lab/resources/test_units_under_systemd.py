@@ -101,7 +101,6 @@ def runs_of(node):
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(pair):
-    """Started by hand on the other one, started while it is handed over, left to the daemon at a halt."""
     n1, n2 = pair
     n1.run("hbmgr on job && hbmgr on web && systemctl is-active shop")
     n2.run("systemctl enable shop && systemctl start shop")

@@ -70,7 +70,6 @@ def try_way(bed, way):
 
 @pytest.mark.timeout(2400 if REAL else 1200)
 def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
-    """Each way shows everywhere and can be repaired. Then all outputs are green, and n1 loses its power."""
     for way in bed.scene.ways:
         if re.search(os.environ.get("SABOTAGE", ""), way.name):
             try_way(bed, way)
@@ -85,7 +84,6 @@ def test_no_output_is_green_unless_a_power_cut_is_survived(bed):
 
 @pytest.mark.nightly
 def test_error_that_only_a_round_finds_keeps_a_planned_move_away(workdir, needs_root):
-    """A missing user is one alarm. After its fix and a check, the node takes the service."""
     sections = "[fs#1]\ntype = directory\npath = /srv/spool\nuser = opensvc-web\n[check#1]\ncheck = /bin/true"
     scene = Scene(ways=(), sections=sections)
     way = Way("no user", "fs#1.user", "sed -i /^opensvc-web:/d /etc/passwd /etc/shadow")
@@ -110,7 +108,6 @@ def test_error_that_only_a_round_finds_keeps_a_planned_move_away(workdir, needs_
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 def test_check_names_each_group_array_pool_share_and_guest_that_a_node_lacks(workdir, needs_root):
-    """One fault does not hide another, and none of these types is merely unknown."""
     ways = []
     for number, way in enumerate(DRIVERS.ways, start=1):
         sections = way.sections.replace("#1", f"#{number}")

@@ -67,7 +67,6 @@ def _situation_of(line):
 
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_no_command_shares_a_disk_or_silently_stops_the_service(lab, situation):
-    """The spare and the active node change places when a command moves the service."""
     sweep = Sweep(lab, is_on_active="active" in situation, has_daemon="without" not in situation)
     actions = [action for action in _actions(lab) if not action.is_left_out]
     seen_options = set()

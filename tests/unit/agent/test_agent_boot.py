@@ -38,7 +38,6 @@ def test_boot_time_systemd_unit_delays_neither_daemon_nor_system_boot():
     [("svc /bin/true n1 n2 /bin/true", []), ("svc n1", []), ("db /bin/true n1 n2 /bin/true", ["start fs#1"])],
 )
 def test_boot_action_does_not_start_cluster_managed_service(tmp_path, line, done):
-    """Its own file has no hb section; an invalid line may be meant for it."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
     site.root.hb.mkdir()
@@ -47,7 +46,6 @@ def test_boot_action_does_not_start_cluster_managed_service(tmp_path, line, done
 
 
 def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts_it(tmp_path):
-    """The script is probed although the service does not run here."""
     site, script = Site(tmp_path), tmp_path / "proxy"
     script.write_text("#!/bin/sh\ncase $1 in start) touch $0.up ;; status) test -e $0.up ;; esac\n")
     script.chmod(0o755)

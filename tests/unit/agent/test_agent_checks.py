@@ -46,7 +46,6 @@ def write(site, text, defaults=""):
     ],
 )
 def test_health_check_result_depends_only_on_exit_status(site, lines, status, detail):
-    """A missing program is no failure, but an error of hbmgr check."""
     write(site, f"[check#a]\n{lines}\n")
     ((rid, found, text),) = run_checks(site.loader.service("svc").checks)
     assert (rid, found) == ("check#a", status)
@@ -68,13 +67,11 @@ def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, 
 
 
 def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
-    """The second call follows at once."""
     write(site, f"[check#a]\ncheck = test -e {tmp_path}/x || ! touch {tmp_path}/x\n")
     assert run_checks(site.loader.service("svc").checks)[0][1] == "up"
 
 
 def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_service_is_off(site):
-    """A check that passes on the standby is nothing active."""
     write(site, "[check#a]\ncheck = /bin/true\n")
     document = background_status(site.loader, "svc")
     assert "check#a" not in document["resources"]
@@ -84,7 +81,6 @@ def test_health_check_does_not_count_as_running_resource_and_is_skipped_while_se
 
 
 def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
-    """Optional and disabled checks make no node unfit."""
     sections = "[check#a]\ncheck = a\n[check#b]\ncheck = b\noptional = true\ntimeout = 7\n"
     write(site, f"failback = 30\n{sections}[check#c]\ncheck = c\ndisable = true\n", "optional = true\n")
     (found,) = declare(site.loader).services
@@ -104,14 +100,12 @@ def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
     ],
 )
 def test_each_invalid_health_check_setting_gives_one_error(site, text, error):
-    """Each gets one line."""
     write(site, text)
     assert [error in line for line in declare(site.loader).errors] == ([True] if error else [])
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_health_check_examples_in_documentation_are_valid(site, name):
-    """Each file of docs/coming-from.md is a service of the heartbeat, with the checks that it shows."""
     for svcname, example in EXAMPLES.items():
         site.service(svcname, textwrap.dedent(example))
     found = declare(site.loader, timeout_s=0.0)

@@ -55,7 +55,6 @@ def svcmon(site, *arguments):
 
 
 def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
-    """Also where no heartbeat drives it: the one that has run is started, the copy is not."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexit 0\n")
     launcher.chmod(0o755)
@@ -73,7 +72,6 @@ def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
 
 @pytest.mark.parametrize(("action", "verb"), [("start", "start"), ("stop", "stop"), ("stopapp", "stop")])
 def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, action, verb):
-    """The daemon ends what it began itself; behind a person's command there is nobody."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexec sleep 300\n")
     launcher.chmod(0o755)
@@ -85,7 +83,6 @@ def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, 
 
 
 def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
-    """`status` prints nothing: 1 down, 2 warn; of several services the sum."""
     site.service("down", BASE.replace("n1 n2", "n1") + FS)
     site.service("warn", BASE + FS)
     assert [svcmgr(site, "-s", name, "status").returncode for name in ("down", "warn", "down,warn")] == [
@@ -107,7 +104,6 @@ def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
     ],
 )
 def test_option_order_and_action_spelling_do_not_change_output(site, arguments):
-    """All shapes of the command print the same tree."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS)
     done = svcmgr(site, *arguments)
     assert done.returncode == 0
@@ -129,7 +125,6 @@ def test_option_order_and_action_spelling_do_not_change_output(site, arguments):
     ],
 )
 def test_usage_error_exits_with_code_2(site, arguments, error):
-    """Usage and the error on stderr; nothing is done."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, *arguments)
     assert (done.returncode, done.stdout) == (2, "")
@@ -137,7 +132,6 @@ def test_usage_error_exits_with_code_2(site, arguments, error):
 
 
 def test_unknown_service_name_fails_command_but_other_services_are_still_processed(site):
-    """Exit 1, the tree of the one that exists is printed."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, "-s", "nosuch,svc", "print", "status")
     assert (done.returncode, done.stderr) == (1, "nosuch: service does not exist\n")
@@ -145,7 +139,6 @@ def test_unknown_service_name_fails_command_but_other_services_are_still_process
 
 
 def test_invalid_service_file_fails_every_action_with_file_and_line(site):
-    """Every action and status says FILE:LINE: SECTION.KEYWORD: what, exit 1."""
     site.service("svc", BASE + FS + "subset = a\n b\n")
     what = "'a' goes on in the next line with 'b': is that line indented by mistake?"
     line = f"{site.root.etc}/svc.env:7: fs#1.subset: {what}\n"
@@ -157,7 +150,6 @@ def test_invalid_service_file_fails_every_action_with_file_and_line(site):
 
 
 def test_action_on_service_not_configured_for_this_node_prints_error_and_exits_1(site):
-    """As the agents print it, exit 1."""
     site.service("svc", BASE.replace("n1 n2", "n3 n4"))
     done = svcmgr(site, "-s", "svc", "start")
     assert done.returncode == 1
@@ -165,7 +157,6 @@ def test_action_on_service_not_configured_for_this_node_prints_error_and_exits_1
 
 
 def test_command_run_through_service_symlink_acts_on_that_service(site, tmp_path):
-    """SVC ACTION acts on SVC, SVC.cluster ACTION passes the safety net."""
     site.service("web.example.com", BASE + HEARTBEAT + FS)
     program = tmp_path / "svcmgr"
     program.write_text(
@@ -183,7 +174,6 @@ def test_command_run_through_service_symlink_acts_on_that_service(site, tmp_path
 
 
 def test_freeze_thaw_and_frozen_commands_report_through_exit_code(site):
-    """frozen exits 1 while frozen; svcmon shows it."""
     site.service("svc", BASE + FS)
     codes = [
         svcmgr(site, "-s", "svc", action).returncode
@@ -193,7 +183,6 @@ def test_freeze_thaw_and_frozen_commands_report_through_exit_code(site):
 
 
 def test_unwritable_directory_gives_one_line_error_and_exit_code_1(site):
-    """No traceback: which file, and why."""
     site.service("svc", BASE + FS)
     (site.top / "var").write_text("")
     done = svcmgr(site, "-s", "svc", "freeze")
@@ -203,7 +192,6 @@ def test_unwritable_directory_gives_one_line_error_and_exit_code_1(site):
 
 
 def test_invalid_node_conf_gives_one_line_error(site):
-    """Also where no service is asked for; no traceback."""
     site.root.etc.mkdir(parents=True, exist_ok=True)
     (site.root.etc / "node.conf").write_text("[node]\nhost_mode = NOWHERE\n")
     done = svcmgr(site, "print", "node")
@@ -213,7 +201,6 @@ def test_invalid_node_conf_gives_one_line_error(site):
 
 @pytest.mark.parametrize("unbuffered", ["1", ""], ids=["at once", "at the end"])
 def test_write_error_on_stdout_gives_one_line_error(site, unbuffered):
-    """A full disk under a redirection is one line, whichever command, and whenever it is written."""
     for module in ("svcmgr", "svcmon"):
         argv = f"{sys.executable} -m opensvc_hb.cli.{module} --help > /dev/full"
         done = call(site, ["sh", "-c", argv], PYTHONUNBUFFERED=unbuffered)
@@ -224,7 +211,6 @@ def test_write_error_on_stdout_gives_one_line_error(site, unbuffered):
 
 
 def test_command_with_closed_stdout_still_performs_its_action(site):
-    """As a job of a scheduler may be started."""
     site.service("svc", BASE + FS)
     words = f"{sys.executable} -m opensvc_hb.cli.svcmgr -s svc"
     done = call(site, ["sh", "-c", f"{words} print status >&-; {words} frozen 2>&-"])
@@ -232,7 +218,6 @@ def test_command_with_closed_stdout_still_performs_its_action(site):
 
 
 def test_print_config_shows_file_and_get_shows_one_keyword(site):
-    """The texts of `get` are those of the agents."""
     site.service("svc", BASE + FS)
     assert svcmgr(site, "-s", "svc", "print", "config").stdout == (site.root.etc / "svc.env").read_text()
     assert svcmgr(site, "-s", "svc", "get", "--param", "DEFAULT.nodes").stdout == "n1 n2\n"
@@ -242,7 +227,6 @@ def test_print_config_shows_file_and_get_shows_one_keyword(site):
 
 
 def test_json_status_prints_one_line_and_format_json_prints_indented(site):
-    """`json status` is June 2014's line, `--format json` the later agents' object."""
     site.service("svc", BASE + FS)
     line = svcmgr(site, "-s", "svc", "json", "status")
     assert line.stdout.count("\n") == 1
@@ -257,7 +241,6 @@ def test_json_status_prints_one_line_and_format_json_prints_indented(site):
 
 
 def test_keyword_listing_has_description_for_every_keyword(site):
-    """print config keywords lists the drivers' keywords with their texts."""
     done = svcmgr(site, "print", "config", "keywords")
     assert done.returncode == 0
     assert "[hb#N] type = openha" in done.stdout
@@ -265,7 +248,6 @@ def test_keyword_listing_has_description_for_every_keyword(site):
 
 
 def test_node_conf_setting_selects_status_style_of_opensvc_1_8(site):
-    """status_look = 1.8 gives the later tree and table."""
     site.service("svc", BASE + FS)
     (site.root.etc / "node.conf").write_text("[node]\nstatus_look = 1.8\n")
     assert svcmgr(site, "-s", "svc", "print", "status").stdout == (
@@ -302,7 +284,6 @@ def table_row(name, fs, hb, sync, avail, overall, frozen=False):
 
 
 def test_svcmon_probes_services_itself_when_daemon_is_not_running(site):
-    """Sorted by name, or in the order asked for; an unknown name is said and exit 1."""
     site.service("b", BASE + FS)
     site.service("a", BASE.replace("n1 n2", "n1") + FS.replace("FILE:up", "FILE:a"))
     (site.top / "up").touch()
@@ -347,7 +328,6 @@ def kept(site, name, age_s, **changes):
 
 
 def test_svcmon_combines_cached_status_with_current_heartbeat_state(site, daemon):
-    """A fresh result is not evaluated again; hb and overall are the daemon's word of now."""
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
     answers["statuses"] = {
@@ -367,7 +347,6 @@ def test_svcmon_combines_cached_status_with_current_heartbeat_state(site, daemon
 
 
 def test_service_is_found_by_its_file_name_and_by_its_name_in_the_cluster(site, daemon):
-    """Its own driver asks by the one, svcmon by the other; all is evaluated here."""
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + "name = web\n" + FS)
     answers["instances"] = {"ok": True, "instances": {"web": {"state": "STARTED", "service": "svc"}}}
@@ -376,7 +355,6 @@ def test_service_is_found_by_its_file_name_and_by_its_name_in_the_cluster(site, 
 
 
 def test_status_of_custom_heartbeat_driver_is_shown_from_cache(site, daemon):
-    """Ours is asked now; what another one says of this moment is not known here, and counts as kept."""
     answers, _ = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
     result = kept(site, "svc", 5.0, fs="up", avail="up", sync="n/a")
@@ -399,7 +377,6 @@ def test_status_of_custom_heartbeat_driver_is_shown_from_cache(site, daemon):
     ["old", "old by conf.d", "unknown", "changed file", "refresh", "other service", "action", "half done"],
 )
 def test_svcmon_probes_service_again_if_cached_status_is_stale(site, daemon, why):
-    """Too old, not known, older than the file or the last action, or asked to: evaluated here."""
     answers, _ = daemon
     site.service("svc", BASE + FS)
     result = kept(site, "svc", 5.0, fs="up", avail="up")
@@ -429,7 +406,6 @@ def test_svcmon_probes_service_again_if_cached_status_is_stale(site, daemon, why
 
 
 def test_svcmon_shows_cached_status_during_action_or_after_sync(site, daemon):
-    """What is half done is looked at when it is done; a copy to other nodes touches nothing."""
     answers, _ = daemon
     site.service("svc", BASE + FS)
     answers["statuses"] = {"ok": True, "services": {"svc": kept(site, "svc", 5.0, fs="up", avail="up")}}
@@ -441,7 +417,6 @@ def test_svcmon_shows_cached_status_during_action_or_after_sync(site, daemon):
 
 
 def test_svcmon_imports_no_heavy_module_for_cached_status(site, daemon):
-    """Neither third-party modules nor the slow ones of the library."""
     answers, _ = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
     answers["statuses"] = {"ok": True, "services": {"svc": kept(site, "svc", 5.0)}}
@@ -467,7 +442,6 @@ def test_empty_service_name_is_refused_instead_of_selecting_all_services(site, w
 
 
 def test_no_service_is_touched_when_one_given_name_is_unknown(site):
-    """The wrong one is named; blanks around a name are no part of it."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, "-s", "svc, nosuch", "start")
     assert (done.returncode, site.journal) == (1, [])

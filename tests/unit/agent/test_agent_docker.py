@@ -144,12 +144,10 @@ def container(number, digits, state="running"):
 
 
 def test_status_tree_shows_reason_when_docker_daemon_is_down(site):
-    """Bare image ids, and under each container the reason."""
     assert site.svcmgr("-s", SVC, "print", "status").stdout == DOWN
 
 
 def test_status_tree_shows_container_ids_when_docker_daemon_runs(site):
-    """Ids of containers, the image's tag; a container that is down says nothing."""
     engine = FakeEngine(
         site.socket,
         [
@@ -170,7 +168,6 @@ def test_status_tree_shows_container_ids_when_docker_daemon_runs(site):
 
 @pytest.mark.slow
 def test_status_tree_warns_when_docker_daemon_hangs(site):
-    """A warning after one time out for all, and no "down"."""
     silent = SilentEngine(site.socket)
     try:
         done = site.svcmgr("-s", SVC, "print", "status")
@@ -181,7 +178,6 @@ def test_status_tree_warns_when_docker_daemon_hangs(site):
 
 
 def test_docker_library_is_not_imported_without_running_daemon(site):
-    """Commands on a node where nothing runs, and on services without containers, do not import it."""
     code = (
         "import sys; from opensvc_hb.cli.svcmgr import main; "
         f"main(['-s', '{SVC}', 'print', 'status']); main(['-s', '{SVC}', 'validate', 'config']); "
@@ -226,7 +222,6 @@ def test_docker_library_is_not_imported_without_running_daemon(site):
     ],
 )
 def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new, expected):
-    """File, line, section and keyword, and what is wrong."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace(old, new, 1))
     done = site.svcmgr("-s", SVC, "validate", "config")
@@ -240,7 +235,6 @@ def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new
 
 
 def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(site):
-    """Input, output and exit code are the client's, every word is passed on; it belongs to no service."""
     engine = site.listening()
     try:
         done = site.svcmgr("-s", SVC, "docker", "exec", "-i", "--", "x", "--help", "-s", text="typed\n")
@@ -251,7 +245,6 @@ def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(s
 
 
 def test_docker_action_on_several_services_runs_docker_client_for_each(site):
-    """One after the other, and the exit codes add up."""
     site.service("other", CONFIGURATION.replace("CLIENT", str(site.client)))
     engines = [site.listening(), site.listening("other")]
     try:
@@ -267,7 +260,6 @@ def test_docker_action_on_several_services_runs_docker_client_for_each(site):
 
 
 def test_docker_action_is_refused_on_frozen_service(site):
-    """In the agents' words, before docker is started."""
     frozen.freeze(site.root, SVC)
     assert site.passed_on("-s", SVC, "docker", "ps") == 1
     assert site.log == [f"INFO {SVC.upper()} Abort action for frozen service"]
@@ -275,7 +267,6 @@ def test_docker_action_is_refused_on_frozen_service(site):
 
 
 def test_docker_action_is_refused_on_service_without_docker_resource(site):
-    """Said in the agents' words; a disabled container is none."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace("[DEFAULT]", "[DEFAULT]\ndisable = true"))
     assert site.passed_on("-s", SVC, "docker", "ps") == 1
@@ -283,7 +274,6 @@ def test_docker_action_is_refused_on_service_without_docker_resource(site):
 
 
 def test_docker_action_is_allowed_on_cluster_managed_service_without_cluster_option(site):
-    """A heartbeat drives the service: its containers may be looked at all the same."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text() + "\n[hb#0]\ntype = OpenHA\n")
     engine = site.listening()
@@ -296,7 +286,6 @@ def test_docker_action_is_allowed_on_cluster_managed_service_without_cluster_opt
 
 
 def test_docker_action_reports_why_docker_daemon_cannot_start(site):
-    """The data are not mounted: a warning, and the client finds nobody."""
     path = site.root.etc / f"{SVC}.env"
     section = "\n[fs#2]\ntype = fake\nfile = /nowhere/up\n"
     path.write_text(path.read_text() + section)
@@ -312,7 +301,6 @@ def test_docker_action_reports_why_docker_daemon_cannot_start(site):
 
 
 def test_arguments_after_docker_action_are_passed_to_docker_client():
-    """Options before the word are ours, those behind it are not read."""
     line = read_command_line(["-s", "web", "docker", "ps", "--format", "x", "-s", "--nosuch"])
     assert (line.action, line.items("service")) == ("docker", ("web",))
     assert line.passthrough == ("ps", "--format", "x", "-s", "--nosuch")

@@ -50,7 +50,6 @@ def asked(site):
 
 
 def test_app_status_script_is_not_run_unless_other_resources_are_up(site):
-    """On the passive node the app is n/a without a message and its script is not run."""
     site.service("svc", BASE + FS + launcher(site))
     status = look(site)
     assert (status.resources[0].status, status.resources[0].messages) == (Status.NA, ())
@@ -61,7 +60,6 @@ def test_app_status_script_is_not_run_unless_other_resources_are_up(site):
 
 
 def test_app_status_script_of_single_node_service_is_always_run(site):
-    """One node: there is no passive node."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS + launcher(site))
     assert look(site).resources[0].status is Status.DOWN
 
@@ -81,10 +79,6 @@ def test_app_status_script_of_single_node_service_is_always_run(site):
 def test_service_with_only_app_resources_is_not_probed_while_cluster_has_it_stopped_here(
     site, answer, is_asked, beside
 ):
-    """Asked unless STOPPED, FROZEN_STOP or UNKNOWN here; after a start by hand always.
-
-    A directory beside them may be on both nodes, and says nothing.
-    """
     site.service("svc", BASE + HEARTBEAT + beside + launcher(site))
     site.results["stat"] = CommandResult(("stat",), 0, "41ed 0 root 0 root\n", "")
     site.answers["instance"] = answer
@@ -115,7 +109,6 @@ def test_service_with_only_app_resources_is_not_probed_while_cluster_has_it_stop
     ],
 )  # fmt: skip
 def test_heartbeat_resource_status_reflects_state_reported_by_daemon(site, answer, status, message):
-    """Started is up, stopped down, every other state a warning that names it."""
     site.service("svc", BASE + HEARTBEAT + "name = other\n")
     requests = []
     site.ask = lambda request: requests.append(request) or answer
@@ -126,7 +119,6 @@ def test_heartbeat_resource_status_reflects_state_reported_by_daemon(site, answe
 
 
 def test_hung_probe_is_killed_and_reported_unknown(site, monkeypatch):
-    """The limit holds, the other resources are told, nothing of the probe is left."""
     # on a busy machine a killed child may need more than a second to end
     monkeypatch.setattr("opensvc_hb.agent.support.parallel._KILL_WAIT_S", LIMIT_S)
     site.service("svc", BASE + FS + FS.replace("fs#1", "fs#2").replace("type", "fails = hang\ntype"))
@@ -144,7 +136,6 @@ def test_hung_probe_is_killed_and_reported_unknown(site, monkeypatch):
 
 
 def test_probe_exception_gives_warning_and_logs_traceback(site):
-    """One line in the tree, the traceback in the log."""
     site.service("svc", BASE + FS + "fails = crash\n")
     status = look(site)
     assert status.resources[0].messages == ("unable to determine status: broken driver",)
@@ -162,7 +153,6 @@ def sync(site):
 
 
 def test_resources_that_share_a_status_cache_are_probed_in_one_process(site):
-    """One after the other, in their order; those of another type in processes of their own."""
     driver = site.root.etc / "drivers/resource/container/fake.py"
     together = '    type_name = "container.fake"\n    asked_together = True\n'
     driver.write_text(driver.read_text().replace('    type_name = "container.fake"\n', together))
@@ -186,7 +176,6 @@ def test_resources_that_share_a_status_cache_are_probed_in_one_process(site):
     [("", []), ("timeout = 30\n", []), ("timeout = 31\n", [1]), ("[app#2]\nscript = /none\n", [2])],
 )
 def test_single_app_script_with_own_timeout_is_probed_without_fork(site, more, apart):
-    """Nobody has to watch it, and it keeps no other waiting; its limit is that of its check."""
     site.service("svc", BASE.replace("n1 n2", "n1") + launcher(site) + more)
     (site.top / "app").touch()
     asked_apart = []
@@ -200,7 +189,6 @@ def test_single_app_script_with_own_timeout_is_probed_without_fork(site, more, a
 
 
 def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
-    """Each of them says why."""
     driver = site.root.etc / "drivers/resource/container/fake.py"
     together = '    type_name = "container.fake"\n    asked_together = True\n'
     driver.write_text(driver.read_text().replace('    type_name = "container.fake"\n', together))
@@ -213,7 +201,6 @@ def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
 
 
 def test_sync_on_passive_node_reports_age_of_local_copy(site):
-    """Late or never: a warning; else up."""
     site.service("svc", BASE + FS)
     assert sync(site) == [(Status.WARN, ("passive node needs update",))]
     stamp(site, "n1", "sync#i0", 60)
@@ -223,7 +210,6 @@ def test_sync_on_passive_node_reports_age_of_local_copy(site):
 
 
 def test_sync_status_on_active_node_lists_nodes_that_need_update(site):
-    """Down with their names; sync_max_delay counts in minutes."""
     site.service("svc", BASE.replace("nodes =", "sync_max_delay = 10\ndrpnodes = n3\nnodes =") + FS)
     (site.top / "up").touch()
     assert sync(site) == [(Status.DOWN, ("n2, n3 need update",)), (Status.DOWN, ("n3 need update",))]
@@ -243,7 +229,6 @@ def test_sync_status_on_active_node_lists_nodes_that_need_update(site):
     ],
 )
 def test_sync_status_is_up_when_peer_has_identical_service_file(site, word, more, expected):
-    """The heartbeat knows; launchers beside the file it does not."""
     site.service("svc", BASE + FS + HEARTBEAT)
     (site.top / "up").touch()
     if more:
@@ -254,7 +239,6 @@ def test_sync_status_is_up_when_peer_has_identical_service_file(site, word, more
 
 @pytest.mark.parametrize("has_launchers", [False, True])
 def test_scheduled_sync_does_not_overwrite_newer_file(site, has_launchers):
-    """The service has moved to the node with the older one, and comes back to what was changed."""
     site.service("svc", BASE + FS + HEARTBEAT)
     if has_launchers:
         (site.root.etc / "svc.d").mkdir()
@@ -272,7 +256,6 @@ def test_scheduled_sync_does_not_overwrite_newer_file(site, has_launchers):
     ],
 )
 def test_disaster_recovery_sync_targets_only_disaster_recovery_nodes(tmp_path, node, up, expected):
-    """sync#i1 has the disaster recovery nodes as its only targets."""
     site = Site(tmp_path, node)
     site.service("svc", BASE + "drpnodes = n3\n" + FS)
     if up:
@@ -281,7 +264,6 @@ def test_disaster_recovery_sync_targets_only_disaster_recovery_nodes(tmp_path, n
 
 
 def test_sync_is_disabled_while_service_runs_on_disaster_recovery_node(tmp_path):
-    """sync#i0 is n/a there."""
     site = Site(tmp_path, "n3")
     site.service("svc", BASE + "drpnodes = n3\n" + FS)
     (site.top / "up").touch()
@@ -289,7 +271,6 @@ def test_sync_is_disabled_while_service_runs_on_disaster_recovery_node(tmp_path)
 
 
 def test_always_on_resource_is_shown_as_standby_up_or_standby_down(site):
-    """Up is stdby up, down stdby down, on a node of always_on."""
     site.service("svc", BASE + FS + "always_on = nodes\n")
     assert look(site).resources[0].status is Status.STDBY_DOWN
     (site.top / "up").touch()
@@ -313,7 +294,6 @@ overall                   warn
 
 
 def test_status_tree_is_rendered_from_service_file(site):
-    """File, drivers, evaluation, aggregation and rendering together."""
     second = FS.replace("fs#1", "fs#2") + "disable = true\n"
     site.service("svc", BASE + HEARTBEAT + FS + "monitor = true\noptional = true\n" + second + launcher(site))
     assert render_tree(look(site)) == TREE
@@ -335,7 +315,6 @@ def adapter(site):
     ],
 )
 def test_agent_reports_local_service_instance_as_up_down_mixed_or_unknown(site, section, up, expected):
-    """up, down, mixed or unknown; standby resources are no instance, a bad file is unknown."""
     site.service("svc", BASE + HEARTBEAT + section)
     if up:
         (site.top / "up").touch()
@@ -344,7 +323,6 @@ def test_agent_reports_local_service_instance_as_up_down_mixed_or_unknown(site, 
 
 @pytest.mark.parametrize("always_on", [True, False])
 def test_always_on_resource_does_not_count_as_running_instance(site, always_on):
-    """A launcher that is always on is `up`, not `stdby up`: the passive node has nothing of the service."""
     other = launcher(site, "other").replace("app#1", "app#2")
     site.service(
         "svc", BASE + HEARTBEAT + other + launcher(site) + ("always_on = nodes\n" if always_on else "")
@@ -354,7 +332,6 @@ def test_always_on_resource_does_not_count_as_running_instance(site, always_on):
 
 
 def test_service_without_status_check_is_up_after_start_and_down_after_stop(site):
-    """n/a counts as up after a start and as down after a stop, also for a process that comes later."""
     site.service("svc", BASE + HEARTBEAT + launcher(site, check=False))
     (site.top / "app").touch()
     one = adapter(site)
@@ -369,7 +346,6 @@ def test_service_without_status_check_is_up_after_start_and_down_after_stop(site
 
 
 def test_daemon_can_start_and_stop_service_and_announce_its_addresses_through_agent(site):
-    """With --cluster in effect; a refused file is an error line and exit 1."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert (adapter(site).start("svc"), (site.top / "up").exists()) == (0, True)
     assert adapter(site).announce("svc") == 0
@@ -382,7 +358,6 @@ def test_daemon_can_start_and_stop_service_and_announce_its_addresses_through_ag
 
 
 def test_services_with_enabled_heartbeat_section_are_listed_for_daemon(site):
-    """Those with an enabled hb of our type whose nodes name this one; limits in seconds."""
     site.service("a", BASE + "start_timeout = 5\nstop_timeout@n1 = 2.5\n" + HEARTBEAT + "name = alpha\n")
     site.service("b", BASE.replace("n1 n2", "N2 n1") + HEARTBEAT)
     site.service("c", BASE)
@@ -409,14 +384,12 @@ def test_services_with_enabled_heartbeat_section_are_listed_for_daemon(site):
 
 
 def test_only_services_with_slow_preconditions_are_checked_in_advance_of_start(site):
-    """An address must be probed; a start script has nothing to check in advance."""
     site.service("a", BASE + HEARTBEAT + "[ip#1]\nipname = 192.0.2.10\nipdev = lo\n")
     site.service("b", BASE + HEARTBEAT + "[app#1]\nscript = /bin/true\nstart = 1\n")
     assert [each.asks_ahead for each in adapter(site).declare().services] == [True, False]
 
 
 def test_node_conf_error_is_reported_once_and_services_stay_configured(site):
-    """A daemon that starts then still knows what may run here, and what else is wrong is said too."""
     site.service("a", BASE + HEARTBEAT + FS)
     site.service("b", BASE + HEARTBEAT + "name = a\n")
     site.service("c", BASE + HEARTBEAT)
@@ -440,7 +413,6 @@ def test_node_conf_error_is_reported_once_and_services_stay_configured(site):
 
 @pytest.mark.parametrize("town", ["Orléans".encode("latin-1"), "Orl\u200bans".encode(), b"\xff"])
 def test_non_ascii_text_in_node_config_file_does_not_block_start(site, town):
-    """That file has much in it that is not ours, saved in whatever way."""
     site.service("a", BASE + HEARTBEAT + FS)
     (site.root.etc / "node.conf").write_bytes(b"[node]\nhost_mode = PRD\nloc_city = " + town + b"\n")
     declared = adapter(site).declare()
@@ -449,7 +421,6 @@ def test_non_ascii_text_in_node_config_file_does_not_block_start(site, town):
 
 
 def test_service_status_sent_to_daemon_has_all_fields_of_json_status(site):
-    """`status` gives what `print status --format json` prints of one service."""
     site.service("svc", BASE + HEARTBEAT + FS)
     document = adapter(site).status("svc")
     assert document["avail"] == "down"

@@ -39,7 +39,6 @@ def daemon():
 
 
 def test_one_daemon_query_finds_service_by_its_file_name_and_by_its_name_in_the_cluster(daemon):
-    """A service is found by its name in the heartbeat and by its own; one that is not there is refused."""
     told = InstanceCache(daemon.answer, ["web", "db"])
     assert (
         told.instance("web") == told.instance("hb-web") == {"ok": True, "service": "web", "state": "STARTED"}
@@ -50,7 +49,6 @@ def test_one_daemon_query_finds_service_by_its_file_name_and_by_its_name_in_the_
 
 
 def test_daemon_is_queried_again_after_cache_expires(daemon):
-    """After a resource that took its time, the daemon is asked anew; that it does not run is an answer."""
     now = 100.0
     told = InstanceCache(daemon.answer, clock=lambda: now)
     assert told.instance("web")["ok"]
@@ -61,7 +59,6 @@ def test_daemon_is_queried_again_after_cache_expires(daemon):
 
 
 def test_services_evaluated_together_query_daemon_once(daemon, tmp_path):
-    """What the adapter is asked of several services costs one question; the next group's is another."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
     for svcname, name in (("web", "hb-web"), ("db", "db")):

@@ -45,7 +45,6 @@ def hold(site, *things):
 
 
 def test_service_with_no_active_resource_counts_as_stopped(site):
-    """Standby, disabled and untouched resources are none of the instance's, nor is a status asked."""
     others = "".join(
         f"[fs#{number}]\ntype = fake\nfile = FILE:up\nfails = crash\n{word}\n"
         for number, word in ((2, "always_on = nodes"), (3, "disable = true"), (4, "tags = noaction"))
@@ -56,7 +55,6 @@ def test_service_with_no_active_resource_counts_as_stopped(site):
 
 
 def test_resource_still_in_use_after_stop_is_named_as_reason_for_partly_up_status(site):
-    """Its status says down, and it is bound elsewhere: the stop is not done. An optional one counts, too."""
     hold(site, "/srv/www", "/backup")
     site.service("svc", BASE + HEARTBEAT + FS + "optional = true\n")
     look = adapter(site).held("svc")
@@ -65,7 +63,6 @@ def test_resource_still_in_use_after_stop_is_named_as_reason_for_partly_up_statu
 
 @pytest.mark.parametrize("was_started", [False, True])
 def test_partly_up_status_after_failed_stop_lists_only_resources_still_up(site, was_started):
-    """After a failed stop, and on a node that never started the service."""
     site.service("svc", BASE + HEARTBEAT + FS + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     (site.top / "up").touch()
     if was_started:
@@ -75,7 +72,6 @@ def test_partly_up_status_after_failed_stop_lists_only_resources_still_up(site, 
 
 
 def test_service_status_is_unknown_if_it_cannot_be_verified_that_a_resource_is_unused(site):
-    """That is no permission for the other node."""
     hold(site, "?")
     site.service("svc", BASE + HEARTBEAT + FS)
     look = adapter(site).held("svc")
@@ -83,7 +79,6 @@ def test_service_status_is_unknown_if_it_cannot_be_verified_that_a_resource_is_u
 
 
 def test_driver_without_in_use_check_falls_back_to_its_status_check(tmp_path):
-    """Drivers of a site go on as they are: up is held, down is not, a broken one cannot tell."""
     site = Site(tmp_path)
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter(site).held("svc").avail is Avail.DOWN
@@ -94,7 +89,6 @@ def test_driver_without_in_use_check_falls_back_to_its_status_check(tmp_path):
 
 
 def test_restarted_daemon_detects_resources_still_in_use_although_none_is_up(site):
-    """A file system that was only bound elsewhere lets no other node start the service."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter(site).verify("svc").avail is Avail.DOWN
     hold(site, "/backup")
@@ -102,7 +96,6 @@ def test_restarted_daemon_detects_resources_still_in_use_although_none_is_up(sit
 
 
 def test_started_service_with_unknown_status_is_not_reported_stopped(site):
-    """Nothing is found of it, but it was started and not stopped: only a whole stop says that it is."""
     script = site.top / "app.sh"
     script.write_text("#!/bin/sh\nexit 5\n")
     script.chmod(0o755)
@@ -114,7 +107,6 @@ def test_started_service_with_unknown_status_is_not_reported_stopped(site):
 
 
 def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts(site):
-    """The section's own ready_timeout, else that of [DEFAULT]; nobody waits for an optional one."""
     second = "[fs#2]\ntype = fake\nfile = FILE:never\nready_timeout = 5\n"
     third = "[fs#3]\ntype = fake\nfile = FILE:never\n"
     optional = "[fs#4]\ntype = fake\nfile = FILE:never\noptional = true\n"
@@ -160,7 +152,6 @@ def test_older_action_is_no_program_of_its_script_when_pids_wrap(script_pid, las
 
 
 def test_failed_optional_resource_does_not_fail_start(site):
-    """Its file system does not come up: the application beside it is asked, and decides."""
     script = site.top / "app.sh"
     script.write_text(f"#!/bin/sh\ncase $1 in start) touch {script}.up;; *) test -e {script}.up;; esac\n")
     script.chmod(0o755)
@@ -174,6 +165,5 @@ def test_failed_optional_resource_does_not_fail_start(site):
 
 @pytest.mark.parametrize(("text", "seconds"), [("", 60.0), ("ready_timeout = 0\n", 0.0)])
 def test_resource_readiness_timeout_defaults_to_one_minute(site, text, seconds):
-    """A minute, unless the file says otherwise; 0 waits for nothing."""
     site.service("svc", BASE + HEARTBEAT + FS + text)
     assert adapter(site).examine("svc", was_started=True).awaits == (("fs#1", seconds),)

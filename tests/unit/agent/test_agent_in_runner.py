@@ -57,7 +57,6 @@ def finished(runner, inbox, verb, action_id):
 
 
 def test_runner_restarts_resource_and_runs_pre_monitor_command(site, runner, inbox):
-    """Through the whole runner: the words of the order arrive, and its exit status comes back."""
     script = site.top / "before"
     script.write_text(f"#!/bin/sh\ntouch {site.top}/prepared\n")
     script.chmod(0o755)
@@ -74,7 +73,6 @@ def test_runner_restarts_resource_and_runs_pre_monitor_command(site, runner, inb
 
 
 def test_list_of_monitored_resources_is_passed_to_daemon(site, runner):
-    """The daemon learns which resources to watch with the rest of a service's declaration."""
     site.service("svc", TEXT + "monitor = true\nrestart = 2\n")
     answers = queue.Queue()
     runner.declare(answers.put)
@@ -83,7 +81,6 @@ def test_list_of_monitored_resources_is_passed_to_daemon(site, runner):
 
 
 def test_runner_reports_resulting_service_status_after_each_kind_of_action(site, runner, inbox):
-    """Each verb ends with what the agent finds of the service afterwards."""
     site.service("svc", TEXT)
     results = []
     for number, verb in enumerate(
@@ -104,7 +101,6 @@ def test_runner_reports_resulting_service_status_after_each_kind_of_action(site,
 
 
 def test_start_with_invalid_service_file_is_reported_as_failed(site, runner, inbox, caplog):
-    """The daemon learns that nothing was started, and the log says why."""
     site.service("svc", TEXT + "monitor = 5\n")
     with caplog.at_level(logging.INFO):
         event = finished(runner, inbox, ActionVerb.START, 1)
@@ -115,7 +111,6 @@ def test_start_with_invalid_service_file_is_reported_as_failed(site, runner, inb
 
 
 def test_terminal_hangup_does_not_interrupt_svcmgr_action(site):
-    """A trigger hangs up the whole process group, and nobody reads the output any more."""
     site.service(
         "svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\nblocking_pre_stop = sh -c 'kill -HUP 0'\n"
     )

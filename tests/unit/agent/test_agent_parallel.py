@@ -16,7 +16,6 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:Deprecati
 
 
 def test_results_of_tasks_sharing_few_worker_processes_come_in_task_order():
-    """Each child answers many; none of them is left behind."""
     answers = run_forked([lambda n=n: [n, os.getpid()] for n in range(200)], LIMIT_S, 3)
     assert [answer.value[0] for answer in answers] == list(range(200))
     pids = {answer.value[1] for answer in answers}
@@ -25,19 +24,15 @@ def test_results_of_tasks_sharing_few_worker_processes_come_in_task_order():
 
 
 def test_empty_task_list_forks_no_child():
-    """As in a tree without services."""
     assert run_forked([], LIMIT_S, 3) == []
 
 
 def test_task_results_larger_than_pipe_buffer_arrive_complete():
-    """More than a pipe holds, one behind the other from one child."""
     answers = run_forked([lambda n=n: str(n) * 300_000 for n in range(4)], LIMIT_S, 1)
     assert [answer.value for answer in answers] == [str(n) * 300_000 for n in range(4)]
 
 
 def test_task_that_raises_or_dies_does_not_affect_other_tasks():
-    """One line each, the traceback beside it; the others answer, also those behind it."""
-
     def broken():
         raise ValueError("no")
 
@@ -52,7 +47,6 @@ def test_task_that_raises_or_dies_does_not_affect_other_tasks():
 
 
 def test_timeout_kills_only_the_process_group_of_the_hung_task(tmp_path):
-    """The limit is each task's own, and its process group is killed."""
     pid_file = tmp_path / "pid"
 
     def hanging():
@@ -70,7 +64,6 @@ def test_timeout_kills_only_the_process_group_of_the_hung_task(tmp_path):
 
 
 def test_extra_worker_is_forked_when_all_workers_are_blocked():
-    """While no child becomes free another one joins: here each waits for the last one."""
     last_runs, say_so = os.pipe()
 
     def waiting():
@@ -85,8 +78,6 @@ def test_extra_worker_is_forked_when_all_workers_are_blocked():
 
 
 def test_worker_process_with_hung_thread_is_not_reused():
-    """What hangs there would take part in whatever comes next."""
-
     def leaving():
         threading.Thread(target=signal.pause, daemon=True).start()
         return os.getpid()
@@ -96,8 +87,6 @@ def test_worker_process_with_hung_thread_is_not_reused():
 
 
 def test_fork_failure_is_reported_for_every_task(monkeypatch):
-    """No fork is possible: nothing hangs, nothing is lost, and no descriptor is left open."""
-
     def refused():
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
@@ -108,7 +97,6 @@ def test_fork_failure_is_reported_for_every_task(monkeypatch):
 
 
 def test_interrupt_of_caller_terminates_all_children():
-    """An interrupt in the middle: those that work are killed, the others end by themselves."""
     begun, say_so = os.pipe()
     pids = []
 
@@ -137,7 +125,6 @@ def test_interrupt_of_caller_terminates_all_children():
 
 
 def test_task_without_time_limit_gets_its_own_worker_process():
-    """An action: all at once, each told when it begins, and ended by whoever ends us."""
     begun = []
     tasks = [lambda: [os.getpid(), os.getpgrp()]] * 5
     answers = run_forked(tasks, None, 5, lambda index, pid: begun.append((index, [pid, os.getpgrp()])))

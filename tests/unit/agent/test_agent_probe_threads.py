@@ -9,7 +9,6 @@ from opensvc_hb.agent.support.probe_threads import run_in_threads
 
 
 def test_threaded_probe_results_come_in_task_order():
-    """Whoever is quickest, each answer stands in the place of its task."""
     first_may_end = threading.Event()
 
     def slow():
@@ -24,7 +23,6 @@ def test_threaded_probe_results_come_in_task_order():
 
 
 def test_number_of_concurrent_probes_is_limited():
-    """The third of three tasks begins when one of two has ended."""
     running = threading.Semaphore(2)
 
     def task():
@@ -36,8 +34,6 @@ def test_number_of_concurrent_probes_is_limited():
 
 
 def test_task_exception_is_reported_with_reason():
-    """An exception, also one that would end a process, is the answer of its task alone."""
-
     def breaks():
         raise KeyError("fs#1")
 
@@ -52,7 +48,6 @@ def test_task_exception_is_reported_with_reason():
 
 
 def test_hung_probe_thread_is_abandoned_after_its_timeout():
-    """Behind its limit it has no answer, and what it says later is ignored."""
     hung = threading.Event()
 
     def hangs():

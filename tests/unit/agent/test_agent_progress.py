@@ -49,7 +49,6 @@ class Screen:
 
 
 def test_progress_line_shows_current_step_and_elapsed_time():
-    """From the first second on; it is erased when the work ends."""
     screen = Screen()
     with screen.progress.step("fs#1 start"):
         screen.progress.draw()
@@ -63,7 +62,6 @@ def test_progress_line_shows_current_step_and_elapsed_time():
 
 
 def test_log_line_replaces_progress_line():
-    """What stays on the screen is the log alone."""
     screen = Screen()
     with screen.progress.step("fs#1 start"):
         screen.progress.log("12:00:00 INFO    SVC.FS#1 mount\n")
@@ -71,7 +69,6 @@ def test_log_line_replaces_progress_line():
 
 
 def test_nested_step_is_shown_with_its_own_elapsed_time_in_progress_line():
-    """And the outer one goes on as if nothing had been."""
     screen = Screen()
     with screen.progress.step("fs stop"):
         screen.now += 5
@@ -93,7 +90,6 @@ def test_progress_line_is_cut_to_terminal_width():
 
 
 def test_previous_interval_timer_is_restored_after_progress_display():
-    """Whoever used the signal before has it again."""
     before = signal.getsignal(signal.SIGALRM)
     screen = Screen()
     with screen.progress.display():
@@ -103,7 +99,6 @@ def test_previous_interval_timer_is_restored_after_progress_display():
 
 
 def test_no_progress_line_is_shown_without_terminal():
-    """Nor on one that cannot rewrite a line."""
     before = signal.getsignal(signal.SIGALRM)
     with Progress().display(), Progress().step("fs#1 start"):
         assert signal.getitimer(signal.ITIMER_REAL)[1] == 0.0, "no timer that repeats"
@@ -119,7 +114,6 @@ def test_no_progress_line_is_shown_without_terminal():
 
 
 def test_closed_terminal_does_not_interrupt_action():
-    """The hand that draws may find the window closed."""
     read, write = os.pipe()
     os.close(read)
     raw_writer(write)("text")
@@ -128,7 +122,6 @@ def test_closed_terminal_does_not_interrupt_action():
 
 @pytest.mark.parametrize("term", ["xterm", "dumb"])
 def test_slow_start_shows_progress_on_terminal(tmp_path, term):
-    """The real command: the line appears, goes for the log, and leaves nothing behind."""
     site = Site(tmp_path)
     script = tmp_path / "slow"
     go_on = tmp_path / "go-on"
@@ -177,7 +170,6 @@ def test_slow_start_shows_progress_on_terminal(tmp_path, term):
 
 
 def test_without_terminal_waits_are_logged_as_separate_lines():
-    """A script's log says what was waited for, and how long."""
     written, now = [], [0.0]
     progress = LinesProgress(written.append, lambda: now[0])
     with progress.display():

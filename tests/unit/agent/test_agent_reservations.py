@@ -48,12 +48,10 @@ def complaints(site, text):
     ],
 )
 def test_config_keywords_decide_which_disks_get_scsi_reservation(site, text, expected):
-    """Both spellings, in the section or for all; the section's own word holds, and scopes do."""
     assert rids(site, text) == expected
 
 
 def test_invalid_reservation_keywords_are_refused(site):
-    """Both spellings at once, no boolean, a name that is taken, a keyword where there are no disks."""
     assert complaints(site, VG + "scsireserv = false\nscsi_reserve = true\n") == [
         "svc.env:7: vg#1.scsi_reserve: is the same as scsireserv, which stands there too: keep one"
     ]
@@ -73,7 +71,6 @@ def test_invalid_reservation_keywords_are_refused(site):
 
 
 def test_scsi_reservation_inherits_disabled_optional_and_standby_flags_of_its_resource(site):
-    """Disabled, optional, monitored and standby as the resource it protects; without its triggers."""
     text = (
         "optional = true\nmonitor = true\nalways_on = nodes\npre_start = /bin/true\nrestart = 2\nsubset = a\n"
     )
@@ -104,7 +101,6 @@ def test_scsi_reservation_inherits_disabled_optional_and_standby_flags_of_its_re
 def test_disks_are_reserved_before_activation_and_released_after_deactivation(
     site, action, options, expected
 ):
-    """Reserved before it is activated, given back behind its deactivation, whichever action asks."""
     site.service("svc", BASE + VG + "scsireserv = true\n")
     chosen = Options(dry_run=True, rids=options.rids)
     assert run_action(site.loader, site.loader.service("svc"), action, chosen) == 0
@@ -133,7 +129,6 @@ file = FILE:container
 
 
 def test_every_disk_is_reserved_before_anything_is_activated(site):
-    """Address, trigger, groups of any subset and container come behind the last reservation."""
     site.service("svc", BASE + TWO_GROUPS)
     for action, first in (("start", True), ("stop", False)):
         assert run_action(site.loader, site.loader.service("svc"), action, Options(dry_run=True)) == 0
@@ -156,7 +151,6 @@ def failing(site, monkeypatch, which):
 
 
 def test_one_failed_scsi_reservation_aborts_service_start(site, monkeypatch):
-    """What was reserved is given back, one line says which disk it is, and nothing else was touched."""
     site.service("svc", BASE + TWO_GROUPS)
     loader = site.loader
     failing(site, monkeypatch, "vg#2pr")
@@ -171,7 +165,6 @@ def test_one_failed_scsi_reservation_aborts_service_start(site, monkeypatch):
 
 
 def test_optional_volume_group_is_not_activated_when_its_reservation_fails(site, monkeypatch):
-    """It holds nothing up, and is left alone all the same."""
     site.service("svc", BASE + "[vg#1]\nvgname = a\nscsireserv = true\noptional = true\n")
     loader = site.loader
     failing(site, monkeypatch, "vg#1pr")
@@ -181,7 +174,6 @@ def test_optional_volume_group_is_not_activated_when_its_reservation_fails(site,
 
 
 def test_reservation_key_and_force_option_are_passed_to_drivers(site):
-    """`prkey` of node.conf, --force and --cluster are what the drivers are told."""
     site.service("svc", BASE + VG)
     (site.root.etc / "node.conf").write_text("[node]\nprkey = 0xabc\n")
     lent = site.loader.service("svc", cluster=True, force=True).members[0].resource.context
@@ -190,7 +182,6 @@ def test_reservation_key_and_force_option_are_passed_to_drivers(site):
 
 @pytest.mark.parametrize("text", ["0", "0x0", "key", "0x12345678901234567", ""])
 def test_invalid_reservation_key_is_refused(site, text):
-    """A key is eight bytes at most and not zero; a service without reserved disks does not need it."""
     (site.root.etc / "node.conf").write_text(f"[node]\nprkey = {text}\n")
     site.service("plain", BASE + VG)
     site.service("reserved", BASE + "scsireserv = true\n" + VG)
@@ -201,7 +192,6 @@ def test_invalid_reservation_key_is_refused(site, text):
 
 
 def test_scsi_reservation_problems_on_this_node_are_reported_with_file_and_line(site):
-    """One line for each, with file, line and keyword; a file that is refused is left to others."""
     site.service("bad", "[DEFAULT]\n")
     site.service("svc", BASE + VG + "[vg#2]\nvgname = off\ndisable = true\n")
     place = f"{site.root.etc}/svc.env:5: vg#1.vgname"

@@ -61,7 +61,6 @@ class Asked:
 
 
 def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
-    """With their restarts, and the service's own words; hb, disabled and unwatched ones are not."""
     site.service(
         "svc",
         BASE + "monitor_action = switch\nmax_moves = 3\nmove_window = 60\nrestart_window = 30\n"
@@ -87,7 +86,6 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
 
 
 def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
-    """And freezestop is what happens without a word."""
     site.service(
         "svc", BASE + "monitor = true\nrestart = 1\n" + HEARTBEAT + RESOURCE.replace("monitor = true\n", "")
     )
@@ -100,7 +98,6 @@ def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
     "line", ["monitor_action = stop", "max_moves = many", "max_moves = 101", "move_window = 0"]
 )
 def test_invalid_monitor_keyword_value_is_refused_with_line_number(site, line):
-    """As any other keyword."""
     site.service("svc", BASE + line + "\n" + HEARTBEAT + RESOURCE)
     with pytest.raises(ConfigurationErrors) as refused:
         site.loader.service("svc")
@@ -111,7 +108,6 @@ def test_invalid_monitor_keyword_value_is_refused_with_line_number(site, line):
 
 
 def test_resource_restart_succeeds_only_if_resource_is_up_afterwards(site):
-    """The exit status is 0 only when it is up then."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     assert adapter.restart("svc", "fs#1", "1/2") == 0
@@ -138,14 +134,12 @@ def test_resource_restart_rechecks_that_node_may_run_service_after_waiting_for_l
 
 
 def test_resource_restart_with_invalid_service_file_fails_with_error(site):
-    """Nothing is started."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "optional = perhaps\n")
     assert EmbeddedAgent(site.root, "n1", site.loader).restart("svc", "fs#1", "1/1") == 1
     assert any("fs#1.optional: 'perhaps' is not a boolean" in line for line in site.log)
 
 
 def test_pre_monitor_action_is_run_and_its_failure_logged(site):
-    """Its output is logged, and its failure."""
     site.service("svc", BASE + "pre_monitor_action = /bin/dump it\n" + HEARTBEAT + RESOURCE)
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     site.results["/bin/dump"] = CommandResult(("/bin/dump", "it"), 3, "half of it\n", "")
@@ -155,7 +149,6 @@ def test_pre_monitor_action_is_run_and_its_failure_logged(site):
 
 
 def test_status_taken_during_running_action_is_marked_busy(site):
-    """An evaluation in the middle of an action is marked; a copy to other nodes touches nothing."""
     assert not is_svc_busy(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "stop"):
         assert is_svc_busy(site.root, "svc")
@@ -168,7 +161,6 @@ def test_status_taken_during_running_action_is_marked_busy(site):
 
 
 def test_monitor_command_prints_nothing_while_all_resources_are_up(site):
-    """Nothing printed, nothing asked of the daemon, exit 0."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     (site.top / "up").touch()
     asked = Asked(site)
@@ -176,7 +168,6 @@ def test_monitor_command_prints_nothing_while_all_resources_are_up(site):
 
 
 def test_monitor_command_ignores_service_that_is_stopped_on_this_node(site):
-    """A service that is stopped here by rights is not watched."""
     site.answers["instance"] = {**STARTED, "state": "FROZEN_STOP"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     asked = Asked(site)
@@ -184,7 +175,6 @@ def test_monitor_command_ignores_service_that_is_stopped_on_this_node(site):
 
 
 def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
-    """The agents' words."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 1\n")
     asked = Asked(site)
     assert asked.run() == 0
@@ -196,7 +186,6 @@ def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
 
 
 def test_monitor_command_reports_failed_resources_to_daemon(site):
-    """After the restarts, a second apart; the daemon decides what becomes of the service."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 2\nfails = start\n")
     asked = Asked(site)
     assert asked.run() == 0
@@ -211,7 +200,6 @@ def test_monitor_command_reports_failed_resources_to_daemon(site):
 
 
 def test_monitor_command_reports_when_no_monitor_action_is_configured(site):
-    """The agents' words; the daemon is not asked."""
     site.service("svc", BASE + "monitor_action = none\n" + HEARTBEAT + RESOURCE)
     asked = Asked(site)
     assert asked.run() == 0
@@ -220,7 +208,6 @@ def test_monitor_command_reports_when_no_monitor_action_is_configured(site):
 
 
 def test_monitor_command_fails_if_daemon_is_unreachable(site):
-    """Nobody is left to believe that the service moves."""
     site.answers["monitor"] = {"ok": False, "error": "it starts"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     with pytest.raises(HbError, match="nothing moves: it starts"):
@@ -229,7 +216,6 @@ def test_monitor_command_fails_if_daemon_is_unreachable(site):
 
 @pytest.mark.parametrize(("ready_after", "status"), [(0.01, 0), (1, 0), (9, 1)])
 def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, status):
-    """Its `ready_timeout`: a launcher whose program answers later was not restarted in vain."""
     script = site.top / "app.sh"
     script.write_text(f'#!/bin/sh\n[ "$1" = start ] || test -e {site.top}/up\n')
     script.chmod(0o755)
@@ -250,7 +236,6 @@ def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, statu
 
 @pytest.mark.parametrize(("limits_s", "exit_code"), [([60, 60, 60], 0), ([60, 60, 60, 0], 1)])
 def test_restart_probes_quickly_at_first_and_gives_up_when_the_program_has_ended(site, limits_s, exit_code):
-    """The limit is asked again after each probe."""
     limits_s = list(limits_s)
     slept = []
     log = site.loader.log("svc")
@@ -283,7 +268,6 @@ def test_restart_kills_program_whose_pid_file_is_lost(site):
 
 
 def test_container_whose_restart_policy_we_removed_is_restarted_but_never_causes_failover(site):
-    """But their service does not move, because nobody has asked for that. Other resources are not watched."""
     app = "[app#{}]\nscript = /srv/launcher\nstart = 1\n"
     site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
     (declared,) = EmbeddedAgent(site.root, "n1", site.loader).declare().services
@@ -304,7 +288,6 @@ def test_address_waits_longer_for_its_link_only_if_the_file_states_a_time(site, 
 def test_hint_to_enable_monitoring_appears_only_for_unmonitored_cluster_service(
     site, monkeypatch, more, hints
 ):
-    """Not if it is monitored, nor if no heartbeat drives its service."""
     site.service("svc", BASE + "[ip#1]\ntype = fake\nfile = FILE:up\n" + more)
     monkeypatch.setattr(
         Resource, "concerns", lambda one: (Concern("watch it", "monitor"),) * (one.group == "ip")

@@ -33,14 +33,12 @@ def do(site, action, **options):
     [("start", STARTS), ("stop", STOPS), ("shutdown", STOPS), ("restart", STOPS + STARTS)],
 )
 def test_ip_address_starts_after_nfs_shares_and_stops_before_them(site, action, expected):
-    """And still before containers and launchers, which may listen at it."""
     site.service("svc", SHARING)
     assert do(site, action) == 0
     assert site.journal == expected
 
 
 def test_boot_action_starts_ip_address_after_nfs_shares(site):
-    """On an autostart node the whole service, else what is standby."""
     site.service("svc", SHARING.replace("nodes", "autostart_node = n1\nnodes", 1))
     assert do(site, "boot") == 0
     assert site.journal == STARTS
@@ -60,14 +58,12 @@ def test_boot_action_starts_ip_address_after_nfs_shares(site):
     ],
 )
 def test_rollback_removes_ip_address_before_nfs_shares(site, fails, expected):
-    """No client sees a directory go."""
     site.service("svc", SHARING.replace(f"FILE:{fails}\n", f"FILE:{fails}\nfails = start\n"))
     assert do(site, "start") == 1
     assert site.journal == expected
 
 
 def test_ip_address_already_in_use_prevents_start_before_any_change(site):
-    """Although it would be taken late."""
     site.service("svc", SHARING.replace("FILE:ip1\n", "FILE:ip1\nfails = veto\n"))
     assert do(site, "start") == 1
     assert site.journal == []
@@ -75,7 +71,6 @@ def test_ip_address_already_in_use_prevents_start_before_any_change(site):
 
 
 def test_selecting_resources_by_id_keeps_order_of_nfs_shares_and_ip_addresses(site):
-    """--rid leaves some out, and changes nothing else."""
     site.service("svc", SHARING)
     chosen = ("ip#1", "share#1", "container")
     assert do(site, "start", rids=chosen) == 0
@@ -87,7 +82,6 @@ def test_selecting_resources_by_id_keeps_order_of_nfs_shares_and_ip_addresses(si
 
 @pytest.mark.parametrize("family", ["ip", "share"])
 def test_actions_like_startip_touch_only_their_resource_group(site, family):
-    """Startip, stopshare and the like."""
     site.service("svc", SHARING)
     assert do(site, f"start{family}") == 0
     assert do(site, f"stop{family}") == 0
@@ -96,7 +90,6 @@ def test_actions_like_startip_touch_only_their_resource_group(site, family):
 
 
 def test_without_nfs_share_address_starts_first_and_stops_last(site):
-    """As with the agents."""
     sections = SHARING.split("[")
     site.service("svc", "[".join(section for section in sections if not section.startswith("share")))
     assert do(site, "restart") == 0

@@ -43,7 +43,6 @@ def file_of(site):
 
 
 def test_start_saves_started_flag_and_config_copy_before_touching_resources(site, adapter):
-    """A worker that is killed as the script runs leaves the mark, and what the file said."""
     before = file_of(site).read_text()
     assert adapter.start("svc") == 0
     copy = f"svc.as-started{file_of(site).suffix}"
@@ -53,7 +52,6 @@ def test_start_saves_started_flag_and_config_copy_before_touching_resources(site
 
 
 def test_second_start_never_removes_started_flag(site, adapter):
-    """A second start, killed at any moment, must not make of it something that was never started."""
     assert adapter.start("svc") == 0
     before = started_flag.flag_path(site.root, "svc").stat()
     assert adapter.start("svc") == 0
@@ -62,7 +60,6 @@ def test_second_start_never_removes_started_flag(site, adapter):
 
 
 def test_incomplete_started_flag_is_ignored(site, adapter):
-    """Its process was killed as it wrote: nothing had been done yet, and the next start writes it anew."""
     assert adapter.start("svc") == 0
     path = started_flag.flag_path(site.root, "svc")
     path.write_bytes(path.read_bytes()[:20])
@@ -72,7 +69,6 @@ def test_incomplete_started_flag_is_ignored(site, adapter):
 
 
 def test_start_proceeds_when_disk_is_too_full_for_started_flag(site, adapter):
-    """They cannot be written, then or later: the service is worth more."""
     for name in ("svc.started", "svc.as-started.env", "svc.as-started.conf"):
         (site.root.run / name).mkdir(parents=True)
         (site.root.run / f"{name}.new").mkdir()
@@ -82,7 +78,6 @@ def test_start_proceeds_when_disk_is_too_full_for_started_flag(site, adapter):
 
 
 def test_killed_start_leaves_no_partial_copy_of_service_file(site, monkeypatch):
-    """What runs since the start before would be ended by that half, where the file itself is bad by then."""
     assert saved_config.find(site.root, "svc") is None
     pid = os.fork()
     if not pid:

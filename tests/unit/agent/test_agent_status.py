@@ -49,13 +49,11 @@ def cells():
 
 @pytest.mark.parametrize(("one", "other", "expected"), cells())
 def test_merging_two_resource_statuses_gives_expected_result_for_every_pair(one, other, expected):
-    """Each cell of the merge table holds."""
     assert merge_statuses(NAMES[one], NAMES[other]) is NAMES[expected]
 
 
 @pytest.mark.parametrize(("one", "other"), list(itertools.product(Merged, Merged)))
 def test_status_merge_is_commutative_and_ignores_undefined_status(one, other):
-    """Order does not matter to two statuses; undef and n/a are neutral, warn wins."""
     assert merge_statuses(one, other) is merge_statuses(other, one)
     assert merge_statuses(one, Merged.UNDEF) is one
     if one not in (Merged.TODO, Merged.UNDEF):
@@ -65,7 +63,6 @@ def test_status_merge_is_commutative_and_ignores_undefined_status(one, other):
 
 
 def test_merging_status_not_applicable_with_status_todo_gives_warning():
-    """n/a merged with todo is the one exception to n/a being neutral."""
     assert merge_statuses(Merged.NA, Merged.TODO) is Merged.WARN
 
 
@@ -75,26 +72,22 @@ def resource(rid, status, disable=False, set_name=""):
 
 
 def test_service_without_resources_has_status_not_applicable():
-    """avail and overall of nothing are n/a, as are all groups."""
     totals = aggregate([])
     assert (totals.avail, totals.overall) == (Status.NA, Status.NA)
     assert set(totals.groups.values()) == {Status.NA}
 
 
 def test_standby_resources_count_as_up_while_service_is_up():
-    """Standby up mixed with up shows up, in avail and in the group that is all standby."""
     totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.UP)
 
 
 def test_stopped_service_with_standby_resources_up_shows_standby_up():
-    """Standby up mixed with down shows stdby up."""
     totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.DOWN)])
     assert totals.avail is Status.STDBY_UP
 
 
 def test_disabled_resource_does_not_affect_service_status():
-    """A disabled resource is left out of its set, its group stays n/a."""
     totals = aggregate([resource("fs#1", Status.NA, disable=True), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.NA)
 
@@ -112,12 +105,10 @@ def test_disabled_resource_does_not_affect_service_status():
     ],
 )
 def test_overall_status_combines_availability_heartbeat_and_failed_syncs(avail, hb, syncs, expected):
-    """A sync that is up counts for nothing, one that is not makes overall a warning."""
     assert overall_status(avail, hb, syncs) is expected
 
 
 def test_status_of_base_resources_excludes_app_sync_and_heartbeat_resources():
-    """app, sync and hb are judged by the rest, so they are no part of it."""
     others = [resource("app#1", Status.DOWN), resource("sync#1", Status.DOWN), resource("hb#0", Status.WARN)]
     assert infra_status([resource("fs#1", Status.UP), *others]) is Status.UP
     assert infra_status(others) is Status.NA

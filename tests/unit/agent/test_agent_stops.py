@@ -45,7 +45,6 @@ def manager(site, stop="rm up", start="touch up", status="test -e up", more=""):
 
 @pytest.mark.parametrize("more", ["", FS + IP, FS + "[app#2]\nscript = /bin/true\n"])
 def test_resource_still_up_after_stop_is_not_counted_as_stopped(site, adapter, more):
-    """Whatever became of the rest: then a launcher is asked otherwise only where all of that is up."""
     manager(site, stop="exit 1")
     site.service("svc", APP + more + HEARTBEAT)
     assert adapter.start("svc") == 0
@@ -59,7 +58,6 @@ def test_resource_still_up_after_stop_is_not_counted_as_stopped(site, adapter, m
 
 
 def test_stop_fails_if_optional_resource_does_not_stop(site, adapter):
-    """A start goes on without it, and another node may not."""
     manager(site, stop="exit 1")
     site.service("svc", APP + "optional = true\n" + HEARTBEAT + IP)
     assert adapter.start("svc") == 0
@@ -69,7 +67,6 @@ def test_stop_fails_if_optional_resource_does_not_stop(site, adapter):
 
 
 def test_unknown_status_after_failed_stop_counts_as_possibly_up(site, adapter):
-    """Its address has gone already."""
     manager(site, stop="exit 1", status="test ! -e up || exit 5", more=IP)
     (site.top / "up").touch()
     started_flag.set_started(site.root, "svc")
@@ -79,7 +76,7 @@ def test_unknown_status_after_failed_stop_counts_as_possibly_up(site, adapter):
 
 
 def test_stop_script_failure_counts_as_stopped_if_status_is_down(site, adapter):
-    """Many launchers fail so when what they stop has died before."""
+    """Many start scripts fail to stop a program that has already died."""
     manager(site, stop="rm up; exit 1")
     assert (adapter.start("svc"), adapter.stop("svc")) == (0, 0)
     assert adapter.held("svc").avail is Avail.DOWN
@@ -87,7 +84,6 @@ def test_stop_script_failure_counts_as_stopped_if_status_is_down(site, adapter):
 
 
 def test_stop_waits_for_signalled_program_to_exit(site, adapter):
-    """A stop may only send the word, to a program that nothing marks."""
     manager(site, stop="(sleep 0.3; rm up) >/dev/null 2>&1 &")
     assert (adapter.start("svc"), adapter.stop("svc")) == (0, 0)
     assert not (site.top / "up").exists()
@@ -115,7 +111,6 @@ def test_stop_with_huge_timeout_still_waits_for_program_to_exit(site, adapter):
     ids=["disabled", "always on", "noaction", "renamed", "edited", "removed"],
 )
 def test_stop_first_uses_service_file_as_it_was_at_start_and_then_current_file(site, adapter, now):
-    """Then by today's: what was brought up by hand since is stopped, too."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter.start("svc") == 0
     site.service("svc", now + HEARTBEAT)
@@ -133,7 +128,6 @@ def test_stop_first_uses_service_file_as_it_was_at_start_and_then_current_file(s
 
 
 def test_resource_removed_from_file_counts_as_active_until_stopped(site, adapter):
-    """The stop of a resource fails that was disabled since."""
     failing = FS + "fails = stop\n"
     site.service("svc", BASE + HEARTBEAT + failing)
     assert adapter.start("svc") == 0
@@ -143,7 +137,6 @@ def test_resource_removed_from_file_counts_as_active_until_stopped(site, adapter
 
 
 def test_failed_start_stops_processes_that_script_left_running(site, adapter):
-    """The launcher has started its program before it failed."""
     manager(site, start="touch up; exit 1", more=FS)
     assert adapter.start("svc") == 1
     assert not (site.top / "up").exists()
@@ -151,7 +144,6 @@ def test_failed_start_stops_processes_that_script_left_running(site, adapter):
 
 
 def test_service_whose_start_and_rollback_both_failed_counts_as_still_active(site, adapter):
-    """No other node may start the service."""
     manager(site, start="touch up; exit 1", stop="exit 1", more=FS)
     assert adapter.start("svc") == 1
     assert adapter.examine("svc", was_started=False).avail is Avail.MIXED
@@ -174,7 +166,6 @@ def test_program_started_before_its_file_system_was_mounted_is_killed_and_restar
 
 
 def test_start_fails_cleanly_if_program_running_before_mount_cannot_be_killed(site, adapter):
-    """Its data were not touched: another node may have the service."""
     manager(site, stop="exit 1", more=FS)
     (site.top / "up").touch()
     assert adapter.start("svc") == 1
@@ -183,7 +174,7 @@ def test_start_fails_cleanly_if_program_running_before_mount_cannot_be_killed(si
 
 
 def test_stale_pid_file_left_by_other_node_on_shared_disk_does_not_count_as_running(site, adapter):
-    """A pid file on the shared disk names a process of this node: nothing ran, and the state was STARTED."""
+    """On this node, the pid from the other node belongs to an unrelated process."""
     manager(site, start="test -e mounted || exit 1", stop="exit 0", status="test -e mounted", more=FS)
     assert adapter.start("svc") == 1
     assert [line for line in site.log if "a pid file that another node has left" in line]
@@ -191,7 +182,6 @@ def test_stale_pid_file_left_by_other_node_on_shared_disk_does_not_count_as_runn
 
 
 def test_start_script_runs_even_if_its_status_wrongly_reported_up(site, adapter):
-    """What the launcher has begun is seen."""
     begin = "setsid sleep 300 >/dev/null 2>&1 &"
     manager(site, start=begin, stop="exit 0", status="test -e mounted", more=FS)
     assert adapter.start("svc") == 0
@@ -201,7 +191,6 @@ def test_start_script_runs_even_if_its_status_wrongly_reported_up(site, adapter)
 
 
 def test_status_check_answered_over_network_by_other_node_does_not_count_as_running_here(site, adapter):
-    """A check may ask the service's address. It has no network here: one of root's, that is."""
     network = os.readlink("/proc/self/ns/net")
     is_connected = f"test $(readlink /proc/self/ns/net) = {network}"
     manager(site, status=f"{is_connected} && touch asked; test -e up", more=FS)
@@ -210,7 +199,6 @@ def test_status_check_answered_over_network_by_other_node_does_not_count_as_runn
 
 
 def test_passive_node_detects_application_that_runs_there_unexpectedly(site, adapter):
-    """Launchers are asked there now and then; one that is up each time."""
     manager(site, status="echo >> asked; test -e up", more=FS)
     (site.top / "up").touch()
     seen = [adapter.status("svc")["resources"]["app#1"]["status"] for _ in range(2)]
@@ -221,7 +209,7 @@ def test_passive_node_detects_application_that_runs_there_unexpectedly(site, ada
 
 
 def test_stop_ordered_by_daemon_works_on_frozen_service(site, adapter):
-    """The freeze keeps a person's hands off it; the end of a lease, or of the node, is nobody's hand."""
+    """A freeze blocks manual actions only. The stop at the end of a lease must still run."""
     manager(site)
     assert adapter.start("svc") == 0
     frozen.freeze(site.root, "svc")

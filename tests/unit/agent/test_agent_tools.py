@@ -16,14 +16,12 @@ from opensvc_hb.linux.process.bounded_io import OUTPUT_BYTES_MAX
 
 
 def test_running_a_command_returns_stdout_stderr_and_exit_status():
-    """stdout and stderr apart, in the C locale; a signal is a negative status."""
     result = run(["sh", "-c", "echo out; echo $LC_ALL $WORD >&2; exit 3"], 10, {"WORD": "added"})
     assert (result.status, result.stdout, result.stderr) == (3, "out\n", "C added\n")
     assert run(["sh", "-c", "kill -TERM $$"], 10).status == -signal.SIGTERM
 
 
 def test_missing_command_raises_action_error_with_program_name():
-    """The message names the program."""
     with pytest.raises(ActionError, match=r"^/nosuch: command not found$"):
         run(["/nosuch"], 10)
     with pytest.raises(ActionError, match=r"^/: Permission denied$"):
@@ -31,13 +29,11 @@ def test_missing_command_raises_action_error_with_program_name():
 
 
 def test_command_is_killed_at_timeout_and_error_omits_its_arguments():
-    """The error names the program and the limit, and no argument: that may be a password."""
     with pytest.raises(TimedOutError, match=r"^sleep did not end within 0.1 s, killed$"):
         run(["sleep", "600"], 0.1)
 
 
 def test_command_timeout_applies_even_if_grandchild_keeps_pipe_open(tmp_path):
-    """What a killed command left behind is not waited for."""
     pid_file = tmp_path / "pid"
     for limit_s in growing_limits(0.2):
         with pytest.raises(TimedOutError):
@@ -48,14 +44,12 @@ def test_command_timeout_applies_even_if_grandchild_keeps_pipe_open(tmp_path):
 
 
 def test_command_returns_although_its_background_daemon_keeps_pipe_open():
-    """A trigger may start one."""
     result = run(["sh", "-c", "echo begun; sleep 600 & echo $! >&2"], 300)
     os.kill(int(result.stderr), signal.SIGKILL)
     assert (result.status, result.stdout) == (0, "begun\n")
 
 
 def test_long_output_is_truncated_in_the_middle(tmp_path):
-    """Neither memory nor the log grows with what a trigger prints."""
     result = run(["sh", "-c", "echo first; head -c 30000000 /dev/zero; echo; echo last"], 300)
     assert len(result.stdout) < OUTPUT_BYTES_MAX + 100
     said = []
@@ -66,7 +60,6 @@ def test_long_output_is_truncated_in_the_middle(tmp_path):
 
 
 def test_system_directories_are_always_added_to_path_variable():
-    """A bare environment finds the system's tools; the user's own order is kept."""
     assert tool_environment({})["PATH"].split(":")[0] == "/usr/local/sbin"
     assert tool_environment({"PATH": "/opt/x:/usr/sbin"})["PATH"].startswith(
         "/opt/x:/usr/sbin:/usr/local/sbin:"
@@ -74,7 +67,6 @@ def test_system_directories_are_always_added_to_path_variable():
 
 
 def test_log_file_is_rotated_and_five_old_files_are_kept(tmp_path):
-    """At its size a new file begins; the oldest falls away."""
     said = []
     log = ServiceLog("svc", tmp_path, said.append)
     for number in range(OLD_LOGS_MAX + 2):
@@ -88,7 +80,6 @@ def test_log_file_is_rotated_and_five_old_files_are_kept(tmp_path):
 
 
 def test_unwritable_log_file_does_not_prevent_terminal_output(tmp_path):
-    """The line for people is still said."""
     said = []
     (tmp_path / "file").write_text("")
     ServiceLog("svc", tmp_path / "file/folder", said.append).error("text")
@@ -96,7 +87,6 @@ def test_unwritable_log_file_does_not_prevent_terminal_output(tmp_path):
 
 
 def test_options_may_precede_or_follow_action():
-    """Words of the action are joined; items of a list are told once."""
     line = read_command_line(["--cluster", "-s", "a,b,a", "print", "--rid=fs#1", "status", "-f"])
     assert line.action == "print_status"
     assert line.items("service") == ("a", "b")
@@ -106,6 +96,5 @@ def test_options_may_precede_or_follow_action():
 
 @pytest.mark.parametrize("arguments", [["--cluster=yes"], ["-x"], ["--waitlock"]])
 def test_unknown_option_or_wrong_option_value_is_refused(arguments):
-    """A switch with a value, an unknown option, a value that is missing."""
     with pytest.raises(UsageError):
         read_command_line(arguments)

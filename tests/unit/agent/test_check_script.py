@@ -44,7 +44,6 @@ def services(site, check_script, script="web.example.com.cluster"):
 
 @pytest.mark.parametrize("script", ["web.example.com.cluster", "another"])
 def test_check_script_runs_before_each_start_and_not_for_other_actions(site, adapter, script):
-    """The line is the service's by its link, or by the name that the heartbeat has for it."""
     services(site, check(site, 0), script)
     adapter.prefetch("web.example.com")
     assert site.journal == []
@@ -56,7 +55,6 @@ def test_check_script_runs_before_each_start_and_not_for_other_actions(site, ada
 
 
 def test_failed_check_script_prevents_start(site, adapter):
-    """Its exit status is the start's, and the log names it."""
     services(site, check(site, 3))
     assert adapter.start("web.example.com") == 3
     assert site.journal == ["check start"]
@@ -64,7 +62,6 @@ def test_failed_check_script_prevents_start(site, adapter):
 
 
 def test_pre_start_check_script_is_not_run_once_permission_to_start_has_expired(site, adapter):
-    """It may be what switches the other node off."""
     services(site, check(site, 0))
     assert adapter.start("web.example.com", may_begin=lambda: False) == 1
     assert site.journal == []
@@ -80,7 +77,6 @@ def test_start_is_aborted_if_permission_expires_during_check_script(site, adapte
 
 @pytest.mark.parametrize("script", ["/bin/true", "web.example.com.stonith"])
 def test_check_script_that_does_nothing_or_repeats_fencing_done_by_daemon_is_skipped(site, adapter, script):
-    """The daemon runs a service's [stonith#N] itself, before the start: its link would do it again."""
     services(site, script if script.startswith("/") else f"{site.top}/{script}")
     assert adapter.start("web.example.com") == 0
     assert [line for line in site.log if "spawn" in line or "check" in line] == []
@@ -95,7 +91,6 @@ def test_stonith_symlink_is_run_as_check_script_when_opensvc_agent_is_installed(
 
 
 def test_start_time_limit_includes_check_script(site, adapter):
-    """A device that switches a node off takes a while."""
     services(site, "/bin/true")
     (plain,) = adapter.declare().services
     services(site, check(site, 0))
@@ -105,7 +100,6 @@ def test_start_time_limit_includes_check_script(site, adapter):
 
 @pytest.mark.parametrize(("check_script", "reads"), [("/bin/true", 0), ("/opt/check", 1)])
 def test_start_reads_only_its_own_line_of_services_file(site, check_script, reads):
-    """A site that came from OpenHA has a line for each of a thousand: no file is read for those of others."""
     site.root.hb.mkdir(parents=True, exist_ok=True)
     others = "".join(f"old{number} /opt/old n1 n2 {check_script}\n" for number in range(100))
     services_path(site.root).write_text(f"{others}web /opt/web n1 n2 {check_script}\n")
@@ -125,7 +119,6 @@ def script_findings(site):
 
 
 def test_check_command_reports_scripts_that_cannot_be_executed(site):
-    """`hbmgr check`: the file, the line and the column."""
     path = services_path(site.root)
     services(site, "/nonexistent/check")
     with path.open("a") as file:

@@ -82,7 +82,6 @@ def registry(site, body="exit 0", check="/bin/true"):
 
 
 def test_check_script_runs_before_start_script_but_not_before_stop(site, adapter):
-    """Each is called with one word; what the last of them made of it is what the service is."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     assert adapter.verify("registry").avail.value == "down"
     assert adapter.start("registry") == 0
@@ -97,7 +96,6 @@ def test_check_script_runs_before_start_script_but_not_before_stop(site, adapter
 
 
 def test_failed_check_script_prevents_start_script_from_running(site, adapter):
-    """The exit status is the check's."""
     registry(site, check=make_script(site, "check.sh", "exit 3"))
     assert adapter.start("registry") == 3
     assert calls(site) == ["check.sh start"]
@@ -109,7 +107,6 @@ def test_failed_check_script_prevents_start_script_from_running(site, adapter):
 def test_permission_to_start_is_verified_after_taking_lock_and_after_check_script(
     site, adapter, leave, called
 ):
-    """It is asked under the service's lock: another action may have had that for a minute."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     answers = iter(leave)
 
@@ -124,7 +121,6 @@ def test_permission_to_start_is_verified_after_taking_lock_and_after_check_scrip
 
 
 def test_script_error_includes_its_last_output(site, adapter):
-    """An alarm shows the error: it is why a check refuses, or a script fails."""
     refuses = "echo asking; echo; echo ' the  quorum server says no' >&2; exit 1"
     registry(site, check=make_script(site, "check.sh", refuses))
     assert adapter.start("registry") == 1
@@ -132,7 +128,6 @@ def test_script_error_includes_its_last_output(site, adapter):
 
 
 def test_script_service_counts_as_down_after_failed_start_and_up_after_failed_stop(site, adapter):
-    """Nobody looks: the last whole start or stop tells."""
     registry(site, "test -e $(dirname $0)/sick && exit 7 || exit 0")
     sick = site.top / "sick"
     assert adapter.start("registry") == 0
@@ -152,14 +147,12 @@ def test_script_service_counts_as_down_after_failed_start_and_up_after_failed_st
     ],
 )
 def test_script_exit_status_is_logged_in_openha_wording(site, body, status, words):
-    """Exit 0 is success, all else is not."""
     script = make_script(site, "s.sh", body)
     end = run_script(script, "start", site.top / "out", lambda line: None)
     assert (end.status, list(end.errors)) == (status, [word.format(script=script) for word in words])
 
 
 def test_unexecutable_script_gives_status_255(site):
-    """Not there; no interpreter's line: no shell is asked to guess."""
     plain = site.top / "plain"
     plain.write_text("exit 0\n")
     plain.chmod(0o755)
@@ -172,7 +165,6 @@ def test_unexecutable_script_gives_status_255(site):
 
 
 def test_script_output_is_logged_and_its_background_daemon_is_not_waited_for(site):
-    """Lines of both streams come into the log; the one left behind may write without harm."""
     body = "echo one; echo two >&2; sleep 300 & echo $! > $(dirname $0)/pid; printf three"
     lines = []
     end = run_script(make_script(site, "s.sh", body), "start", site.top / "out", lines.append)
@@ -185,7 +177,6 @@ def test_script_output_is_logged_and_its_background_daemon_is_not_waited_for(sit
 
 
 def test_script_output_is_logged_while_script_is_still_running(site):
-    """A start of ten minutes is followed in the log."""
     gate = site.top / "gate"
     os.mkfifo(gate)
     opened = []
@@ -230,7 +221,6 @@ def test_script_runs_with_default_signal_handlers_and_service_marker_variables(s
 
 
 def test_script_starts_even_if_its_output_file_cannot_be_written(site):
-    """Where its folder should be is a file: the output is lost, and that is said."""
     (site.top / "file").touch()
     said = []
     end = run_script(make_script(site, "s.sh", "echo x"), "start", site.top / "file/out", said.append)
@@ -239,7 +229,6 @@ def test_script_starts_even_if_its_output_file_cannot_be_written(site):
 
 
 def test_services_are_listed_in_order_of_services_file(site, adapter):
-    """The agent's own that the file does not name come behind it; other nodes' services do not."""
     site.service("alpha", BASE + HEARTBEAT)
     site.service("web", BASE + HEARTBEAT)
     services(
@@ -259,7 +248,6 @@ def test_services_are_listed_in_order_of_services_file(site, adapter):
 
 
 def test_services_file_line_with_cluster_symlink_as_script_is_run_through_agent(site, adapter):
-    """The line gives it to the heartbeat, under the line's name; its own file gives the limits."""
     site.service("svc", BASE + "start_timeout = 44\n[fs#1]\ntype = fake\nfile = FILE:up\n")
     link = site.top / "svc.cluster"
     link.symlink_to("/usr/bin/svcmgr")
@@ -274,7 +262,6 @@ def test_services_file_line_with_cluster_symlink_as_script_is_run_through_agent(
 
 
 def test_cluster_symlink_without_service_file_is_reported(site, adapter):
-    """It is no foreign service: its script would only be the agent."""
     link = site.top / "svc.cluster"
     link.symlink_to("/usr/bin/svcmgr")
     services(site, f"web {link} n2 n1 /bin/true")
@@ -283,7 +270,6 @@ def test_cluster_symlink_without_service_file_is_reported(site, adapter):
 
 
 def test_service_config_file_overrides_conflicting_line_in_services_list_and_gives_error(site, adapter):
-    """The nodes in another order, and the agent's name in place of the heartbeat's."""
     site.service("svc", BASE + HEARTBEAT + "name = web\n")
     services(site, "web /x.sh n2 n1 /bin/true", "svc /y.sh n1 n2 /bin/true")
     declared = adapter.declare()
@@ -296,7 +282,6 @@ def test_service_config_file_overrides_conflicting_line_in_services_list_and_giv
 
 
 def test_invalid_services_list_does_not_affect_services_that_have_own_config_file(site, adapter):
-    """Every mistake is told; what can be declared is."""
     site.service("web", BASE + HEARTBEAT)
     services(site, "registry /r.sh n1")
     declared = adapter.declare()
@@ -305,7 +290,6 @@ def test_invalid_services_list_does_not_affect_services_that_have_own_config_fil
 
 
 def test_invalid_line_in_services_list_affects_only_that_service(site, adapter):
-    """Here it stays as it was, and waits; the others go on, and new ones come."""
     services(site, "registry /r.sh n1", "busybox /b.sh n1 n2 /bin/true")
     declared = adapter.declare()
     assert [d.name for d in declared.services] == ["busybox"]
@@ -332,7 +316,6 @@ def in_force(files, *names, **more):
 
 
 def test_service_briefly_missing_from_agent_list_stays_configured(site):
-    """The daemon saw it in the file, the agent, a moment later, did not."""
     services(site, "registry /r.sh n1 n2 /bin/true", "moved /m.sh n3 n2 /bin/true")
     files = cluster_files(site)
     before = in_force(files, "registry", "moved", "gone", gone_since={"moved": 0.0, "gone": 0.0})
@@ -343,7 +326,6 @@ def test_service_briefly_missing_from_agent_list_stays_configured(site):
 
 
 def test_service_with_broken_file_or_removed_heartbeat_section_stays_known_but_is_not_started(site):
-    """`db2.env` cannot be read, and `db`, whose name begins alike, has just lost its heartbeat section."""
     files = ClusterFiles(("n1", "n2"), (), None, Settings())
     for name in ("db", "db2"):
         site.service(name, BASE)
@@ -363,7 +345,6 @@ def test_service_with_broken_file_or_removed_heartbeat_section_stays_known_but_i
 
 
 def test_unknown_node_in_services_file_is_reported_with_file_name(site, adapter):
-    """The line is at fault, no file of the agent's."""
     services(site, "registry /r.sh n1 n3 /bin/true")
     files = cluster_files(site)
     declared = tuple(Service(d.name, d.svcname, d.nodes) for d in adapter.declare().services)
@@ -374,7 +355,6 @@ def test_unknown_node_in_services_file_is_reported_with_file_name(site, adapter)
 
 
 def test_force_start_and_force_stop_set_recorded_state_of_script_service(site, adapter):
-    """They run nothing; the mark follows the daemon's word, and only for foreign services."""
     registry(site)
     site.service("web", BASE + HEARTBEAT)
     declare_states(site.root, {"registry": "STARTED", "web": "STARTED"})
@@ -387,7 +367,6 @@ def test_force_start_and_force_stop_set_recorded_state_of_script_service(site, a
 
 
 def test_manual_action_on_script_service_requires_cluster_option(site, capsys, monkeypatch):
-    """The guardian's stop is `svcmgr -s SVC --cluster stop`; without the option it is refused."""
     registry(site)
     monkeypatch.setenv("OSVC_ROOT", str(site.top))
     monkeypatch.setenv("OSVC_NODENAME", "n1")
@@ -402,7 +381,6 @@ def test_manual_action_on_script_service_requires_cluster_option(site, capsys, m
 
 
 def test_second_concurrent_action_on_same_service_is_refused(site):
-    """A second one is refused while the first has the service's lock."""
     registry(site)
     line = find_script_service(site.root, "registry")
     inner = []
@@ -448,7 +426,6 @@ def finished(runner, inbox, verb, action_id, limit_s=LIMIT_S):
 
 
 def test_action_runner_starts_verifies_and_stops_script_service(site, runner, inbox, caplog):
-    """Start, verify, stop; its output is logged under the service's name."""
     registry(site, "echo hello from $1")
     with caplog.at_level(logging.INFO):
         event = finished(runner, inbox, ActionVerb.START, 1)
@@ -463,7 +440,6 @@ def test_action_runner_starts_verifies_and_stops_script_service(site, runner, in
 
 
 def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox):
-    """The script and what it started are gone; the start has failed, and nothing is up."""
     body = f"echo $$ > {site.top}/pid; exec {sys.executable} -c 'import time; time.sleep(600)'"
     registry(site, body)
     pid_file = site.top / "pid"

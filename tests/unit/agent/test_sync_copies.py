@@ -119,7 +119,6 @@ def pair(tmp_path):
 
 
 def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair):
-    """Its file, its launchers and links, with their permissions; the stamps turn both statuses up."""
     etc = pair.n1.root.etc
     (etc / "svc.env").chmod(0o640)
     (etc / "svc.dir").mkdir()
@@ -153,7 +152,6 @@ def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair
 
 
 def test_sync_copies_files_only_from_node_that_runs_the_service(pair):
-    """Not from the passive side, nor in warn; nothing is asked of the other node, --force or not."""
     (pair.n1.top / "up").unlink()
     assert pair.sync() == (1, NOT_UP)
     pair.n1.service("svc", BASE + FS + "[fs#2]\ntype = fake\nfile = FILE:a\n")
@@ -176,7 +174,6 @@ def start(pair, text):
 
 
 def test_changed_service_file_is_applied_to_running_service_and_then_synced(pair):
-    """What is new is started, what is gone or disabled is stopped; a launcher's time limit runs nothing."""
     start(pair, BASE + FS + "[fs#2]\ntype = fake\nfile = FILE:b\n[fs#3]\ntype = fake\nfile = FILE:c\n")
     pair.n1.service("svc", BASE + FS + "[fs#3]\ndisable = true\ntype = fake\nfile = FILE:c\n" + NEW)
     assert pair.sync("syncnodes", "--force", "--dry-run")[0] == 0
@@ -195,7 +192,6 @@ def test_changed_service_file_is_applied_to_running_service_and_then_synced(pair
 
 
 def test_config_change_that_needs_service_restart_asks_for_confirmation(pair):
-    """Nobody is at the terminal: nothing is done, and the command that says yes is told."""
     start(pair, BASE + FS)
     pair.n1.service("svc", BASE + FS.replace("up", "other") + NEW)
     status, (line,) = pair.sync()
@@ -211,7 +207,6 @@ def test_config_change_that_needs_service_restart_asks_for_confirmation(pair):
 
 
 def test_changed_file_is_not_synced_if_its_new_resource_fails_to_start(pair):
-    """Another node would fail with it, too; nothing is started of a service that does not run here."""
     start(pair, BASE + FS)
     pair.n1.service("svc", BASE + FS + NEW + "fails = start\n")
     status, lines = pair.sync()
@@ -224,7 +219,6 @@ def test_changed_file_is_not_synced_if_its_new_resource_fails_to_start(pair):
 
 
 def test_sync_outside_schedule_is_skipped_without_force(pair):
-    """Said once by hand, not at all under --cron."""
     pair.n1.service(
         "svc", BASE.replace("nodes =", 'sync_days = ["monday"]\nsync_schedule = @121\nnodes =') + FS
     )
@@ -239,7 +233,7 @@ def test_sync_outside_schedule_is_skipped_without_force(pair):
 
 
 def test_manual_sync_outside_schedule_exits_with_error(pair):
-    """Whoever has typed it believes that the other node has the file."""
+    """Otherwise the operator would believe that the other node has the file."""
     day = DAY_NAMES[(time.localtime().tm_wday + 3) % 7]
     schedule = f'sync_days = ["{day}"]\nsync_period = ["00:00", "23:59"]\n'
     pair.n1.service("svc", BASE.replace("nodes =", f"{schedule}nodes =") + FS)
@@ -249,7 +243,6 @@ def test_manual_sync_outside_schedule_exits_with_error(pair):
 
 
 def test_frozen_or_single_node_service_is_not_synced(pair):
-    """Refused; and there is nobody to send to."""
     (pair.n1.root.var).mkdir(parents=True)
     (pair.n1.root.var / "FROZEN.svc").touch()
     assert pair.sync() == (1, ["INFO SVC Abort action for frozen service"])
@@ -258,7 +251,6 @@ def test_frozen_or_single_node_service_is_not_synced(pair):
 
 
 def test_unreachable_node_fails_sync_without_blocking_other_nodes(pair):
-    """Exit 1; the others have their copy, and the next one is not put off."""
     pair.n1.service("svc", BASE.replace("n1 n2", "n1 n2 n3") + FS)
     assert pair.sync() == (
         1,
@@ -285,7 +277,6 @@ def test_unreachable_node_fails_sync_without_blocking_other_nodes(pair):
     ],
 )
 def test_sync_verifies_identity_of_remote_node_before_sending(pair, node_conf, name, expected):
-    """One of another kind, or another one than was meant, gets nothing."""
     (pair.n2.root.etc / "node.conf").write_text(node_conf)
     (pair.n2.top / "name").write_text(name)
     code, lines = pair.sync()
@@ -295,7 +286,6 @@ def test_sync_verifies_identity_of_remote_node_before_sending(pair, node_conf, n
 
 
 def test_received_file_is_validated_on_remote_node(pair):
-    """A file that the other node cannot take is said by the sender; it has the copy all the same."""
     pair.n2.service("svc", "[DEFAULT]\n", suffix=".conf")
     code, lines = pair.sync()
     assert (code, lines[0]) == (1, POSTSYNC)
@@ -320,7 +310,6 @@ def data(pair, more=""):
 
 
 def test_data_sync_runs_triggers_before_and_after_copying(pair):
-    """Patterns, exclusions, deletions; a line with the numbers."""
     data(pair)
     code, lines = pair.sync()
     top, (kept,) = pair.n1.top, (pair.n2.top / KEPT).iterdir()
@@ -365,7 +354,6 @@ def test_files_deleted_or_replaced_by_sync_are_backed_up_within_retention_limit(
 
 
 def test_sync_deletes_nothing_on_peer_if_backup_is_impossible(pair):
-    """Unless keep_replaced is 0."""
     data(pair)
     (pair.n2.top / KEPT).parent.mkdir(parents=True)
     (pair.n2.top / KEPT).touch()
@@ -377,13 +365,11 @@ def test_sync_deletes_nothing_on_peer_if_backup_is_impossible(pair):
 
 
 def test_sync_refuses_unknown_resource_tag(pair):
-    """As for a start: a typing error does not silently select nothing."""
     refused = ["ERROR SVC no resource has the tag typo in this service"]
     assert pair.sync("syncall", "--tags", "typo") == (1, refused)
 
 
 def test_rid_option_selects_resources_to_sync(pair):
-    """Only that resource; a node that does not know the service yet says so."""
     data(pair)
     code, lines = pair.sync("syncnodes", "--force", "--rid", "sync#1")
     assert (code, lines[-1]) == (1, "ERROR SVC postsync on node n2 failed: svc: service does not exist")
@@ -403,7 +389,6 @@ def test_rid_option_selects_resources_to_sync(pair):
     ],
 )
 def test_failed_rsync_transfer_is_reported_with_its_reason(pair, more, reason):
-    """Exit 1, no stamp, no trigger behind it; the next resource is sent."""
     data(pair, more)
     code, lines = pair.sync()
     assert code == 1
@@ -416,7 +401,6 @@ def test_failed_rsync_transfer_is_reported_with_its_reason(pair, more, reason):
 
 
 def test_invalid_sync_sections_are_refused(pair):
-    """What a copy needs, and what is not available, with file, line and keyword."""
     pair.n1.service(
         "svc", BASE + "sync_period = 12:00-13\n[sync#1]\ntype = copy\nsrc = /a\nsnap = true\ntarget = all\n"
     )
@@ -432,7 +416,6 @@ def test_invalid_sync_sections_are_refused(pair):
 
 
 def test_sync_is_skipped_without_error_while_service_lock_is_held(pair):
-    """Another copy runs already: the exact words; another action: it is said which."""
     lock = pair.n1.root.locks / "svc"
     lock.parent.mkdir(parents=True)
     running = "INFO SVC syncnodes action is already running"
@@ -450,7 +433,6 @@ def test_sync_is_skipped_without_error_while_service_lock_is_held(pair):
 
 
 def test_service_stop_aborts_running_sync_instead_of_waiting(pair):
-    """The copy is ended, with all that it runs, and says so; the stop goes on at once."""
     (pair.top / "slow").touch()
     with subprocess.Popen(
         pair.argv("-s", "svc", "syncnodes", "--force"),
@@ -486,7 +468,7 @@ def alive(pid):
 
 
 def test_stale_pid_in_sync_lock_file_does_not_get_unrelated_process_killed(pair):
-    """The holder has not written its own yet: the process that now has the old number is let alone."""
+    """The lock's holder has not written its pid yet, and another process now has the old pid."""
     lock = pair.n1.root.locks / "svc"
     lock.parent.mkdir(parents=True)
     with subprocess.Popen(["sleep", "600"]) as innocent, lock.open("w") as holder:
@@ -503,7 +485,6 @@ def test_stale_pid_in_sync_lock_file_does_not_get_unrelated_process_killed(pair)
 
 
 def test_app_only_service_is_synced_only_from_node_where_it_was_started(pair):
-    """Nothing but its launchers, which tell nothing: what its last start made of it counts."""
     pair.n1.service("svc", BASE + "[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\n")
     assert pair.sync()[1] == NOT_UP
     assert pair.call("-s", "svc", "start").returncode == 0
@@ -545,12 +526,10 @@ def mass(many, *arguments):
     ],
 )
 def test_all_services_commands_can_select_only_up_or_only_down_services(many, command, expected):
-    """Up and down by avail: a heartbeat that warns hides no service."""
     assert mass(many, command, "print", "status") == (0, expected, "")
 
 
 def test_command_on_all_services_sums_exit_codes_and_can_run_in_parallel(many):
-    """a is up (0), b down (1), c warns (2)."""
     assert mass(many, "allservices", "status")[0] == 3
     code, names, stderr = mass(many, "allservices", "-p", "print", "status")
     assert (code, sorted(names), stderr) == (0, ["a", "b", "c"], "")
@@ -559,14 +538,12 @@ def test_command_on_all_services_sums_exit_codes_and_can_run_in_parallel(many):
 
 
 def test_command_on_all_services_reports_when_no_service_matches(tmp_path):
-    """Nothing to do is no failure, and not silent."""
     pair = Pair(tmp_path)
     assert mass(pair, "allupservices", "syncnodes") == (0, [], "allupservices: no service is up here\n")
     assert mass(pair, "allupservices", "syncall", "--cron") == (0, [], ""), "a timer asks every ten minutes"
 
 
 def test_sync_from_cron_prints_nothing_when_another_agent_manages_services(tmp_path):
-    """A person is told who does."""
     pair = Pair(tmp_path)
     pair.n1.root.hb.mkdir(parents=True, exist_ok=True)
     (pair.n1.root.hb / "hb.conf").write_text("[hb]\nagent = none\n")
@@ -577,7 +554,6 @@ def test_sync_from_cron_prints_nothing_when_another_agent_manages_services(tmp_p
 
 
 def test_unreadable_service_is_reported_and_others_are_processed(many):
-    """Exit 1 beside what the others make."""
     (many.n1.root.etc / "b.env").write_text("[DEFAULT]\nnodes = n1\n")
     code, names, stderr = mass(many, "allservices", "print", "status")
     assert (code, names) == (1, ["a", "c"])
@@ -595,14 +571,12 @@ def test_unreadable_service_is_reported_and_others_are_processed(many):
     ],
 )
 def test_usage_error_of_command_on_all_services_exits_with_code_2(many, arguments, error):
-    """The line says which command, and why."""
     done = many.call(*arguments, module="mass_command")
     assert done.returncode == 2
     assert error in done.stderr
 
 
 def test_replaced_file_is_backed_up_on_remote_node(pair):
-    """`--force` goes over a file that was changed there; of one that is the same nothing is said."""
     assert pair.sync()[0] == 0
     there = pair.n2.root.etc / "svc.env"
     there.write_text("[DEFAULT]\ncomment = a night's work\n")

@@ -50,13 +50,11 @@ MONDAY = "2026-11-23"
     ],
 )
 def test_sync_schedule_honours_hours_days_and_minimum_interval(schedule, now, last, expected):
-    """Hours may go over midnight; a last copy in the future (a clock set back) holds nothing back."""
     last_s = None if last is None else at(f"{MONDAY} {last}")
     assert held_back(schedule, at(f"{MONDAY} {now}"), last_s) == expected
 
 
 def test_sync_is_overdue_after_max_delay_or_if_never_run():
-    """Minutes; exactly at the limit it is not yet late."""
     now_s = at(f"{MONDAY} 12:00")
     assert sync_schedule.is_late(None, now_s, 10)
     assert sync_schedule.is_late(now_s - 601, now_s, 10)
@@ -66,7 +64,6 @@ def test_sync_is_overdue_after_max_delay_or_if_never_run():
 
 
 def test_sync_timestamp_is_a_date_with_microseconds():
-    """As the agents write it, and its zone; what is no date is no stamp."""
     sent_s = at(f"{MONDAY} 11:48") + 0.595249
     text = sync_schedule.stamp_text(sent_s)
     assert (len(text), text[:17], text[19]) == (33, f"{MONDAY} 11:48:", ".")
@@ -104,7 +101,6 @@ def test_sync_timestamp_is_independent_of_time_zone():
     ],
 )
 def test_sync_schedule_is_parsed_in_old_and_new_syntax(convert, text, expected):
-    """The lists of the tutorial's agent, the texts of the later ones."""
     assert convert(text) == expected
 
 
@@ -127,13 +123,11 @@ def test_sync_schedule_is_parsed_in_old_and_new_syntax(convert, text, expected):
     ],
 )
 def test_invalid_schedule_is_refused(convert, text, complaint):
-    """One reason, which says what is allowed."""
     with pytest.raises(ValueError, match=re.escape(complaint)):
         convert(text)
 
 
 def test_identity_reply_of_remote_node_is_parsed_despite_ssh_login_banner():
-    """The last line that is an object counts; anything else is a reason."""
     facts = remote.NodeFacts("n2", "/", "DEV")
     assert remote.read_facts(f"Welcome to n2\n{remote.facts_line(facts)}\n") == facts
     for answer in ("", "svcmgr: error: unsupported action", "{", '{"node": "n2"}'):
@@ -141,14 +135,12 @@ def test_identity_reply_of_remote_node_is_parsed_despite_ssh_login_banner():
 
 
 def test_remote_command_arguments_are_shell_quoted():
-    """Names with blanks and signs arrive as they are; a node's name is never an option."""
     argv = remote.ssh_argv("-n2", ("svcmgr", "-s", "a b;c"))
     assert argv[-3:] == ("--", "-n2", "svcmgr -s 'a b;c'")
     assert "BatchMode=yes" in argv
 
 
 def test_remote_command_failure_is_summarized_in_one_line():
-    """The end of what it wrote, or its exit status."""
     assert remote.reason_of("one\ntwo\n\nthree\nfour\n") == "two / three / four"
     assert remote.reason_of("", "said\n") == "said"
     assert remote.reason_of("", "", 3) == "exit status 3"

@@ -11,7 +11,7 @@ import pytest
 
 @pytest.mark.parametrize("call", ["run_and_exit_fast(run)", "run_and_exit('x', run, 1)"])
 def test_inherited_ignored_sigchld_does_not_hide_child_exit_code(call):
-    """Each program that it starts would do so, too: a launcher's failure would be success."""
+    """Programs would inherit the ignored signal, and the failure of a start script would count as success."""
     code = (
         "import subprocess\nfrom opensvc_hb.cli.command_end import *\n"
         "def run(): return subprocess.run(['/bin/sh', '-c', 'exit 7']).returncode\n" + call

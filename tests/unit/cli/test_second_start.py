@@ -17,7 +17,6 @@ def daemon(here, there, last="", confirmed_dead=False):
 @pytest.mark.parametrize("state", ["STARTING", "STARTED", "STOPPING", "STOP_FAILED", "START_READY"])
 @pytest.mark.parametrize("name", ["web", "web.example.com"])
 def test_manual_start_is_refused_while_service_runs_on_peer(state, name):
-    """Both would write to its file system; the command that moves it is named where it would be taken."""
     why = SecondStartCheck(daemon("STOPPED", state), name, "start").refusal()
     remedy = "to move it, there: hbmgr switch web" if state == "STARTED" else "what to do: hbmgr status web"
     assert why == f"it is {state} on n2, and would run twice; {remedy}"
@@ -26,7 +25,6 @@ def test_manual_start_is_refused_while_service_runs_on_peer(state, name):
 
 
 def test_service_of_unreachable_node_counts_as_possibly_running():
-    """Until somebody, or its lease, says that it is dead."""
     silent = daemon("STOPPED", "UNKNOWN", "STARTED")
     assert (
         SecondStartCheck(silent, "web", "start").refusal().startswith("n2 is silent and may still run it; ")
@@ -36,7 +34,6 @@ def test_service_of_unreachable_node_counts_as_possibly_running():
 
 
 def test_service_with_unknown_state_on_peer_counts_as_possibly_running():
-    """Its file there is half written, say, while the service runs on."""
     untold = daemon("STOPPED", "UNKNOWN", "UNKNOWN")
     assert (
         SecondStartCheck(untold, "web", "startapp")
@@ -46,7 +43,6 @@ def test_service_with_unknown_state_on_peer_counts_as_possibly_running():
 
 
 def test_manual_start_is_allowed_when_it_cannot_cause_double_start():
-    """A part of what runs here, a service that is stopped everywhere, standby resources, no daemon."""
     assert SecondStartCheck(daemon("STARTED", "UNKNOWN", "STARTED"), "web", "startip").refusal() == ""
     assert SecondStartCheck(daemon("FROZEN_STOP", "FROZEN_STOP"), "web", "startfs").refusal() == ""
     assert SecondStartCheck(daemon("STOPPED", "STARTED"), "web", "startstandby").refusal() == ""
@@ -57,7 +53,7 @@ def test_manual_start_is_allowed_when_it_cannot_cause_double_start():
 
 @pytest.mark.parametrize("here", ["STOPPING", "STOPPED", "FROZEN_STOP"])
 def test_service_stopped_while_restart_waited_for_lock_stays_stopped(here):
-    """A switch had the lock: the other node starts the service next, and may not have said so yet."""
+    """A switch held the lock. The other node starts the service next, and may not have reported that yet."""
     answers = [daemon("STARTED", "STOPPED"), daemon(here, "STOPPED")]
     restart = SecondStartCheck(lambda request: answers.pop(0)(request), "web", "restart")
     assert restart.refusal() == ""
@@ -65,7 +61,6 @@ def test_service_stopped_while_restart_waited_for_lock_stays_stopped(here):
 
 
 def test_manual_start_is_refused_while_service_is_stopping():
-    """The stop may be that of a switch."""
     assert (
         SecondStartCheck(daemon("STOPPING", "STOPPED"), "web", "restart")
         .refusal()
@@ -74,7 +69,6 @@ def test_manual_start_is_refused_while_service_is_stopping():
 
 
 def test_manual_start_of_cluster_managed_service_is_refused_while_daemon_is_down(tmp_path):
-    """It ran on both until the daemon was back. What no heartbeat drives is nobody's but the operator's."""
     site = Site(tmp_path)
     site.service("web", BASE + "nodes = n1 n2\n[hb#0]\ntype = OpenHA\nname = shop\n")
     site.service("alone", BASE + "nodes = n1 n2\n")

@@ -47,7 +47,6 @@ def text_of(site, name="svc.env"):
 
 
 def test_set_action_changes_one_line_of_service_file_and_prints_nothing(site, svcmgr):
-    """Mode, comments and order stay; a scope names the node."""
     site.service("svc", f"# mine\n{BASE}{FS}# end\n")
     (site.root.etc / "svc.env").chmod(0o640)
     assert svcmgr("set", "--param", "fs#1.optional", "--value", "true") == (0, "")
@@ -58,7 +57,6 @@ def test_set_action_changes_one_line_of_service_file_and_prints_nothing(site, sv
 
 
 def test_several_keywords_are_set_together_or_not_at_all(site, svcmgr):
-    """A section that is wrong without all of them can be made by one command."""
     site.service("svc", BASE + FS)
     parameters = ["--param", "fs#2.type", "--value", "fake", "--param", "fs#2.file", "--value", "/x"]
     assert svcmgr("set", *parameters) == (1, "section 'fs#2' not found (--force adds it)\n")
@@ -69,7 +67,6 @@ def test_several_keywords_are_set_together_or_not_at_all(site, svcmgr):
 
 
 def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
-    """Each reason stands on its line, exit 1."""
     site.service("svc", BASE + FS)
     code, said = svcmgr("set", "--param", "fs#1.optional", "--value", "perhaps")
     assert (code, said) == (
@@ -101,14 +98,12 @@ def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
     ],
 )
 def test_impossible_config_change_gives_one_line_error_and_exit_1(site, svcmgr, words, said):
-    """The texts are the agents'; nothing is changed."""
     site.service("svc", BASE + FS)
     assert svcmgr(*words) == (1, f"{said}\n")
     assert text_of(site) == BASE + FS
 
 
 def test_get_action_prints_raw_or_evaluated_keyword_value(site, svcmgr):
-    """As written; with --eval the value of this node; an inherited keyword counts as the section's."""
     site.service("svc", BASE + "optional = true\n" + FS + "tags = a\ntags@n1 = b\n")
     assert svcmgr("get", "--param", "fs#1.tags") == (0, "a\n")
     assert svcmgr("get", "--param", "fs#1.tags@n1") == (0, "b\n")
@@ -117,7 +112,6 @@ def test_get_action_prints_raw_or_evaluated_keyword_value(site, svcmgr):
 
 
 def test_disable_and_enable_actions_write_one_keyword_and_log_it(site, svcmgr):
-    """Of the resources named, or of [DEFAULT], which no resource can lift."""
     site.service("svc", BASE + FS)
     assert svcmgr("disable", "--rid", "fs#1") == (0, "INFO SVC set fs#1.disable = True\n")
     assert text_of(site) == f"{BASE}{FS}disable = True\n"
@@ -132,7 +126,6 @@ def test_disable_and_enable_actions_write_one_keyword_and_log_it(site, svcmgr):
 
 
 def test_delete_removes_only_sections_given_by_rid_option(site, svcmgr):
-    """Without --rid it removes nothing, says so, and exits 0."""
     site.service("svc", f"{BASE}\n{FS}\n[fs#2]\ntype = fake\nfile = /b\n")
     assert svcmgr("delete") == (0, "no resource flagged for deletion\n")
     assert svcmgr("delete", "--rid", "fs#2") == (0, "")
@@ -140,7 +133,6 @@ def test_delete_removes_only_sections_given_by_rid_option(site, svcmgr):
 
 
 def test_dry_run_validates_and_writes_nothing(site, svcmgr):
-    """Every action on the file has one."""
     site.service("svc", BASE + FS)
     before = text_of(site)
     assert svcmgr("set", "--param", "fs#1.tags", "--value", "a", "--dry-run") == (
@@ -155,7 +147,6 @@ def test_dry_run_validates_and_writes_nothing(site, svcmgr):
 
 
 def test_create_builds_valid_file_from_template_and_parameters(site, svcmgr, tmp_path):
-    """The cluster's nodes and the node's own kind of service, unless something else is asked for."""
     (site.root.hb).mkdir()
     (site.root.hb / "nodes").write_text("n1  # first\n\nN2\n")
     assert svcmgr("create", svcname="new") == (0, f"{site.root.etc}/new.env\n")
@@ -172,7 +163,6 @@ def test_create_builds_valid_file_from_template_and_parameters(site, svcmgr, tmp
 
 
 def test_service_file_with_password_is_not_world_readable(site, svcmgr):
-    """A new one, and one that gets one; a group that was let in stays."""
     path = site.root.etc / "svc.env"
     words = ("--param", "env.password", "--value", "secret-1")
     site.service("svc", f"{BASE}[env]\nsize = 4\n")
@@ -187,7 +177,6 @@ def test_service_file_with_password_is_not_world_readable(site, svcmgr):
 
 
 def test_unparsable_file_is_reported_with_line_number(site, svcmgr, tmp_path):
-    """The service's own, and the one that a new service is made of."""
     site.service("svc", BASE + "garbage\n")
     said = "svc.env:4: 'garbage' is neither a [section] nor keyword = value"
     for words in (["set", "--param", "DEFAULT.app", "--value", "a"], ["unset", "--param", "DEFAULT.nodes"]):
@@ -203,7 +192,6 @@ def test_unparsable_file_is_reported_with_line_number(site, svcmgr, tmp_path):
 
 
 def test_create_refuses_existing_service_and_invalid_name(site, svcmgr):
-    """Whatever its suffix is; nothing is overwritten."""
     site.service("svc", BASE, ".conf")
     code, said = svcmgr("create")
     assert (code, said) == (1, "svc.conf: exists already; change it with: svcmgr edit config, set, unset\n")
@@ -214,7 +202,6 @@ def test_create_refuses_existing_service_and_invalid_name(site, svcmgr):
 
 
 def test_symlinked_service_file_is_edited_at_its_target(site, svcmgr, tmp_path):
-    """A file that is kept elsewhere stays there."""
     elsewhere = tmp_path / "kept.env"
     elsewhere.write_text(BASE)
     (site.root.etc / "svc.env").symlink_to(elsewhere)
@@ -224,7 +211,6 @@ def test_symlinked_service_file_is_edited_at_its_target(site, svcmgr, tmp_path):
 
 
 def test_concurrent_changes_are_both_applied(site):
-    """The second waits for the first, and begins with what it wrote."""
     site.service("svc", BASE)
     waiting = {}
 
@@ -252,7 +238,6 @@ def waiters():
 
 
 def test_service_file_changed_by_someone_else_meanwhile_is_not_overwritten(site):
-    """Who edited a copy for an hour is told."""
     site.service("svc", BASE)
     before = file_change.read_text(site.loader, "svc")
     (site.root.etc / "svc.env").write_text(f"{BASE}comment = theirs\n")

@@ -23,13 +23,11 @@ def lacking(text):
 
 
 def test_manual_page_documents_every_action_and_option():
-    """Each is a word of its own there."""
     page = (TOP / "docs/man/svcmgr.1").read_text(encoding="utf-8").replace("\\-", "-")
     assert lacking(page) == []
 
 
 def test_bash_completion_offers_every_action_and_option():
-    """What is not offered is not found."""
     assert lacking(COMPLETION.read_text(encoding="utf-8")) == []
 
 
@@ -46,7 +44,6 @@ def test_bash_completion_offers_every_action_and_option():
     ],
 )
 def test_completion_offers_valid_next_arguments(tmp_path, words, offered):
-    """In bash, after these words."""
     (tmp_path / "etc/opensvc/hb").mkdir(parents=True)
     (tmp_path / "etc/opensvc/hb/nodes").write_text("n1\nn2 # second\n")
     quoted = " ".join(f"'{word}'" for word in words)

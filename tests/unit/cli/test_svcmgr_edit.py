@@ -75,20 +75,17 @@ def kept(site):
 
 
 def test_valid_edit_replaces_service_file(site, editor):
-    """Mode kept, no copy left, nothing said."""
     assert edit(site, editor('echo "app = web" >> "$1"')) == (0, "")
     path = site.root.etc / "svc.env"
     assert (path.read_text(), path.stat().st_mode & 0o777, kept(site)) == (f"{BASE}app = web\n", 0o640, [])
 
 
 def test_edit_without_changes_leaves_file_untouched(site, editor):
-    """It is said; exit 0."""
     assert edit(site, editor("true")) == (0, "svc.env: not changed\n")
     assert kept(site) == []
 
 
 def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site, editor):
-    """The errors, and where the text is; exit 1."""
     code, said = edit(site, editor('echo "foo = bar" >> "$1"'))
     [copy] = kept(site)
     assert (code, said) == (
@@ -102,7 +99,6 @@ def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site
 
 
 def test_an_editor_that_fails_or_does_not_exist_changes_nothing(site, editor):
-    """What was written meanwhile is kept."""
     assert edit(site, editor("exit 3")) == (1, "svc.env: left as it is: the editor failed (exit status 3)\n")
     code, said = edit(site, editor('echo "app = web" >> "$1"', "exit 1"))
     assert (code, f"your text is kept in {kept(site)[0]}" in said) == (1, True)
@@ -113,7 +109,6 @@ def test_an_editor_that_fails_or_does_not_exist_changes_nothing(site, editor):
 
 
 def test_service_file_changed_by_someone_else_during_edit_is_not_overwritten(site, editor):
-    """Both texts are there afterwards, and it is said where."""
     theirs = editor(f'echo "app = theirs" >> {site.root.etc}/svc.env', 'echo "app = mine" >> "$1"')
     code, said = edit(site, theirs)
     [copy] = kept(site)
@@ -151,7 +146,6 @@ def on_terminal(site, editor, *answers):
 
 
 def test_on_terminal_invalid_edit_can_be_corrected_in_editor(site, editor):
-    """Until it is right; an answer that is none is asked again."""
     once_wrong = editor('grep -q foo "$1" && sed -i s/foo/app/ "$1" || echo "foo = web" >> "$1"')
     code, screen = on_terminal(site, once_wrong, "what?", "e")
     assert (code, screen.count(RETRY_PROMPT)) == (0, 2)
@@ -160,21 +154,18 @@ def test_on_terminal_invalid_edit_can_be_corrected_in_editor(site, editor):
 
 
 def test_on_terminal_invalid_edit_can_be_discarded(site, editor):
-    """Exit 1, for nothing was done; no copy is left."""
     code, _ = on_terminal(site, editor('echo "foo = web" >> "$1"'), "d")
     assert (code, kept(site)) == (1, [])
     assert (site.root.etc / "svc.env").read_text() == BASE
 
 
 def test_editor_is_chosen_from_environment():
-    """VISUAL, EDITOR, vi; with its arguments."""
     assert editor_argv({"VISUAL": "emacs -nw", "EDITOR": "nano"}) == ["emacs", "-nw"]
     assert editor_argv({"VISUAL": "", "EDITOR": "nano"}) == ["nano"]
     assert editor_argv({}) == ["vi"]
 
 
 def test_unbalanced_quote_in_editor_variable_gives_one_line_error(site):
-    """Nothing is edited, and no copy is left."""
     code, said = edit(site, "vim -c 'set nu")
     reason = "EDITOR: 'vim -c 'set nu' cannot be split into words: no closing quotation\n"
     assert (code, said.count("\n"), said.endswith(reason)) == (1, 1, True)

@@ -29,7 +29,6 @@ def command(site, to=None, **options):
 
 
 def test_switch_of_non_cluster_service_stops_it_locally_and_starts_it_over_ssh(site):
-    """In this order; what the other node's svcmgr says is passed on."""
     site.service("svc", BASE + FS)
     (site.top / "up").touch()
     site.results["ssh"] = CommandResult(("ssh",), 0, "", "")
@@ -39,7 +38,6 @@ def test_switch_of_non_cluster_service_stops_it_locally_and_starts_it_over_ssh(s
 
 
 def test_failed_service_stop_aborts_switch_to_other_node(site):
-    """Nothing is started elsewhere while it may run here."""
     site.service("svc", BASE + FS + "fails = stop\n")
     (site.top / "up").touch()
     assert command(site, "n2").switch("svc") == 1
@@ -48,7 +46,6 @@ def test_failed_service_stop_aborts_switch_to_other_node(site):
 
 
 def test_service_is_started_again_locally_when_its_stop_fails_during_switch(site):
-    """The part that was stopped comes back."""
     site.service("svc", BASE + FS + "fails = stop\n[fs#2]\ntype = fake\nfile = FILE:up2\n")
     (site.top / "up").touch()
     (site.top / "up2").touch()
@@ -59,7 +56,6 @@ def test_service_is_started_again_locally_when_its_stop_fails_during_switch(site
 
 
 def test_failed_precondition_refuses_switch_before_anything_is_stopped(site, monkeypatch):
-    """Without a daemon, the command itself looks."""
     site.service("svc", BASE + FS)
     monkeypatch.setattr(busy, "stop_obstacles", lambda *_: ["a swap file"])
     with pytest.raises(HbError, match="nothing was stopped: svc: a swap file"):
@@ -75,7 +71,6 @@ def test_failed_precondition_refuses_switch_before_anything_is_stopped(site, mon
     ],
 )
 def test_failed_start_on_target_node_is_reported_by_switch_command(site, capfd, status, stderr, said):
-    """Whether ssh failed or the service: it is stopped here, and somebody must act."""
     site.service("svc", BASE + FS)
     site.results["ssh"] = CommandResult(("ssh",), status, "", stderr)
     assert command(site, "n2").switch("svc") == 1
@@ -92,7 +87,6 @@ def test_failed_start_on_target_node_is_reported_by_switch_command(site, capfd, 
     ],
 )
 def test_switch_target_must_be_another_node_in_service_node_list(site, to, said):
-    """Nothing is stopped before that is known."""
     site.service("svc", BASE + FS)
     (site.top / "up").touch()
     assert command(site, to).switch("svc") == 1
@@ -101,7 +95,6 @@ def test_switch_target_must_be_another_node_in_service_node_list(site, to, said)
 
 @pytest.mark.parametrize("cluster", [False, True])
 def test_switch_of_cluster_managed_service_goes_through_daemon(site, cluster):
-    """With --cluster and without; with --to a node of the service and without."""
     asked = []
 
     def ask(request):
@@ -126,7 +119,6 @@ def test_switch_of_cluster_managed_service_goes_through_daemon(site, cluster):
 
 
 def test_daemon_refusal_of_switch_is_reported_as_error(site):
-    """In its own words; also that it does not run."""
     site.service("svc", BASE + FS + HEARTBEAT)
     site.answers["command"] = {"ok": False, "code": 5, "error": "refused: the peer is frozen"}
     assert command(site).switch("svc") == 1
@@ -134,7 +126,6 @@ def test_daemon_refusal_of_switch_is_reported_as_error(site):
 
 
 def test_missing_daemon_error_explains_how_to_start_it(site):
-    """The real question, on a root where nobody listens."""
     site.service("svc", BASE + FS + HEARTBEAT)
     handover = Handover(site.loader.with_sender(None), Options(), None)
     assert handover.switch("svc") == 1
@@ -142,14 +133,12 @@ def test_missing_daemon_error_explains_how_to_start_it(site):
 
 
 def test_freezestop_action_is_refused_for_service_that_is_not_cluster_managed(site):
-    """Without one the operator's own words are stop and freeze."""
     site.service("svc", BASE + FS)
     assert command(site).order("svc", "freeze-stop") == 1
     assert site.log == ["ERROR SVC no heartbeat drives this service: use stop, then freeze"]
 
 
 def test_switch_is_refused_for_frozen_service_and_service_in_maintenance(site):
-    """Frozen: by nobody; all hb disabled: not with --cluster."""
     site.service("svc", BASE + FS + HEARTBEAT + "disable = true\n")
     assert command(site, "n2", cluster=True).switch("svc") == 1
     assert "maintenance mode" in site.log[0]
@@ -159,7 +148,6 @@ def test_switch_is_refused_for_frozen_service_and_service_in_maintenance(site):
 
 
 def test_dry_run_prints_plan_of_switch(site):
-    """Neither the daemon nor ssh hears of it."""
     site.service("svc", BASE + FS)
     site.service("ha", BASE + FS + HEARTBEAT)
     (site.top / "up").touch()

@@ -35,7 +35,6 @@ SOME = Table(
 
 
 def test_every_driver_has_keyword_table_with_descriptions():
-    """No keyword of ours is left out; drivers that differ in type alone share a table."""
     finder = DriverFinder()
     tables, problems = all_tables(finder)
     assert problems == []
@@ -49,7 +48,6 @@ def test_every_driver_has_keyword_table_with_descriptions():
 
 
 def test_filter_argument_limits_keyword_listing_to_matching_drivers():
-    """A family, a type, a section of a file as it stands there; case does not matter."""
     tables, _ = all_tables(DriverFinder())
     assert [table.head for table in select_tables(tables, "default")] == ["[DEFAULT]"]
     assert all("[fs#N]" in table.head for table in select_tables(tables, "fs#1"))
@@ -59,7 +57,6 @@ def test_filter_argument_limits_keyword_listing_to_matching_drivers():
 
 
 def test_each_keyword_is_printed_on_one_line_without_terminal():
-    """So that grep finds all of it."""
     assert keywords_text([SOME]) == (
         "[x#N]\n"
         "    size                 How large it is, in units that everybody knows. "
@@ -70,14 +67,12 @@ def test_each_keyword_is_printed_on_one_line_without_terminal():
 
 @pytest.mark.parametrize("columns", [80, 64, 63, 40, 10])
 def test_no_line_of_keyword_listing_exceeds_terminal_width(columns):
-    """Narrow ones get the text below the name."""
     lines = keywords_text([SOME], columns).splitlines()
     assert max(len(line) for line in lines) <= max(columns, 24)
     assert " ".join(" ".join(lines).split()) == " ".join(keywords_text([SOME]).split())
 
 
 def test_json_keyword_listing_has_every_attribute_of_each_keyword():
-    """For programs: absent is null."""
     document = json.loads(json.dumps(keywords_document([SOME])))
     assert document["[x#N]"]["keywords"][1] == {
         "name": "kind",
@@ -93,7 +88,6 @@ def test_json_keyword_listing_has_every_attribute_of_each_keyword():
 
 
 def test_default_value_is_shown_in_config_file_syntax():
-    """A number without a trailing zero, a list as words; nothing where nothing is said."""
     values = [(600.0, "600"), (("a", "b"), "a b"), (True, "true"), (3, "3"), (0, "0"), ("", ""), (False, "")]
     assert [default_text(Keyword("k", "t", default=value)) for value, _ in values] == [t for _, t in values]
 
@@ -102,7 +96,6 @@ def test_default_value_is_shown_in_config_file_syntax():
     ("page", "options"), [("docs/man/svc.env.5", []), ("docs/service-file.md", ["--markdown"])]
 )
 def test_service_file_manual_pages_match_keyword_definitions(page, options):
-    """They follow the drivers; `make docs` writes them anew."""
     argv = [sys.executable, str(TOP / "packaging/write-keywords-page"), *options]
     written = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=60).stdout
     assert (TOP / page).read_text(encoding="utf-8") == written, "run: make docs"

@@ -34,7 +34,6 @@ def logs(site, *words):
 
 
 def test_rotated_log_files_are_read_from_oldest_to_newest(site):
-    """Those that are missing are left out."""
     for name in ("svc.log", "svc.log.1", "svc.log.3", "svc.log.old", "svc2.log"):
         (site.root.log / name).touch()
     names = [path.name for path in log_files(site.root.log / "svc.log")]
@@ -42,7 +41,6 @@ def test_rotated_log_files_are_read_from_oldest_to_newest(site):
 
 
 def test_last_lines_of_log_can_span_rotated_files():
-    """None is all of them."""
     files = [io.BytesIO(b"1\n2\n"), io.BytesIO(b"3\n")]
     assert list(last_lines(files, 2)) == [b"2\n", b"3\n"]
     files = [io.BytesIO(b"1\n2\n"), io.BytesIO(b"3\n")]
@@ -50,7 +48,6 @@ def test_last_lines_of_log_can_span_rotated_files():
 
 
 def test_log_is_printed_byte_for_byte(site, capfdbinary):
-    """Bytes that are no text too."""
     site.service("svc", BASE)
     (site.root.log / "svc.log.1").write_bytes(b"old \xff\n")
     (site.root.log / "svc.log").write_bytes(b"new\n")
@@ -61,7 +58,6 @@ def test_log_is_printed_byte_for_byte(site, capfdbinary):
 
 
 def test_empty_log_prints_nothing_and_unknown_service_is_error(site, capfd):
-    """A log without a service is printed: the file may be gone, what happened is not."""
     site.service("svc", BASE)
     assert logs(site) == 0
     (site.root.etc / "svc.env").unlink()
@@ -73,13 +69,11 @@ def test_empty_log_prints_nothing_and_unknown_service_is_error(site, capfd):
 
 
 def test_non_numeric_line_count_is_usage_error(site):
-    """Else it is wrong usage."""
     with pytest.raises(UsageError, match=r"^invalid number of lines: 'x'$"):
         logs(site, "--lines", "x")
 
 
 def test_following_log_continues_across_rotation(site):
-    """No line is lost, none is printed twice; an interrupt ends it."""
     site.service("svc", BASE)
     log = site.root.log / "svc.log"
     log.write_text("1\n2\n")

@@ -12,7 +12,6 @@ from opensvc_hb.node.paths import Root
 
 @pytest.mark.parametrize("module", sorted(set(HANDLER_MODULES.values())))
 def test_each_action_module_defines_handlers_for_exactly_its_actions(tmp_path, module):
-    """None is missing, none is out of reach, and each is an action that help lists."""
     handlers = importlib.import_module(f"opensvc_hb.cli.{module}").handlers
     named = {action for action, its_module in HANDLER_MODULES.items() if its_module == module}
     assert set(handlers(Loader(Root(tmp_path), "n1"), CommandLine("get"))) == named

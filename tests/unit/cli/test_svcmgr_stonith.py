@@ -32,7 +32,6 @@ def run(site, *words):
 
 
 def test_stonith_command_passed_to_daemon_is_the_one_defined_for_this_node(site):
-    """With its scope and its quotes; a disabled section says nothing, nor does the agents' `target`."""
     site.service("svc", BASE + HB + SECTION + "target = card2\n")
     (declared,) = declare(site.loader).services
     assert declared.fences == (("/srv/fence", "n 2"),)
@@ -42,7 +41,6 @@ def test_stonith_command_passed_to_daemon_is_the_one_defined_for_this_node(site)
 
 
 def test_incomplete_or_unsupported_stonith_section_is_refused(site):
-    """A service whose fencing is not understood does not run without it."""
     for kind, why in (("drac", "one of callout, fence_"), ("ilo", "resets a node.*fence_ilo4_ssh")):
         site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = {kind}\ntarget = card2\n")
         with pytest.raises(ConfigurationErrors, match=rf"stonith#1.type: .*{why}"):
@@ -50,7 +48,6 @@ def test_incomplete_or_unsupported_stonith_section_is_refused(site):
 
 
 def test_fence_agent_options_are_read_from_stonith_section(site):
-    """With their scopes; what another service of the agents would mean by `ilo` is refused."""
     options = "ip@n1 = card2\nip@n2 = card1\npassword = a=b # c\n"
     site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = fence_ipmilan\n{options}")
     ((words,),) = (declared.fences for declared in declare(site.loader).services)
@@ -63,7 +60,6 @@ def test_fence_agent_options_are_read_from_stonith_section(site):
 
 @pytest.mark.parametrize("is_off", [True, False])
 def test_fencing_succeeds_when_agent_confirms_power_off_and_logs_no_password(site, monkeypatch, is_off):
-    """By hand as before a takeover."""
     site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = fence_card\npassword = s3cret\n")
     silent(site)
     monkeypatch.setattr(stonith, "perform", lambda do, _devices: PowerState(is_off, f"{do}: the card's word"))
@@ -86,7 +82,6 @@ def command(site):
 
 
 def test_stonith_powers_off_node_only_if_it_sends_no_heartbeats(site, command):
-    """Neither one that is heard, nor one of which a daemon that is not there could tell."""
     asked = site.top / "asked"
     code, said = run(site, "--cluster")
     assert code == 0
@@ -109,7 +104,6 @@ def test_stonith_fails_if_several_nodes_are_silent(site, command, monkeypatch):
 
 
 def test_failed_stonith_command_exits_1(site, command):
-    """Scripts read the exit status: nothing says that the node is off."""
     silent(site)
     (site.top / "status").write_text("4")
     code, said = run(site, "--cluster")
@@ -121,7 +115,6 @@ def test_failed_stonith_command_exits_1(site, command):
 
 
 def test_manual_stonith_needs_cluster_option(site):
-    """The heartbeat does it by itself; the link SVC.stonith brings the word along."""
     site.service("svc", BASE + HB + SECTION)
     silent(site)
     code, _said = run(site)

@@ -30,7 +30,6 @@ from opensvc_hb.node.paths import Root
 def test_command_suggested_in_alarm_is_rewritten_to_syntax_of_installed_opensvc_agent(
     tmp_path, version, ours, theirs
 ):
-    """The text of an alarm still ends with its command; the embedded agent's commands stay."""
     root, agent = Root(tmp_path, "opensvc-hb"), find_agent(make_tree(tmp_path, version))
 
     def status(command):

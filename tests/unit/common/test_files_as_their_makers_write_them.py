@@ -27,7 +27,6 @@ def made(tmp_path, text, ending="env"):
     ],
 )
 def test_disk_uuid_is_case_insensitive(tmp_path, written, read):
-    """Tools print them in capitals, and no disk answers to those but one of FAT."""
     fs = made(tmp_path, f"[fs#1]\ntype = ext4\ndev = {written}\nmnt = /srv\n")["fs#1"]
     assert fs.options["dev"] == read
 
@@ -43,27 +42,23 @@ def test_disk_uuid_is_case_insensitive(tmp_path, written, read):
     ],
 )
 def test_config_values_in_url_shell_or_fstab_syntax_are_accepted(tmp_path, section, keyword, read):
-    """From a URL, a shell, a file of a later agent, and fstab."""
     (resource,) = (one for rid, one in made(tmp_path, f"{section}\n").items() if rid.endswith("#1"))
     assert str(resource.options[keyword]) == read
 
 
 def test_reference_to_missing_container_is_refused(tmp_path):
-    """Podman would say so at the first start."""
     made(tmp_path, "[container#1]\ntype = podman\nimage = nginx\nnetns = container#0\n")
     errors, _ = Loader(Root(tmp_path), "n1").validate("web")
     assert ["there is no enabled container#0 in this service" in str(error) for error in errors] == [True]
 
 
 def test_two_subvolumes_of_one_disk_imply_btrfs(tmp_path):
-    """Only btrfs has any, and one disk has many of them."""
     section = "[fs#{0}]\ndev = /dev/sdb\nmnt = /srv/{0}\nmnt_opt = defaults,subvol=s{0}\n"
     found = made(tmp_path, section.format(1) + section.format(2))
     assert [found[rid].options["type"] for rid in ("fs#1", "fs#2")] == ["btrfs"] * 2
 
 
 def test_docker_resource_accepts_podman_keywords_for_image_and_command(tmp_path):
-    """As files of the later agents have them."""
     docker = "[container#1]\ntype = docker\nimage = nginx:1.25\ncommand = nginx -g daemon\n"
     options = made(tmp_path, docker, "conf")["container#1"].options
     assert (options["run_image"], options["run_command"]) == ("nginx:1.25", "nginx -g daemon")
@@ -96,7 +91,6 @@ def test_podman_option_lists_may_be_comma_separated(tmp_path, keyword, written, 
 
 @pytest.mark.parametrize("word", ["production", "Prod", "PRD"])
 def test_production_node_mode_is_recognised_in_every_spelling(tmp_path, word):
-    """Whatever it is called."""
     (tmp_path / "etc/opensvc").mkdir(parents=True)
     (tmp_path / "etc/opensvc/node.conf").write_text(f"[node]\nhost_mode = {word}\n")
     configuration = Loader(Root(tmp_path), "n1").node_configuration

@@ -36,19 +36,17 @@ def told(tmp_path, text, name="web"):
     ],
 )
 def test_typo_in_config_file_is_reported_with_suggested_correction(tmp_path, typed, answer):
-    """One line, with the keyword."""
     assert answer in told(tmp_path, BASE + typed)
 
 
 def test_keyword_missing_on_other_node_is_reported_with_node_name(tmp_path):
-    """Here the keyword is there."""
     text = BASE.replace("nodes = n1 n2", "nodes = n1 n2\ndrpnodes = n3")
     text += "[ip#1]\nipname = 192.0.2.9\nipdev@n1 = eth0\nipdev@n2 = eth0\n"
     assert "ipdev must be set in section ip#1 (on n3)" in told(tmp_path, text)
 
 
 def test_huge_timeout_is_capped_to_longest_possible_wait(tmp_path):
-    """The kernel waits for 24 days at the most: a start failed, and a stop was not waited for."""
+    """The kernel cannot wait for more than 24 days."""
     site = Site(tmp_path)
     site.service("web", f"{BASE}start_timeout = 999999999999\n{APP}timeout = 9999999\n")
     service = site.loader.service("web")
@@ -57,7 +55,6 @@ def test_huge_timeout_is_capped_to_longest_possible_wait(tmp_path):
 
 
 def test_file_with_invalid_service_name_fails_validation(tmp_path):
-    """It would never run: the daemon does not see it."""
     site = Site(tmp_path)
     site.service("café", BASE + APP)
     with pytest.raises(Exception, match="'café' cannot name one"):
@@ -67,7 +64,6 @@ def test_file_with_invalid_service_name_fails_validation(tmp_path):
 
 @pytest.mark.parametrize("written", ['/usr/local/bin/tell -v "Web Team"', "/bin/tell root@example.com"])
 def test_notify_setting_must_be_a_program_path_without_arguments(tmp_path, written):
-    """A path with a blank in its name stands in quotes."""
     (tmp_path / "hb.conf").write_text(f"[hb]\nnotify = {written}\n")
     with pytest.raises(ConfigurationErrors, match="gets no arguments here: name a script"):
         read_settings(tmp_path)

@@ -15,7 +15,6 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 
 
 def test_written_file_has_requested_content_and_mode(tmp_path):
-    """A new file and a replaced one have the content and the mode asked for, whatever the umask."""
     path = tmp_path / "file"
     before = os.umask(0o077)
     try:
@@ -29,7 +28,6 @@ def test_written_file_has_requested_content_and_mode(tmp_path):
 
 
 def test_atomic_write_replaces_symlink_instead_of_following_it(tmp_path):
-    """What a link leads to is not touched."""
     target = tmp_path / "target"
     target.write_bytes(b"old")
     link = tmp_path / "link"
@@ -39,7 +37,6 @@ def test_atomic_write_replaces_symlink_instead_of_following_it(tmp_path):
 
 
 def test_failed_write_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
-    """A name that is a directory cannot be replaced: one error, and no temporary file stays."""
     path = tmp_path / "file"
     path.mkdir()
     with pytest.raises(WriteError, match="file: cannot be written: Is a directory"):
@@ -50,7 +47,6 @@ def test_failed_write_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
 
 
 def test_full_disk_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
-    """When the new content cannot be written whole, the old one stays, and no temporary file."""
     script = """
         import resource, signal, sys
         from pathlib import Path

@@ -35,7 +35,6 @@ def test_fact_is_shown_as_it_is_and_an_empty_one_drops_its_part():
     ("encode", "decode"), [(encode_status, decode_status), (encode_reported, decode_reported)]
 )
 def test_finding_arrives_with_its_values_and_its_words(encode, decode):
-    """Another node groups by the values, and shows the words."""
     arrived = decode(json.loads(json.dumps(encode(FINDING))), "n1")
     assert arrived == FINDING._replace(quoted=FINDING.cause)
 
@@ -49,7 +48,6 @@ def test_finding_of_another_release_is_shown_in_its_own_words():
 
 
 def test_error_line_of_an_older_runner_concerns_the_service_of_its_file():
-    """A name in the message does not count."""
     (finding,) = decode_declared({"errors": ["/etc/opensvc/web2.env:3: web is odd"]})
     assert concerned_services(finding) == ["web2"]
 

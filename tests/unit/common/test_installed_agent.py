@@ -22,7 +22,6 @@ from opensvc_hb.node.paths import Root
     ],
 )
 def test_opensvc_agent_version_is_detected_from_its_installed_files(tmp_path, version, family, command, flag):
-    """With its version, its command, and where it keeps what is frozen."""
     agent = find_agent(make_tree(tmp_path, version))
     assert (agent.family, agent.name) == (family, f"OpenSVC agent {version}-0")
     assert (agent.command, agent.service_flag("web")) == (tmp_path / command, tmp_path / flag)
@@ -40,7 +39,6 @@ def test_opensvc_agent_version_is_detected_from_its_installed_files(tmp_path, ve
     ],
 )
 def test_services_of_unknown_agent_version_are_not_managed(tmp_path, files, name):
-    """Neither it nor the embedded one is called for them: there are services of scripts alone."""
     for file in files:
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / file).write_bytes(b"\x7fELF")
@@ -50,7 +48,6 @@ def test_services_of_unknown_agent_version_are_not_managed(tmp_path, files, name
 
 @pytest.mark.parametrize("word", ["embedded", "none"])
 def test_config_setting_selects_which_agent_runs_services(tmp_path, word):
-    """The last file that speaks of it counts, as with every keyword."""
     root = Root(make_tree(tmp_path, "1.8"))
     (root.hb / "conf.d").mkdir(parents=True)
     (root.hb / "hb.conf").write_text("[hb]\nagent = installed\n")
@@ -60,7 +57,6 @@ def test_config_setting_selects_which_agent_runs_services(tmp_path, word):
 
 
 def test_removed_opensvc_agent_is_not_silently_replaced_by_builtin_agent(tmp_path):
-    """What it left running is nobody else's, until somebody says so."""
     root = Root(tmp_path)
     assert choose_agent(root).driver is Driver.EMBEDDED
     root.var.mkdir(parents=True)

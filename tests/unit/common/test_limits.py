@@ -86,13 +86,11 @@ def refused_if(excess, error, words):
 
 
 def test_cluster_may_have_64_nodes(root, excess):
-    """Each node has one line in the monitor file."""
     write_cluster(root, [f"n{number}" for number in range(64 + excess)])
     assert_checked(root, excess, "names 65 nodes, 64 are allowed")
 
 
 def test_name_of_a_node_may_have_127_bytes(root, excess):
-    """The heartbeat has no room for a longer one."""
     write_cluster(root, ["n1", "n2", "n" * (127 + excess)])
     assert_checked(root, excess, "at most 127")
 
@@ -102,20 +100,17 @@ def test_name_of_a_node_may_have_127_bytes(root, excess):
     [("native", ("0.2", "0.19")), ("native", ("3600", "3600.1")), ("both", ("2", "1"))],
 )
 def test_timeout_has_a_range(root, excess, protocol, timeouts):
-    """OpenHA counts whole seconds."""
     (root.hb / "hb.conf").write_text(f"[hb]\nprotocol = {protocol}\n")
     write_cluster(root, ["n1", "n2"], timeouts[excess])
     assert_checked(root, excess, "monitor:1: timeout")
 
 
 def test_more_than_1000_services_for_each_second_are_warned_of(excess):
-    """This limit is only advice."""
     config = make_config(timeout_s=1.0, services=[f"s{number}" for number in range(1000 + excess)])
     assert len(service_count_notes(config)) == excess
 
 
 def test_openha_carries_128_services(root, excess):
-    """The services file and the services' own files count together."""
     (root.hb / "hb.conf").write_text("[hb]\nprotocol = openha\n")
     lines = [f"s{number} /none n1 n2 /bin/true\n" for number in range(127 + excess)]
     (root.hb / "services").write_text("".join(lines))
@@ -124,7 +119,6 @@ def test_openha_carries_128_services(root, excess):
 
 @pytest.mark.parametrize("protocol", ["openha", "both"])
 def test_service_next_to_openha_may_have_two_nodes(root, excess, protocol):
-    """The cluster itself may have more."""
     (root.hb / "hb.conf").write_text(f"[hb]\nprotocol = {protocol}\n")
     (root.etc / "web.env").write_text(SERVICE.replace("n2", "n2" + " n3" * excess))
     assert_checked(root, excess, "web: DEFAULT.nodes: has 3 nodes, but OpenHA knows 2")
@@ -132,7 +126,6 @@ def test_service_next_to_openha_may_have_two_nodes(root, excess, protocol):
 
 
 def test_service_with_drbd_may_have_two_nodes(root, excess):
-    """A service that has three already still runs, and its file can still be changed."""
     loader = Loader(root, "n1")
     text = SERVICE.replace("n2", "n2" + " n3" * excess) + DRBD
     with refused_if(excess, change.RefusedTextError, "web.env:2: DEFAULT.nodes: has 3 nodes"):
@@ -146,7 +139,6 @@ def test_service_with_drbd_may_have_two_nodes(root, excess):
 
 @pytest.mark.parametrize("is_keyword", [False, True])
 def test_name_in_the_heartbeat_may_have_63_bytes(root, excess, is_keyword):
-    """The other services continue."""
     name = ("é" if is_keyword else "ee") + "s" * (61 + excess)
     svcname = "db" if is_keyword else name
     text = f"{SERVICE}name = {name}\n" if is_keyword else SERVICE
@@ -161,14 +153,12 @@ def test_name_in_the_heartbeat_may_have_63_bytes(root, excess, is_keyword):
 
 
 def test_name_in_the_services_file_may_have_63_bytes(root, excess):
-    """Such a service has no file of its own."""
     (root.hb / "services").write_text(f"{'s' * (63 + excess)} /none n1 n2 /bin/true\n")
     assert_checked(root, excess, "has 64 bytes")
 
 
 @pytest.mark.parametrize(("nodes", "line"), [(["n1"], ""), (["n1", "n2"], "name = short\n")])
 def test_long_name_that_no_peer_reads_is_accepted(root, nodes, line):
-    """The node has no peer, or the heartbeat has another name for the service."""
     write_cluster(root, nodes)
     (root.etc / "web.env").unlink()
     change.create_file(Loader(root, "n1"), "s" * 64, SERVICE.replace(" n2", "") + line, ".env")
@@ -177,7 +167,6 @@ def test_long_name_that_no_peer_reads_is_accepted(root, nodes, line):
 
 @pytest.mark.parametrize("name", FILES)
 def test_file_may_have_1_mib(root, excess, name):
-    """The error names the file."""
     path = root.etc / name
     path.write_text(path.read_text().ljust(MIB + excess, "#"))
     assert_checked(root, excess, f"{name}: is longer than 1 MiB")
@@ -204,20 +193,17 @@ def test_file_may_have_about_20000_references_to_references(root, excess):
 
 
 def test_output_of_a_program_may_have_4_mib(excess):
-    """A note stands for the rest."""
     output = run(["head", "-c", str(4 * MIB + excess), "/dev/zero"], 60).stdout
     assert output.count("\0") == 4 * MIB
     assert output.count("left out") == excess
 
 
 def test_entry_of_the_log_may_have_65536_characters(tmp_path, excess):
-    """A note stands for the rest."""
     ServiceLog("web", tmp_path, lambda _text: None).info("x" * (65536 + excess))
     assert (tmp_path / "web.log").read_text().count("left out") == excess
 
 
 def test_output_file_may_have_5_mib(root, excess):
-    """A larger file is emptied."""
     root.outputs.mkdir(parents=True)
     path = root.outputs / "svc_web_1.log"
     path.touch()
@@ -236,21 +222,18 @@ def ssh(tmp_path, monkeypatch):
 
 @pytest.mark.nightly
 def test_answer_by_ssh_may_have_32_mib(ssh, excess):
-    """The refusal names the node."""
     ssh.write_text(f"#!/bin/sh\nprintf '{{%{32 * MIB + excess - 2}s}}' ''\n")
     with refused_if(excess, SetupRefused, "n2: answers with more than 32 MiB"):
         assert ssh_client("n2")({"do": "nothing"}) == {}
 
 
 def test_answer_by_ssh_has_a_time_limit(ssh):
-    """A request may set its own limit."""
     ssh.write_text("#!/bin/sh\nexec sleep 60\n")
     with pytest.raises(SetupRefused, match="n2: has not answered within"):
         ssh_client("n2")({"do": "nothing", "limit_s": 0.05})
 
 
 def test_validation_reads_each_file_equally_often_however_many_services_are_related(root, monkeypatch):
-    """Each service has a parent here, and one that this node does not know."""
     monkeypatch.setenv("OSVC_ROOT", str(root.top))
     monkeypatch.setenv("OSVC_NODENAME", "n1")
     reads = []

@@ -20,7 +20,6 @@ def mode(path):
 
 
 def test_current_and_rotated_logs_are_unreadable_to_other_users(tmp_path):
-    """The first line that is written does it."""
     log, older = tmp_path / "web.log", tmp_path / "web.log.1"
     ServiceLog("web", tmp_path, lambda _: None).info("TOKEN=secret")
     assert mode(log) == 0o640
@@ -32,7 +31,6 @@ def test_current_and_rotated_logs_are_unreadable_to_other_users(tmp_path):
 
 
 def test_log_file_with_stricter_permissions_keeps_them(tmp_path):
-    """0600 is not opened again."""
     path = tmp_path / "web.log"
     path.touch(0o600)
     os.close(open_output(path, APPEND))
@@ -40,7 +38,6 @@ def test_log_file_with_stricter_permissions_keeps_them(tmp_path):
 
 
 def test_daemon_start_restricts_permissions_of_old_output_files(tmp_path):
-    """Those of services that nobody starts today, too; no other file is touched, nor what a link leads to."""
     root = Root(tmp_path)
     root.log.mkdir(parents=True)
     root.outputs.mkdir(parents=True)
@@ -60,7 +57,6 @@ def test_daemon_start_restricts_permissions_of_old_output_files(tmp_path):
 
 
 def test_output_folder_is_created_once_and_existing_one_is_kept(tmp_path):
-    """Also where the folder above it is missing, and where root has put a link to a larger disk."""
     folder = tmp_path / "var/tmp/opensvc"
     assert own_folder(folder) == ""
     (folder / "file").touch()
@@ -74,7 +70,6 @@ def test_output_folder_is_created_once_and_existing_one_is_kept(tmp_path):
 @as_root
 @pytest.mark.parametrize("made", ["folder", "open folder", "file", "link"])
 def test_output_folder_created_by_other_user_is_moved_aside(tmp_path, made):
-    """With all that is in it, to where he cannot reach it; it is said where."""
     path, target = tmp_path / "opensvc", tmp_path / "target"
     target.mkdir()
     if made == "link":
@@ -98,7 +93,6 @@ def test_output_folder_created_by_other_user_is_moved_aside(tmp_path, made):
 
 @as_root
 def test_file_of_another_user_in_output_folder_is_replaced(tmp_path):
-    """The system makes the folder root's at boot, with all that was in it."""
     path = tmp_path / "svc_web_launcher.log"
     for make in (os.mkfifo, lambda place: os.symlink(tmp_path / "target", place)):
         make(path)
@@ -111,7 +105,6 @@ def test_file_of_another_user_in_output_folder_is_replaced(tmp_path):
 
 @as_root
 def test_script_output_is_dropped_if_another_user_keeps_recreating_output_folder(tmp_path, monkeypatch):
-    """It ends, with an error that is no more than a lost output."""
     path = tmp_path / "opensvc"
 
     class Quicker(type(path)):
@@ -127,7 +120,6 @@ def test_script_output_is_dropped_if_another_user_keeps_recreating_output_folder
 
 
 def test_oversized_output_file_is_truncated_while_its_program_keeps_writing(tmp_path):
-    """Its end is kept. A short output stays, and so does a file to which a link leads."""
     root, long_text = Root(tmp_path), b"x" * log_permissions.OUTPUT_BYTES_MAX + b"\nthe end"
     root.outputs.mkdir(parents=True)
     (root.outputs / "svc_db_1.log").write_text("short")

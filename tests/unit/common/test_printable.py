@@ -8,19 +8,16 @@ from opensvc_hb.parsing.printable import escape_document, printable, sanitize
 
 
 def test_control_characters_are_escaped():
-    """Colours, bells, other directions, bytes of no text: all of them become their numbers."""
     assert sanitize("a\x1b[31mred\x07\u202eb\udcff\r") == "a\\x1b[31mred\\x07\\u202eb\\udcff\\r"
     assert sanitize("Größe\t1\n写真") == "Größe\t1\n写真"
 
 
 def test_reason_text_is_flattened_and_truncated_to_one_line():
-    """It may have been a whole file."""
     assert printable("first\nsecond\tthird") == "first second third"
     assert len(printable("x" * 10_000)) == 300
 
 
 def test_control_characters_are_escaped_in_nested_keys_and_values():
-    """Keys, too; numbers stay numbers."""
     assert escape_document({"a\x1b": ["\x07", (1, None)]}) == {"a\\x1b": ["\\x07", [1, None]]}
 
 
@@ -35,7 +32,6 @@ def test_number_of_errors_shown_is_limited_per_config_file():
 
 
 def test_excess_errors_of_one_file_are_summarized_as_count():
-    """A web page that was saved in its place hides no error of a second file."""
     errors = [ConfigurationError("/a", line, "", "x") for line in range(1, 400)]
     found = ConfigurationErrors([*errors, ConfigurationError("/b", 1, "", "y")])
     lines = str(found).splitlines()

@@ -49,12 +49,10 @@ def add(root, script, name="registry", primary="n1", secondary="n2", check="/bin
 
 
 def test_missing_services_file_gives_empty_service_list(root):
-    """The file is optional."""
     assert read_services(services_path(root)) == ()
 
 
 def test_columns_comments_and_blanks_are_parsed(root):
-    """Tabs and spaces part columns; comments and blank lines are nothing; nodes are lower case."""
     text = "# ours\n\nregistry\t/r.sh  N1 n2\t/bin/true # why\r\n  busybox /b.sh n2 n1 /bin/true"
     assert read_services(write(root, text)) == (
         ServiceLine("registry", "/r.sh", "n1", "n2", "/bin/true", 3),
@@ -63,7 +61,6 @@ def test_columns_comments_and_blanks_are_parsed(root):
 
 
 def test_all_errors_in_services_file_are_reported_at_once(root):
-    """File, line, column, what is wrong and what is allowed."""
     text = (
         "short /s.sh n1\n"
         "../up /s.sh n1 n2 /bin/true\n"
@@ -86,7 +83,6 @@ def test_all_errors_in_services_file_are_reported_at_once(root):
 
 
 def test_service_name_is_limited_to_63_bytes(root):
-    """The limit of the wire, in bytes and not in characters."""
     assert name_problem("x" * 63) == ""
     assert "has 64 bytes: at most 63" in name_problem("x" * 64)
     assert "has 64 bytes: at most 63" in name_problem("é" * 32)
@@ -94,7 +90,6 @@ def test_service_name_is_limited_to_63_bytes(root):
 
 
 def test_valid_service_line_is_found_even_if_other_lines_are_invalid(root):
-    """What runs can be stopped while an editor's work is half-done."""
     path = write(root, "broken\nweb /w.sh n1 n2 /bin/true\n\xff\n")
     assert find_service(path, "web").script == "/w.sh"
     assert find_service(path, "broken") is None
@@ -102,7 +97,6 @@ def test_valid_service_line_is_found_even_if_other_lines_are_invalid(root):
 
 
 def test_services_file_is_cached_until_it_changes(root, monkeypatch):
-    """Each of a thousand starts asks for its line: the file is read once, and again when it has changed."""
     reads = []
 
     def read(path):
@@ -124,7 +118,6 @@ def test_services_file_is_cached_until_it_changes(root, monkeypatch):
 
 
 def test_services_file_line_is_found_by_symlink_or_by_opensvc_name_or_cluster_name(tmp_path):
-    """By its link, by its name, or by the heartbeat's name for it, which is asked for once at most."""
     (tmp_path / "web.cluster").symlink_to("/usr/bin/svcmgr")
     lines = [f"other{number} /o.sh n1 n2 /bin/true" for number in range(20)]
     lines += [
@@ -145,7 +138,6 @@ def test_services_file_line_is_found_by_symlink_or_by_opensvc_name_or_cluster_na
 
 
 def test_script_that_is_a_cluster_symlink_to_svcmgr_marks_service_as_opensvc_service(tmp_path):
-    """Through other links too; a script of that name, or a link to something else, is not."""
     (tmp_path / "web").symlink_to("/usr/bin/svcmgr")
     (tmp_path / "web.cluster").symlink_to("web")
     (tmp_path / "old.cluster").symlink_to("/opt/opensvc/bin/svcmgr.py")
@@ -163,7 +155,6 @@ def test_script_that_is_a_cluster_symlink_to_svcmgr_marks_service_as_opensvc_ser
 
 
 def test_added_service_is_appended_to_file(root, script):
-    """Tab separated, as OpenHA writes it; comments, and a last line without its end, stay."""
     path = write(root, "# ours\nbusybox /b.sh n2 n1 /bin/true")
     add(root, script)
     assert (
@@ -173,7 +164,6 @@ def test_added_service_is_appended_to_file(root, script):
 
 
 def test_services_file_is_created_if_missing_and_keeps_its_mode(root, script):
-    """0644 at first, what the site made of it later; a link to it is followed."""
     add(root, script)
     path = services_path(root)
     assert path.stat().st_mode & 0o777 == 0o644
@@ -187,7 +177,6 @@ def test_services_file_is_created_if_missing_and_keeps_its_mode(root, script):
 
 
 def test_removing_service_keeps_other_lines_and_comments(root):
-    """Comments and order stay; an unknown one is refused in OpenHA's words."""
     path = write(root, "# ours\nregistry /r.sh n1 n2 /bin/true\nbusybox /b.sh n2 n1 /bin/true\n")
     edit.remove_service(root, "registry")
     assert path.read_text() == "# ours\nbusybox /b.sh n2 n1 /bin/true\n"
@@ -214,7 +203,6 @@ def test_removing_service_keeps_other_lines_and_comments(root):
     ],
 )
 def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, change, said, stream, alone):
-    """The file stays as it was."""
     text = "busybox /b.sh n2 n1 /bin/true\n"
     path = write(root, text)
     noexec = tmp_path / "noexec.sh"
@@ -230,7 +218,6 @@ def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, ch
 
 
 def test_adding_service_checks_its_arguments_in_same_order_as_openha(root, script):
-    """Full, length, there already, script, check script, hosts, same node."""
     write(root, "".join(f"svc{number} /s.sh n1 n2 /bin/true\n" for number in range(128)))
     with pytest.raises(edit.ServiceEditRefused, match="max services count"):
         add(root, "/no", name="x" * 64)

@@ -37,14 +37,12 @@ TEXT = "n1 # für uns\nn2\n"
     ],
 )
 def test_columns_parse_the_same_in_any_encoding_and_line_ending(saved):
-    """A mark, another encoding, the line ends of another system, another code page in a comment."""
     assert split_columns(decode(saved, "f").text) == [(1, ("n1",)), (2, ("n2",))]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_editing_text_file_keeps_its_encoding_and_line_endings(encoding, end):
-    """Nothing but the change is another byte."""
     saved = TEXT.replace("\n", end).encode(encoding)
     file = decode(saved, "f")
     assert file.to_bytes(file.text) == saved
@@ -63,26 +61,22 @@ def test_editing_text_file_keeps_its_encoding_and_line_endings(encoding, end):
     ],
 )
 def test_invisible_characters_are_reported_in_an_error(text, says):
-    """A character that is shown as nothing, and bytes of another code page."""
     with pytest.raises(AssertionError, match=says):
         assert not character_error(text), character_error(text)
 
 
 def test_letters_of_any_language_are_accepted():
-    """So can blanks and line ends; what joins letters can where it is spared."""
     assert character_error("Geschäft für 写真\n\tb") == ""
     assert character_error("\U0001f469\u200d\U0001f4bb", ("Cf",)) == ""
 
 
 def test_quotes_and_commas_are_stripped_from_columns():
-    """As lists are typed; a lone quote is somebody's mistake, and stays to be refused."""
     assert split_columns('n1, \'net\', "eth0" /srv/a,b " ,') == [
         (1, ("n1", "net", "eth0", "/srv/a,b", '"', ","))
     ]
 
 
 def test_lookalike_letter_from_another_alphabet_is_identified_in_error():
-    """A refusal that shows the very letters that are allowed helps nobody."""
     assert non_ascii_hint("\u0430sk") == ": U+0430 (cyrillic small letter a) is in it"
     assert non_ascii_hint("ask") == ""
     assert find_lookalike_char("\uff24EV") == "U+FF24 (fullwidth latin capital letter d)"
@@ -98,7 +92,6 @@ def test_file_with_nul_bytes_is_refused():
 
 
 def test_fifo_directory_or_huge_file_does_not_block_config_reader(tmp_path):
-    """A pipe in its place, a folder, a film."""
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "film").write_bytes(b"x" * (MAX_BYTES + 1))
     for name, says in (("pipe", "is not a regular file"), ("film", "longer than 1 MiB")):

@@ -73,7 +73,6 @@ def running_links():
 
 @pytest.mark.parametrize("table_bytes", [10, 1500], ids=["one datagram", "two datagrams"])
 def test_unreadable_states_of_a_peer_are_an_alarm_and_no_service_is_stopped_for_that_peer(table_bytes):
-    """The peer stays alive. Its next readable table ends the alarm."""
     faulty = SimpleNamespace(encode=lambda *_: bytes([1]) * table_bytes)
     beat = core.make_beat(CONFIG, [replace(STOPPED, state_sequence=2)], acked=200)
     state = hear(active_node(), beat, faulty)
@@ -86,7 +85,6 @@ def test_unreadable_states_of_a_peer_are_an_alarm_and_no_service_is_stopped_for_
 
 
 def test_unreadable_head_is_an_alarm_and_a_sign_of_life(running_links):
-    """The alarm blames neither the key nor the power."""
     running_links.disks["deb2"].content = make_slot(PEER_LINK, sender="deb2", restarting_for_s=-1.0)
     running_links.links.drain(1)
     events = take_until(running_links.events, lambda event: isinstance(event, LinkDrained))
@@ -107,7 +105,6 @@ def test_beat_goes_out_without_a_table_that_a_peer_would_refuse(running_links, n
 
 
 def test_stored_service_with_a_long_name_is_left_out_of_the_table():
-    """The peers still learn the states of the other services."""
     names = ("s" * 63, "s" * 64)
     config = core.make_config(services=names)
     instances = [core.make_instance(State.STARTED, name) for name in names]
@@ -117,7 +114,6 @@ def test_stored_service_with_a_long_name_is_left_out_of_the_table():
 
 @pytest.mark.parametrize("limit", ["TABLE_MAX_BYTES", "TABLE_COMPRESSED_MAX_BYTES"])
 def test_largest_table_that_is_sent_can_be_read(monkeypatch, limit):
-    """The limit is lowered to the size of a small table."""
     table = make_table(20)
     compressed = TableEncoder().encode(table)
     size_bytes = len(compressed if "COMPRESSED" in limit else zlib.decompress(compressed))
@@ -130,8 +126,6 @@ def test_largest_table_that_is_sent_can_be_read(monkeypatch, limit):
 
 @pytest.mark.parametrize("content", [b"no zlib", zlib.compress(b"no JSON"), zlib.compress(b"{}")])
 def test_unreadable_document_is_an_alarm_until_a_readable_one_arrives(running_links, content):
-    """The fault may be in the compression, in the JSON, or in its keys."""
-
     def receive(version, compressed):
         piece = PIECE_HEADER.pack(0, version, len(compressed), 0) + compressed
         running_links.documents.add_piece(make_beat(sender="deb2"), piece)

@@ -41,7 +41,6 @@ from opensvc_hb.parsing.values import Kind, one_word, parse_number, parse_value,
     ],
 )
 def test_quotes_commas_and_comments_are_stripped_according_to_value_type(written, kind, text):
-    """Each kind has its own; a driver that names none gets what is written."""
     assert parse_value(written, kind).text == text
 
 
@@ -62,7 +61,6 @@ def test_quotes_commas_and_comments_are_stripped_according_to_value_type(written
     ],
 )
 def test_value_with_ambiguous_comment_sign_gives_notice(written, kind, notice):
-    """A path that has such a sign; a command that the agent of 2014 would cut."""
     found = parse_value(written, kind).notice
     assert notice in found
     assert bool(notice) == bool(found)
@@ -85,12 +83,10 @@ def test_value_with_ambiguous_comment_sign_gives_notice(written, kind, notice):
     ],
 )
 def test_invalid_path_value_is_refused_with_reason(text, says):
-    """Each with what to look at."""
     assert says in value_error(text, Kind.PATH)
 
 
 def test_quoted_path_may_contain_special_characters_but_no_variables():
-    """All but what stands for something else: that is a mistake in quotes, too."""
     for text in ("/srv/a /srv/b", "/srv/web;", "/srv/*"):
         assert not value_error(text, Kind.PATH, is_quoted=True)
     assert value_error("/srv/$SVC", Kind.PATH, is_quoted=True)
@@ -98,13 +94,11 @@ def test_quoted_path_may_contain_special_characters_but_no_variables():
 
 
 def test_path_with_space_is_refused_in_path_list():
-    """Half of it would be copied, or asked for."""
     text = parse_value('"/etc/my shop" /etc/b', Kind.PATHS).text
     assert "a blank stands between quotes" in value_error(text, Kind.PATHS)
 
 
 def test_number_with_possible_thousands_separator_is_refused():
-    """Some write a thousand with a point."""
     assert parse_number("1.5", "seconds") == 1.5
     with pytest.raises(ValueError, match=r"'1\.000' is 1 to some and 1000 to others"):
         parse_number("1.000", "seconds")
@@ -113,7 +107,6 @@ def test_number_with_possible_thousands_separator_is_refused():
 
 
 def test_value_that_is_set_reads_back_unchanged():
-    """Quotes are put where a sign would begin a comment, and nowhere else."""
     assert quote_for_file("/srv/a #1", Kind.PATH) == '"/srv/a #1"'
     for text in ("/srv/a", "/srv/a # the data"):
         assert quote_for_file(text, Kind.PATH) == text

@@ -33,7 +33,6 @@ from opensvc_hb.links.threads.base import LinkCounters
     ],
 )
 def test_query_finds_services_by_cluster_name_or_agent_name_and_skips_unknown_names(asked, told):
-    """`services` takes names in the heartbeat and the agent's own."""
     config = make_config(services=("svc1", "svc2"))
     services = {**config.services, "svc1": replace(config.services["svc1"], svcname="agent1")}
     config = replace(config, services=services)
@@ -74,7 +73,7 @@ def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
     ("age_s", "force", "is_refused"), [(0.5, False, True), (0.5, True, False), (60.0, False, False)]
 )
 def test_unfreeze_is_refused_while_peer_speaks_only_openha_protocol(age_s, force, is_refused):
-    """Each would take the other for dead, and start what runs there."""
+    """Each node would count the other one as dead, and start the services that run there."""
     config = make_config()
     state = make_node(config, [make_instance(State.FROZEN_STOP)])
     theirs = next(link for link in config.links if link.node == "deb2")
@@ -92,7 +91,6 @@ def test_unfreeze_is_refused_while_peer_speaks_only_openha_protocol(age_s, force
 
 @pytest.mark.parametrize("is_behind", [True, False])
 def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_behind):
-    """A script copies the file and gives the order; a mistyped name has nothing read again."""
     before, after = make_config(services=("svc1",)), make_config(services=("svc1", "new"))
     state = make_node(before, [make_instance(State.STOPPED)])
     batches, reloads = [], []
@@ -126,7 +124,6 @@ def test_command_does_not_deny_a_service_while_the_agent_has_not_listed_the_serv
 
 
 def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
-    """The agent listed the services before the new file came, and does not answer now."""
     state, said, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [], [True]
 
     def reload(done, _is_final, _removed):

@@ -41,7 +41,6 @@ def run_python(script, *arguments):
 
 
 def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
-    """A second daemon on one root is refused, with the first one's process id and the root."""
     lock = take_lock(path, tmp_path)
     assert path.read_text() == f"{os.getpid()}\n"
     with pytest.raises(AlreadyRunning) as caught:
@@ -53,7 +52,6 @@ def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
 
 
 def test_lock_of_killed_daemon_does_not_block_next_daemon(path):
-    """kill -9 frees the lock, and the file that stays is no obstacle."""
     script = (
         "import signal, sys\nfrom pathlib import Path\n"
         "from opensvc_hb.daemon.process.daemon_lock import take_lock\n"
@@ -71,7 +69,6 @@ def test_lock_of_killed_daemon_does_not_block_next_daemon(path):
 
 
 def test_command_detects_daemon_lock_without_taking_it(path):
-    """A command tells whether a daemon holds the lock, and leaves it as it is."""
     assert not client.is_locked(str(path))
     lock = take_lock(path)
     for _ in range(2):
@@ -81,7 +78,6 @@ def test_command_detects_daemon_lock_without_taking_it(path):
 
 
 def test_lock_check_by_command_does_not_block_daemon_start(path):
-    """A lock that a command looks at in that very moment is waited for, not taken for a daemon's."""
     path.parent.mkdir()
     with path.open("w") as looking:
         fcntl.flock(looking, fcntl.LOCK_SH)
@@ -105,7 +101,6 @@ def test_lock_check_by_command_does_not_block_daemon_start(path):
 
 
 def test_uncreatable_lock_file_gives_error_with_its_path(tmp_path):
-    """A place where no lock can be is one error with the path."""
     (tmp_path / "run").write_text("no directory")
     with pytest.raises(LockError, match=r"run/hb\.lock: cannot be locked: "):
         take_lock(tmp_path / "run" / "hb.lock")
@@ -121,7 +116,6 @@ def make_proc(directory, boot_id="6ef0", program="(init)", start=42):
 
 
 def test_boot_identity_combines_kernel_boot_id_and_start_time_of_pid_1(tmp_path):
-    """The identity changes with the kernel's boot id and with the start of process 1."""
     same = boot_identity(make_proc(tmp_path / "a"))
     assert same == "6ef0 42"
     assert boot_identity(make_proc(tmp_path / "b", program="((x) R 1 (y)")) == same
@@ -131,7 +125,6 @@ def test_boot_identity_combines_kernel_boot_id_and_start_time_of_pid_1(tmp_path)
 
 
 def test_boot_detection_gives_error_without_proc_file_system(tmp_path):
-    """A missing or strange /proc is an error that says what to look for."""
     with pytest.raises(BootUnknownError, match="is /proc mounted"):
         boot_identity(tmp_path)
     with pytest.raises(BootUnknownError, match="boot ID is empty"):
@@ -142,7 +135,6 @@ def test_boot_detection_gives_error_without_proc_file_system(tmp_path):
 
 
 def test_daemon_restart_is_distinguished_from_node_boot(tmp_path):
-    """Until a daemon noted this boot the node counts as booted, and again behind the next one."""
     noted = tmp_path / "boot"
     assert is_new_boot(noted, "6ef0 42")
     save_boot_id(noted, "6ef0 42")
@@ -153,7 +145,6 @@ def test_daemon_restart_is_distinguished_from_node_boot(tmp_path):
 
 
 def test_each_pid_namespace_has_its_own_boot_identity(tmp_path):
-    """A node made of a PID namespace has an identity of its own, new with each of its lives."""
     wrapper = ["unshare", "--pid", "--fork", "--mount-proc"]
     if os.geteuid() != 0:
         wrapper += ["--user", "--map-root-user"]
@@ -178,7 +169,6 @@ def test_each_pid_namespace_has_its_own_boot_identity(tmp_path):
     [("stopping\n", True), ("running\n", False), ("degraded\n", False), ("offline\n", False), ("", False)],
 )
 def test_system_shutdown_is_detected_when_systemd_state_is_stopping(output, shutting_down):
-    """Only the state `stopping` is a shutdown; no answer is none."""
     asked = []
 
     def run(argv, limit_s):
@@ -190,12 +180,10 @@ def test_system_shutdown_is_detected_when_systemd_state_is_stopping(output, shut
 
 
 def test_no_shutdown_is_detected_on_running_machine():
-    """On this machine, with systemd or without, no shutdown is seen."""
     assert shutdown_in_progress() is False
 
 
 def test_realtime_thread_takes_permitted_priority_and_reports_refusals():
-    """What the kernel permits is granted and holds, refusals have reasons, a child is ordinary again."""
     script = """
 import os, resource, sys, threading
 from opensvc_hb.linux.process.priority import drop_priority, become_realtime, renice_threads, lock_memory
@@ -281,7 +269,6 @@ ROOT_EVERYWHERE = os.geteuid() == 0 and Path("/proc/self/uid_map").read_text().s
 
 @pytest.mark.skipif(not ROOT_EVERYWHERE, reason="the limit on locked memory counts for all but root")
 def test_root_can_lock_memory_even_without_capability_to_raise_memlock_limit():
-    """As in a container without CAP_SYS_RESOURCE: the limit does not count for it."""
     script = """
 import resource
 from opensvc_hb.linux.process.priority import lock_memory
@@ -298,7 +285,6 @@ print(lock_memory().granted, bytearray(50_000_000)[0])
 
 @pytest.mark.skipif(not ROOT_EVERYWHERE, reason="the limit on locked memory counts for all but root")
 def test_locked_memory_includes_all_code_but_no_unused_heap(tmp_path):
-    """The first must not come from a disk when it is needed; the second would be taken from services."""
     (tmp_path / "library").write_bytes(bytes(4 << 20))
     script = """
 import mmap, os, sys
@@ -324,7 +310,6 @@ print(resident_kib(sys.argv[1]), int(everything.split()[1]) >> 10)
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
 def test_unprivileged_process_continues_after_priority_requests_are_refused():
-    """Without any right every request is refused with a reason, and the process goes on."""
     script = """
 import ctypes, os, resource
 from opensvc_hb.linux.process.priority import become_realtime

@@ -90,7 +90,6 @@ def pair(tmp_path):
 
 @pytest.mark.parametrize("asking", [0, 1])
 def test_request_on_either_node_triggers_new_comparison_of_their_application_setup(pair, asking):
-    """Both nodes then know the difference; without a request no round is due."""
     n1, n2 = pair
     rounds, replies, n1.uid = (n1.rounds, n2.rounds), [], "802"
     exchange(n1, n2)
@@ -106,7 +105,6 @@ def test_request_on_either_node_triggers_new_comparison_of_their_application_set
 
 
 def test_interval_between_node_setup_comparisons_grows_with_duration_of_last_one(pair, monkeypatch):
-    """It ends at five times `status_interval`, which is the time that the manual promises."""
     n1, n2 = pair
     n1.cpu_s, now, rounds = 1.0, comparison.boottime(), n1.rounds
     for after_s, more in ((60, 1), (330, 1), (340, 2)):
@@ -118,7 +116,6 @@ def test_interval_between_node_setup_comparisons_grows_with_duration_of_last_one
 @pytest.mark.parametrize("repaired", [0, 1])
 @pytest.mark.parametrize(("age_s", "within_s"), [(0, 10), (86400, 55)])
 def test_difference_ends_soon_after_a_repair_on_either_node(pair, monkeypatch, repaired, age_s, within_s):
-    """Then the rounds are as rare as before."""
     n1, n2 = pair
 
     def wait(seconds):
@@ -142,7 +139,6 @@ def test_difference_ends_soon_after_a_repair_on_either_node(pair, monkeypatch, r
 
 
 def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
-    """After a downgrade, the document of the former daemon does not count. Nobody waits for that peer."""
     n1, n2 = pair
     n1.peer.incarnation, replies = 8, []
     n1.comparisons.refresh(replies.append)
@@ -152,7 +148,6 @@ def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
 
 
 def test_failed_node_setup_comparison_gives_unknown_result(pair):
-    """The former result is not kept."""
     n1, n2 = pair
     n2.comparisons._run_round = lambda reply: reply(None)
     n1.comparisons.refresh(lambda _reply: None)
@@ -161,7 +156,6 @@ def test_failed_node_setup_comparison_gives_unknown_result(pair):
 
 
 def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path):
-    """It has no other node, and no data that should move."""
     node = Node("n1", "n2", tmp_path, nodes=("n1",))
     node.turn(node)
     assert json.loads(node.path.read_text())[0] == {"running": [], "described": {}, "checked": ["", "db"]}
@@ -169,7 +163,6 @@ def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path)
 
 
 def test_check_of_one_node_becomes_evidence_on_both(pair):
-    """A failed round leaves no evidence, not even the former one."""
     n1, n2 = pair
     n2.problems = [{"severity": "error", "subject": "fs#1.dev", "cause": "no disk", "fix": ""}]
     n1.comparisons.refresh(lambda _reply: None)
@@ -198,7 +191,6 @@ def test_result_outlasts_a_move_but_not_a_long_stop(pair, monkeypatch):
 
 
 def test_document_keeps_the_form_that_other_releases_read():
-    """A document in another form counts as none."""
     rows = [
         ["", "user", "db", "present", "", True, False],
         ["drill", "80", "192.0.2.5", "", "", False, False],
@@ -224,7 +216,6 @@ def test_document_keeps_the_form_that_other_releases_read():
 
 
 def test_start_errors_follow_the_own_check(pair):
-    """Only a change is announced, and what could not be checked is no error."""
     n1, n2 = pair
     changes = []
     n2.comparisons._on_start_errors = changes.append
@@ -240,7 +231,6 @@ def test_start_errors_follow_the_own_check(pair):
 
 
 def test_data_on_a_node_that_is_down_are_still_reported(pair):
-    """Its other observations end with it, and its next report replaces the warning."""
     n1, n2 = pair
     n1.observed = [
         ["db", "data that will not move to another node: /home/alice"],
@@ -268,7 +258,6 @@ def move_to_n2(n1, n2):
 
 @pytest.mark.parametrize("first", [0, 1])
 def test_known_difference_stays_at_each_moment_after_a_move(pair, first):
-    """It ends when the former node has been compared, and is equal."""
     n1, n2 = pair
     n1.kind = "warnings"
     n2.kind = "warnings"

@@ -105,7 +105,6 @@ def is_closed(connection):
 
 
 def test_control_socket_answers_request_with_protocol_version(path):
-    """A request gets its answer, with a version, and the server knows who asked."""
     with serving(path) as server:
         assert ask(path, "echo", text="caf\u00e9") == {"version": 1, "ok": True, "text": "caf\u00e9"}
         request, peer = server.seen[0]
@@ -114,7 +113,6 @@ def test_control_socket_answers_request_with_protocol_version(path):
 
 
 def test_requests_on_one_connection_are_answered_in_order(path):
-    """Several requests on one connection are answered in their order, one at a time."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("later") + line_of("echo", text="b") + line_of("echo", text="c"))
         reply = server.later.get(timeout=LIMIT_S)
@@ -124,7 +122,6 @@ def test_requests_on_one_connection_are_answered_in_order(path):
 
 
 def test_a_thousand_quick_requests_are_answered(path):
-    """A thousand requests at once on one connection, and a thousand connections in turn."""
     with serving(path) as server:
         with connected(path) as (connection, answers):
             connection.sendall(b"".join(line_of("echo", text=str(number)) for number in range(1000)))
@@ -136,7 +133,6 @@ def test_a_thousand_quick_requests_are_answered(path):
 
 
 def test_deferred_reply_from_another_thread_reaches_client(path):
-    """An answer given by another thread reaches its client at once; others are served meanwhile."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("later"))
         reply = server.later.get(timeout=LIMIT_S)
@@ -146,8 +142,6 @@ def test_deferred_reply_from_another_thread_reaches_client(path):
 
 
 def test_clients_are_served_one_after_another_when_no_thread_can_be_created(path, monkeypatch):
-    """A client that stays connected does not keep the next one waiting."""
-
     def refuse(_thread):
         raise RuntimeError("can't start new thread")
 
@@ -160,7 +154,6 @@ def test_clients_are_served_one_after_another_when_no_thread_can_be_created(path
 
 
 def test_second_reply_to_same_request_is_ignored(path):
-    """A second answer to one request is ignored, also while the next request waits."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("twice") + line_of("later") + line_of("echo", text="last"))
         assert json.loads(answers.readline())["text"] == "first"
@@ -184,7 +177,6 @@ def test_second_reply_to_same_request_is_ignored(path):
     ],
 )
 def test_malformed_request_is_refused_with_reason(path, line, why):
-    """A line that is no request is refused with a reason, and the connection goes on."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line + line_of("echo", text="after"))
         refusal = json.loads(answers.readline())
@@ -196,7 +188,6 @@ def test_malformed_request_is_refused_with_reason(path, line, why):
 
 @pytest.mark.parametrize("end", [b"", b"\n"])
 def test_a_line_too_long_is_refused_and_its_connection_closed(path, end):
-    """A line longer than the limit is refused, ended or not, and ends its connection only."""
     with serving(path, limits=Limits(line_bytes=1000)) as server, connected(path) as (connection, answers):
         connection.sendall(b"x" * 1001 + end)
         refusal = json.loads(answers.readline())
@@ -208,21 +199,18 @@ def test_a_line_too_long_is_refused_and_its_connection_closed(path, end):
 
 
 def test_request_of_maximum_length_is_accepted(path):
-    """A request of one mebibyte is taken."""
     padding = 1024 * 1024 - len(line_of("echo", text="")) + 1
     with serving(path):
         assert len(ask(path, "echo", text="y" * padding)["text"]) == padding
 
 
 def test_user_error_in_request_handler_is_returned_as_error_reply(path):
-    """An error of ours that handling raises is the answer, with its exit code."""
     with serving(path):
         answer = ask(path, "refused")
     assert answer == {"version": 1, "ok": False, "code": 1, "error": "svc9: there is no such service"}
 
 
 def test_handler_exception_fails_only_one_request(path, caplog):
-    """A fault of the program in one request is logged and answered; the next one is served."""
     with serving(path):
         for verb in ("boom", "unwritable"):
             answer = ask(path, verb)
@@ -234,7 +222,6 @@ def test_handler_exception_fails_only_one_request(path, caplog):
 
 
 def test_client_disconnecting_before_reply_does_not_affect_server(path):
-    """An answer to a client that is gone is dropped, and its connection does not stay."""
     with serving(path, limits=Limits(max_connections=1)) as server:
         for _ in range(3):
             with connected(path) as (connection, _):
@@ -247,7 +234,6 @@ def test_client_disconnecting_before_reply_does_not_affect_server(path):
 
 
 def test_client_that_half_closes_connection_still_gets_replies(path):
-    """A client that has no more to say still gets the answers it waits for, then the end."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("later") + line_of("echo", text="second") + b'{"version": 1')
         connection.shutdown(socket.SHUT_WR)
@@ -256,7 +242,6 @@ def test_client_that_half_closes_connection_still_gets_replies(path):
 
 
 def test_client_that_never_reads_blocks_no_other_and_is_dropped(path):
-    """A client that does not read its answer holds up nobody, and is dropped in time."""
     with serving(path, limits=Limits(slow_s=0.3)), connected(path) as (connection, _):
         connection.sendall(line_of("big", size=20_000_000))
         assert ask(path, "echo", text="meanwhile")["ok"]
@@ -266,7 +251,6 @@ def test_client_that_never_reads_blocks_no_other_and_is_dropped(path):
 
 
 def test_a_client_that_writes_its_line_too_slowly_is_dropped(path):
-    """Half a line is not waited for longer than the limit, however busily it drips."""
     with serving(path, limits=Limits(slow_s=0.2, idle_s=60)), connected(path) as (connection, _):
         begin = time.monotonic()
         with contextlib.suppress(ConnectionError):
@@ -277,7 +261,6 @@ def test_a_client_that_writes_its_line_too_slowly_is_dropped(path):
 
 
 def test_an_idle_client_is_dropped(path):
-    """A connection without a request is closed after a while; one that waits for us is not."""
     with serving(path, limits=Limits(idle_s=0.2)) as server, connected(path) as (waiting, answers):
         waiting.sendall(line_of("later"))
         reply = server.later.get(timeout=LIMIT_S)
@@ -288,7 +271,6 @@ def test_an_idle_client_is_dropped(path):
 
 
 def test_longest_idle_connection_is_closed_when_connection_limit_is_reached(path):
-    """With all places taken by idle clients, a new one is served, and the longest idle one goes."""
     with serving(path, limits=Limits(max_connections=4)) as served, contextlib.ExitStack() as stack:
         held = []
         for number in range(4):
@@ -303,7 +285,6 @@ def test_longest_idle_connection_is_closed_when_connection_limit_is_reached(path
 
 
 def test_connection_beyond_limit_is_refused_with_reason(path):
-    """When every connection waits for an answer, one more is refused with a reason."""
     with serving(path, limits=Limits(max_connections=2)) as server, contextlib.ExitStack() as stack:
         waiting = []
         for _ in range(2):
@@ -318,7 +299,6 @@ def test_connection_beyond_limit_is_refused_with_reason(path):
 
 
 def test_three_hundred_silent_clients_do_not_block_new_client(path):
-    """More clients than places, all silent: a command is answered at once."""
     with serving(path), contextlib.ExitStack() as stack:
         for _ in range(300):
             stack.enter_context(connected(path))
@@ -326,7 +306,6 @@ def test_three_hundred_silent_clients_do_not_block_new_client(path):
 
 
 def test_control_socket_is_root_only_unless_group_is_configured(path):
-    """The file's mode lets in its owner; with a group, that group too."""
     with serving(path):
         assert path.stat().st_mode & 0o777 == 0o600
     group = grp.getgrgid(os.getgid())
@@ -336,14 +315,12 @@ def test_control_socket_is_root_only_unless_group_is_configured(path):
 
 
 def test_uncreatable_socket_gives_error_with_its_path(path):
-    """A place where no socket can be is one error with the path."""
     path.mkdir()
     with pytest.raises(ControlSocketError, match=r"hb\.sock: cannot be made: "):
         ControlServer(path, lambda *_: None)
 
 
 def test_a_socket_left_by_a_dead_daemon_is_replaced(path):
-    """The file of a dead daemon's socket is no obstacle, and the end removes ours."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as left:
         left.bind(str(path))
     with serving(path):
@@ -353,14 +330,12 @@ def test_a_socket_left_by_a_dead_daemon_is_replaced(path):
 
 
 def test_server_that_never_started_leaves_no_socket_file(path):
-    """A server that was made and stopped without a start leaves no file and no descriptor."""
     with nothing_left_open():
         ControlServer(path, lambda *_: None).close()
     assert os.listdir(path.parent) == []
 
 
 def test_client_waits_until_server_starts_accepting_requests(path):
-    """A daemon that has only just begun has nothing to tell yet; one that ends then leaves nothing either."""
     asked = []
     server = ControlServer(path, lambda request, _peer, reply: (asked.append(request), reply({"ok": True})))
     server.start(accept_now=False)
@@ -379,7 +354,6 @@ def test_client_waits_until_server_starts_accepting_requests(path):
 
 
 def test_reply_queued_before_server_stop_is_delivered(path):
-    """An answer given just before the stop reaches its client, also a large one read late."""
     server = Server(path)
     with connected(path) as (connection, answers):
         connection.sendall(line_of("later"))
@@ -394,7 +368,6 @@ def test_reply_queued_before_server_stop_is_delivered(path):
 
 
 def test_server_stop_is_not_delayed_by_client_that_never_reads(path):
-    """A client that does not read cannot hold up the daemon's end."""
     server = Server(path, limits=Limits(slow_s=LIMIT_S))
     with connected(path) as (connection, _):
         connection.sendall(line_of("later"))
@@ -421,7 +394,6 @@ signal.pause()
 
 
 def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
-    """A forked child that outlives a killed daemon holds neither its socket nor its lock."""
     lock_path = path.with_name("hb.lock")
     daemon = subprocess.Popen(
         [sys.executable, "-c", DAEMON_WITH_CHILD, str(path), str(lock_path)],
@@ -441,13 +413,11 @@ def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
 
 
 def test_any_json_input_parses_to_request_or_error():
-    """A request is read back as it was; what is none gives one sentence."""
     assert read_request(b'{"version":1,"request":"status"}') == {"version": 1, "request": "status"}
     assert isinstance(read_request(b""), str)
 
 
 def test_client_reports_that_daemon_is_not_running(path):
-    """Without a daemon the client says so, and how to start it, whether a dead socket is there or not."""
     text = (
         f"the hb daemon of this node is not running ({path}): "
         "start it with: systemctl start opensvc-hb, or hbmgr daemon"
@@ -463,7 +433,6 @@ def test_client_reports_that_daemon_is_not_running(path):
 
 
 def test_client_does_not_wait_for_daemon_when_no_daemon_holds_the_lock(path, monkeypatch):
-    """A lock that nobody holds, or that is not there, is not waited for."""
     monkeypatch.setattr(client, "START_WAIT_S", LIMIT_S)
     lock_path = path.with_name("hb.lock")
     for _ in range(2):
@@ -475,7 +444,6 @@ def test_client_does_not_wait_for_daemon_when_no_daemon_holds_the_lock(path, mon
 
 
 def test_client_waits_for_daemon_that_is_still_starting_up(path):
-    """While a daemon holds the lock and has no socket yet, the client waits, then is answered."""
     lock_path = path.with_name("hb.lock")
     answers = queue.Queue()
     with lock_path.open("w") as lock:
@@ -494,7 +462,6 @@ def test_client_waits_for_daemon_that_is_still_starting_up(path):
 
 
 def test_the_client_gives_up_on_a_daemon_that_does_not_answer(path):
-    """A daemon that does not answer in time is busy, whether its queue is full or it is silent."""
     with serving(path), pytest.raises(client.DaemonBusy) as caught:
         client.request(str(path), {"request": "later"}, timeout_s=0.2)
     assert caught.value.exit_code is ExitCode.TIMED_OUT
@@ -512,7 +479,6 @@ def test_the_client_gives_up_on_a_daemon_that_does_not_answer(path):
 
 @pytest.mark.parametrize("answer", [b"", b'{"version": 1, "ok"', b"hello\n", b"[1]\n"])
 def test_invalid_daemon_reply_gives_exit_code_for_unknown_outcome(path, answer):
-    """A daemon that ends in mid-answer, or talks nonsense, leaves the outcome unknown."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as odd:
         odd.bind(str(path))
         odd.listen(1)
@@ -532,7 +498,6 @@ def test_invalid_daemon_reply_gives_exit_code_for_unknown_outcome(path, answer):
 
 
 def test_socket_path_longer_than_unix_address_limit_works(path):
-    """A path longer than a socket's address can hold works, for the server and for the client."""
     deep = path.parent / ("d" * 100) / ("e" * 100) / "hb.sock"
     with serving(deep):
         assert ask(deep, "echo", text="deep")["text"] == "deep"
@@ -545,7 +510,6 @@ def test_socket_path_longer_than_unix_address_limit_works(path):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
 def test_unauthorised_user_gets_permission_error(path):
-    """A user without the right to the socket is told so, and not that the daemon is down."""
     path.parent.chmod(0o755)
     script = (
         "import os, sys\n"
@@ -569,7 +533,6 @@ def test_unauthorised_user_gets_permission_error(path):
 
 
 def test_client_library_imports_no_heavy_modules():
-    """The client needs the standard library's json and socket, and of ours the errors alone."""
     script = "import sys; import opensvc_hb.client; print(*sorted(sys.modules))"
     loaded = subprocess.run(
         [sys.executable, "-S", "-c", script], cwd=REPOSITORY, capture_output=True, text=True, check=True

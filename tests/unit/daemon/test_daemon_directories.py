@@ -20,14 +20,12 @@ def _filled(root):
 
 
 def test_data_directories_are_not_moved_when_no_opensvc_agent_is_installed(tmp_path):
-    """The places that every release has had."""
     root = _filled(Root(tmp_path))
     assert separate_from_agent(root).hb == root.hb
     assert (tmp_path / "etc/opensvc/hb/key").exists()
 
 
 def test_purging_opensvc_agent_removes_none_of_our_files(tmp_path):
-    """Key, states and journal are elsewhere by then; what is the agent's stays with it."""
     root = _filled(Root(make_tree(tmp_path, "2.1")))
     moved = separate_from_agent(root)
     assert (tmp_path / "etc/opensvc/hb/key").read_text() == "key", "the paths of the documents hold"
@@ -40,7 +38,6 @@ def test_purging_opensvc_agent_removes_none_of_our_files(tmp_path):
 
 
 def test_interrupted_move_of_data_directories_resumes_at_next_start(tmp_path):
-    """The directory that everybody looks for is moved last: until then all is found where it was."""
     root = _filled(Root(make_tree(tmp_path, "1.8")))
     (tmp_path / "var/lib/opensvc-hb").mkdir()
     (root.var / "hb.store").rename(tmp_path / "var/lib/opensvc-hb/hb.store")
@@ -50,7 +47,6 @@ def test_interrupted_move_of_data_directories_resumes_at_next_start(tmp_path):
 
 
 def test_documented_config_path_still_works_after_directories_are_moved(tmp_path):
-    """Also where our package was installed again, and has made a directory; what people put there is told."""
     moved = separate_from_agent(_filled(Root(make_tree(tmp_path, "1.8"))))
     documented = tmp_path / "etc/opensvc/hb"
     for left in (True, False):

@@ -64,7 +64,6 @@ class Hands:
 
 @pytest.mark.parametrize("hangs", [False, True], ids=["all answer", "one does not"])
 def test_replies_of_all_links_to_one_receive_queue_check_are_handled_in_one_step(hangs):
-    """Listeners answer one after another, and nothing follows from a part of them, but when time is up."""
     config = make_config(links=("net", "unicast"))
     peer = make_peer(config, [make_entry(State.STARTED, 3)])
     now = ENDS_AT - 0.001
@@ -137,7 +136,6 @@ def test_results_are_stored_in_batches_while_many_actions_run(acts_on, verb):
 
 @pytest.mark.parametrize("processors", [1, 2])
 def test_heartbeat_arriving_just_before_timeout_prevents_takeover(processors):
-    """It lies in a socket when the silence ends, and its thread may not have had a processor yet."""
     config = make_config(links=("unicast",))
     port = free_port(socket.SOCK_DGRAM)
     here = [replace(link, device="lo", address="127.0.0.1", port=port) for link in config.links]

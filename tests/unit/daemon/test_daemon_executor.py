@@ -75,7 +75,6 @@ def start(number=7):
 
 
 def test_a_state_is_stored_before_it_is_announced():
-    """The peer acts on what it hears; a power cut here must not forget it."""
     store, rest, performer = make()
     performer.perform([fx.Persist(Stored(incarnation=3)), fx.SendNow(BEAT, with_table=True)])
     assert store.written == [Stored(incarnation=3)]
@@ -83,7 +82,6 @@ def test_a_state_is_stored_before_it_is_announced():
 
 
 def test_state_is_announced_only_once_storing_it_succeeds():
-    """Each beat tries the disk again."""
     store, rest, performer = make()
     store.broken = True
     performer.perform([fx.Persist(Stored(incarnation=3)), fx.SendNow(BEAT, with_table=True)])
@@ -125,7 +123,6 @@ def test_start_does_not_begin_if_its_state_cannot_be_stored():
 
 
 def test_slow_state_write_delays_service_starts_but_not_heartbeats():
-    """What runs elsewhere must not start because a disk here is busy; what is decided here is not lost."""
     store, rest, performer = make()
     performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(BEAT, with_table=False)])
     store.late = True
@@ -139,7 +136,6 @@ def test_slow_state_write_delays_service_starts_but_not_heartbeats():
 
 
 def test_start_waiting_for_state_write_can_be_cancelled():
-    """It is reported as not begun, and begins no more when the store answers."""
     store, rest, performer = make()
     store.late = True
     performer.perform([fx.Persist(Stored()), start()])
@@ -151,7 +147,6 @@ def test_start_waiting_for_state_write_can_be_cancelled():
 
 
 def test_waiting_start_is_abandoned_when_state_write_finally_fails():
-    """With the disk's own words; nothing was started."""
     store, rest, performer = make()
     store.late = store.broken = True
     performer.perform([fx.Persist(Stored()), start()])
@@ -173,7 +168,6 @@ def test_a_stop_runs_even_when_its_state_cannot_be_stored():
 
 
 def test_status_poller_is_notified_of_action_start_and_finish():
-    """Once each: between the two a status would show something half done."""
     _, rest, performer = make()
     performer.perform([start()])
     performer.action_ended(start().action_id + 1)  # an announcement's late end, for example
@@ -185,7 +179,6 @@ def test_status_poller_is_notified_of_action_start_and_finish():
 
 
 def test_reply_reaches_its_requester_once():
-    """A second answer to the same question finds nobody."""
     _, _, performer = make()
     got = []
     performer.expect_reply(5, got.append)
@@ -195,14 +188,12 @@ def test_reply_reaches_its_requester_once():
 
 
 def test_timer_and_exit_requests_are_left_to_event_loop():
-    """They are the loop's own business: nobody else is told."""
     _, _, performer = make()
     performer.perform([fx.ArmTimer(12.5), fx.Exit("done with it")])
     assert (performer.timer_at, performer.exit_reason) == (12.5, "done with it")
 
 
 def test_service_actions_do_not_wait_for_journal_or_log_writes():
-    """Nor does a peer. The journal still has the moment of the decision, and a reset waits for its reason."""
     _, rest, performer = make()
     why = fx.Journal("svc1", "state", "", "STOPPED -> STARTING", "")
     reset = fx.ResetNode("svc2", False, "disk gone")
@@ -225,7 +216,7 @@ def test_only_node_reset_by_resource_monitor_waits_for_slow_state_write(service,
 
 
 def test_poison_pill_resets_node_before_any_service_is_stopped():
-    """A stop writes: what the other node has by now would be written over. The store has the reason."""
+    """A stop writes to the disk, and would overwrite the data of the node that has taken over."""
     for others in (0, 2 * SLICE):
         store, rest, performer = make()
         stop = fx.RunAction("svc1", "svc1.env", 7, ActionVerb.STOP, 60.0)
@@ -238,7 +229,6 @@ def test_poison_pill_resets_node_before_any_service_is_stopped():
 
 
 def test_journal_and_log_writes_are_deferred_only_briefly():
-    """Start after start does not put it off: it is due as of the first of them."""
     now = [0.0]
     _, rest, performer = make(lambda: now[0])
     for number in range(4):
@@ -248,7 +238,6 @@ def test_journal_and_log_writes_are_deferred_only_briefly():
 
 
 def test_heartbeats_and_starts_run_before_journal_writes():
-    """The beat goes out and services start before a thousand lines of the journal are written."""
     store, rest, performer = make()
     told = [fx.Journal("", "state", "", f"line {n}", "") for n in range(2 * SLICE)]
     performer.perform([*told, start(), fx.Persist(Stored(incarnation=3)), fx.SendNow(BEAT, with_table=True)])
@@ -268,7 +257,6 @@ def test_heartbeats_and_starts_run_before_journal_writes():
 
 
 def test_event_loop_runs_deferred_writes_when_idle():
-    """It sleeps only when all is done; what arrives between two slices has its turn first."""
     _, rest, performer = make()
     performer.perform([fx.ArmTimer(1000.0), *[fx.ProbeService("svc1", f"svc{n}") for n in range(3 * SLICE)]])
     performer.perform([fx.Exit("done with it")])
@@ -282,7 +270,6 @@ def test_event_loop_runs_deferred_writes_when_idle():
 
 
 def test_journal_request_is_answered_after_pending_entries_are_written():
-    """Entries wait while something is started; whoever asks then reads of that start."""
     now = [100.0]
     _, rest, performer = make(lambda: now[0])
     performer.perform([start(), fx.Journal("svc1", "state", "", "STOPPED -> STARTING", "")])
@@ -296,7 +283,6 @@ def test_journal_request_is_answered_after_pending_entries_are_written():
 
 
 def test_state_of_the_former_boot_is_in_the_store_until_a_write_ends():
-    """The daemon records its boot only after that."""
     store, _, performer = make()
     store.late = True
     performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(BEAT, with_table=False)])

@@ -79,7 +79,6 @@ def test_systemd_tells_a_restart_by_hand_from_a_crash(tmp_path, shown, last_job,
 
 @pytest.mark.parametrize(("was_ordered", "count"), [(False, len(CHECK_DELAYS_S)), (True, 0)])
 def test_check_is_repeated_after_a_crash_and_left_out_after_an_order(was_ordered, count):
-    """The new processes are looked up only once the service is up again."""
     schedule = FailureSchedule(is_up=True, needs_search=False)
     schedule.on_sign(100.0, was_ordered)
     assert sum(schedule.take_check(100 + tick / 100) for tick in range(1000)) == count

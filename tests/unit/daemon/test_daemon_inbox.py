@@ -38,7 +38,6 @@ def test_link_events_have_priority_over_commands():
 
 
 def test_link_events_are_not_delivered_before_daemon_start_event():
-    """Core knows no links before it: that one cannot listen is said once."""
     inbox = Inbox()
     began = DaemonStarted(make_config(), Stored(), booted=False)
     items = [began, reported("svc1"), LinkFailed("net", "Address already in use", is_deaf=True)]
@@ -48,7 +47,6 @@ def test_link_events_are_not_delivered_before_daemon_start_event():
 
 
 def test_queued_event_wakes_waiting_consumer():
-    """Whoever puts it, and whatever it is."""
     inbox = Inbox()
     taken = []
     taker = threading.Thread(target=lambda: taken.extend(inbox.take(60.0)))
@@ -59,7 +57,6 @@ def test_queued_event_wakes_waiting_consumer():
 
 
 def test_events_of_new_links_are_delivered_after_the_config_change_that_added_them():
-    """Core knows none of them before: that a new one cannot listen would be lost."""
     inbox = Inbox()
     changed = Reconfigured(ConfigurationChanged(make_config()), links=object())
     failed = LinkFailed("new", "no such device")
@@ -69,7 +66,6 @@ def test_events_of_new_links_are_delivered_after_the_config_change_that_added_th
 
 
 def test_urgent_event_wakes_idle_event_loop_at_once():
-    """An idle node takes in at once what a beat brings on all its links; an order is not kept waiting."""
     inbox = Inbox()
     copies = [BeatReceived(link, None) for link in ("eth1", "eth2", "disk")]
     gathered = []
@@ -87,7 +83,6 @@ def test_urgent_event_wakes_idle_event_loop_at_once():
 
 
 def test_inbox_loses_no_event_after_a_wait_times_out():
-    """Nothing is lost between two waits, and none of them is longer than it was to be."""
     inbox = Inbox()
     assert inbox.gather(0.001, lambda _item: True) == []
     inbox.put(Ticked())

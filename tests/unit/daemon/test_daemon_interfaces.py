@@ -49,7 +49,6 @@ class Events:
 
 
 def test_all_waiting_events_are_read_at_once():
-    """A burst of changes causes one check of each service."""
     events = Events(link_event("eth0") + link_event("eth1"), link_event("eth0"))
     assert netlink.changed_links(events) == {"eth0", "eth1"}
 

@@ -50,7 +50,6 @@ def writer_of(path, **options):
 
 
 def test_journal_entry_is_one_json_line_with_rule_reason_and_inputs(path):
-    """An entry is one line of JSON with all that a reader needs to know why."""
     writer_of(path).write(entry(1))
     assert [json.loads(line) for line in path.read_text().splitlines()] == [
         {
@@ -71,7 +70,6 @@ def test_journal_entry_is_one_json_line_with_rule_reason_and_inputs(path):
 
 
 def test_written_entries_are_read_back_in_order(path):
-    """What was written is read, oldest first."""
     writer = writer_of(path)
     for number in range(6):
         writer.write(entry(number, service="svc1" if number % 2 else ""))
@@ -80,25 +78,21 @@ def test_written_entries_are_read_back_in_order(path):
 
 
 def test_missing_journal_file_reads_as_empty(path):
-    """A journal without a file has no entries."""
     assert read_entries(path) == []
 
 
 def test_unreadable_journal_gives_error_with_its_path(path):
-    """A journal that cannot be read is an operator's error with its path."""
     path.mkdir(parents=True)
     with pytest.raises(JournalUnreadable, match=r"hb\.journal: cannot be read: Is a directory"):
         read_entries(path)
 
 
 def test_file_of_unlimited_size_is_refused_as_journal():
-    """An operator names a copy, and may mistype."""
     with pytest.raises(JournalUnreadable, match="it is longer than 64 MiB, as no journal is"):
         read_entries(Path("/dev/zero"))
 
 
 def test_special_characters_do_not_break_journal_line(path):
-    """Line ends and odd characters in an operator's words do not break the line."""
     odd = Journal(
         "svc", "freeze", "", "two\nlines", "caf\u00e9 \U0001f600 \udcff \u2028 \x00", (("a\nb", "c"),)
     )
@@ -109,7 +103,6 @@ def test_special_characters_do_not_break_journal_line(path):
 
 
 def test_journal_rotates_by_size_and_drops_oldest_file(path):
-    """No file grows beyond its size, so many are kept, and the newest entries survive in order."""
     writer = writer_of(path, rotate_bytes=2000, rotated_files=4)
     for number in range(200):
         writer.write(entry(number))
@@ -122,7 +115,6 @@ def test_journal_rotates_by_size_and_drops_oldest_file(path):
 
 
 def test_entry_larger_than_file_size_limit_is_still_written(path):
-    """One entry larger than the size of a file has a file of its own."""
     writer = writer_of(path, rotate_bytes=100)
     for number in range(3):
         writer.write(entry(number))
@@ -130,7 +122,6 @@ def test_entry_larger_than_file_size_limit_is_still_written(path):
 
 
 def test_reader_sees_no_gap_or_duplicate_during_rotation(path):
-    """A reader while files rotate sees consecutive entries, each once, up to the newest."""
     writer = writer_of(path, rotate_bytes=1500, rotated_files=8)
     done = threading.Event()
 
@@ -156,7 +147,6 @@ def test_reader_sees_no_gap_or_duplicate_during_rotation(path):
 
 @pytest.mark.parametrize("cut", [1, 30, 200])
 def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut):
-    """A last line torn by a power cut is skipped; the next entry begins on a line of its own."""
     writer = writer_of(path)
     for number in range(3):
         writer.write(entry(number))
@@ -168,7 +158,6 @@ def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut):
 
 
 def test_invalid_journal_lines_are_skipped(path):
-    """Garbage of any kind between entries is skipped."""
     writer = writer_of(path)
     writer.write(entry(1))
     with path.open("ab") as file:
@@ -182,7 +171,6 @@ def test_invalid_journal_lines_are_skipped(path):
 
 
 def test_journal_file_is_recreated_after_being_moved_away(path):
-    """Entries go to the file that has the name, whoever moved the one before."""
     writer = writer_of(path)
     writer.write(entry(1))
     path.rename(path.with_name("hb.journal.1"))
@@ -191,7 +179,6 @@ def test_journal_file_is_recreated_after_being_moved_away(path):
 
 
 def test_entries_that_cannot_be_written_wait_in_memory(path, caplog):
-    """Without a place to write, entries wait, one log line says so, and they come first later."""
     path.parent.write_text("no directory")
     writer = writer_of(path)
     with caplog.at_level(logging.WARNING):
@@ -207,7 +194,6 @@ def test_entries_that_cannot_be_written_wait_in_memory(path, caplog):
 
 
 def test_the_memory_for_waiting_entries_is_bounded(path):
-    """Only the last entries wait; the others are counted as lost."""
     path.parent.write_text("no directory")
     writer = writer_of(path)
     for number in range(BACKLOG_LINES + 7):
@@ -243,7 +229,6 @@ FULL_DISK = """
 
 
 def test_a_disk_that_fills_in_the_middle_of_a_line_loses_nothing(path):
-    """A disk that fills in the middle of a line: the line is torn, and written whole once there is room."""
     finished = subprocess.run(
         [sys.executable, "-c", textwrap.dedent(FULL_DISK), str(path)],
         cwd=REPOSITORY,
@@ -257,7 +242,6 @@ def test_a_disk_that_fills_in_the_middle_of_a_line_loses_nothing(path):
 
 
 def test_journal_thread_writes_entries_in_order(path):
-    """Entries put from several places are written in the order in which they were put."""
     thread = JournalThread(writer_of(path))
     thread.put(thread.stamp(entry(0)))
     thread.start()
@@ -269,7 +253,6 @@ def test_journal_thread_writes_entries_in_order(path):
 
 
 def test_flush_callback_runs_when_all_entries_are_written(path):
-    """Also where nothing waits; it is the file that other processes read."""
     thread = JournalThread(writer_of(path))
     thread.start()
     found = queue.SimpleQueue()
@@ -282,7 +265,6 @@ def test_flush_callback_runs_when_all_entries_are_written(path):
 
 
 def test_slow_disk_never_blocks_queueing_of_entries(path):
-    """While the disk hangs, put returns at once; beyond a bound the oldest entries are dropped, counted."""
     hanging, release = threading.Event(), threading.Event()
 
     class HangingWriter(JournalWriter):
@@ -305,7 +287,6 @@ def test_slow_disk_never_blocks_queueing_of_entries(path):
 
 
 def test_entry_is_timestamped_when_queued(path):
-    """The time of an entry is that of the decision, not of the writing."""
     now = [10.0]
     thread = JournalThread(JournalWriter(path, "deb1", clock=lambda: now[0]))
     thread.put(thread.stamp(entry(0)))
@@ -316,7 +297,6 @@ def test_entry_is_timestamped_when_queued(path):
 
 
 def test_stopping_journal_thread_does_not_wait_for_hung_disk(path):
-    """Stopping the thread is bounded when the disk hangs."""
     release = threading.Event()
 
     class HangingWriter(JournalWriter):
@@ -333,7 +313,6 @@ def test_stopping_journal_thread_does_not_wait_for_hung_disk(path):
 
 
 def test_entry_queued_only_briefly_is_not_reported_as_journal_problem(path):
-    """One that waits for seconds is, as is one that could not be written."""
     now_s = [100.0]
     thread = JournalThread(JournalWriter(path, "deb1", clock=lambda: now_s[0]))
     thread.put(thread.stamp(entry(0)))
@@ -344,13 +323,11 @@ def test_entry_queued_only_briefly_is_not_reported_as_journal_problem(path):
 
 
 def test_journal_problem_clears_when_writing_works_again():
-    """Entries that were lost earlier stay counted, but keep no alarm alive."""
     assert JournalStatistics(3, 7, float("inf")).is_backlogged
     assert not JournalStatistics(0, 7).is_backlogged
 
 
 def test_journal_statistics_count_entries_waiting_for_disk_space(path):
-    """What the thread could not write shows in its statistics."""
     path.parent.write_text("no directory")
     thread = JournalThread(writer_of(path))
     thread.start()
@@ -365,7 +342,6 @@ def test_journal_statistics_count_entries_waiting_for_disk_space(path):
 
 
 def test_idle_node_keeps_only_latest_keepalive_line_in_journal(path):
-    """Which is written over, until another entry stands behind it."""
     moments = iter(range(10, 20))
     writer = JournalWriter(path, "n1", clock=lambda: float(next(moments)), wall_clock=lambda: "now")
     writer.write(entry(1))

@@ -27,7 +27,6 @@ def entry(at_s, text):
     ids=["the last word", "some more until it came", "life went on"],
 )
 def test_journal_ending_with_reset_warning_shows_that_node_was_reset(tmp_path, later_s, was_reset):
-    """What was held at the notice and ended in time leaves a journal that goes on."""
     journal = tmp_path / "hb.journal"
     entries = [entry(50.0, f"{RESET_NOTICE}: {WHY}"), *(entry(50.0 + late_s, "later") for late_s in later_s)]
     journal.write_bytes(b"".join(map(encode_record, entries)) + b'{"torn')
@@ -39,7 +38,6 @@ def test_journal_ending_with_reset_warning_shows_that_node_was_reset(tmp_path, l
 
 
 def test_missing_or_empty_journal_is_not_taken_for_node_reset(tmp_path):
-    """A new node, or one whose log was removed."""
     journal, log = tmp_path / "hb.journal", tmp_path / "guardian.log"
     assert last_reset(journal, log, T) is None
     journal.touch()
@@ -48,7 +46,6 @@ def test_missing_or_empty_journal_is_not_taken_for_node_reset(tmp_path):
 
 
 def test_reset_reason_names_service_whose_resources_could_not_be_checked():
-    """A node that stood still is reset as soon as it goes on."""
     order = GuardOrder(106.0, T, (("web", "web"),))
     assert reset_reason(order, {"web": ()}, order.at(1.0)).endswith("here: web, whose end nobody has seen")
 
@@ -77,7 +74,6 @@ class Guardian:
 
 
 def test_node_reset_is_detected_from_guardian_log_when_no_daemon_was_running(tmp_path):
-    """It says so as soon as the kill has left something: a slow disk has a tenth of the timeout for it."""
     guardian = Guardian(tmp_path)
     guardian.looks(KILL_SHARE - 0.01)
     assert guardian.last_reset() is None
@@ -97,7 +93,6 @@ def test_node_reset_is_detected_from_guardian_log_when_no_daemon_was_running(tmp
 
 
 def test_announced_reset_that_did_not_happen_is_not_reported(tmp_path):
-    """What was held ended late, the daemon came back, or the node may not be reset."""
     guardian = Guardian(tmp_path)
     guardian.looks(KILL_SHARE + 0.02)
     guardian.looks(KILL_SHARE + 0.04, held=False)

@@ -29,7 +29,6 @@ WHY = "/var is full: free some space"
 
 
 def test_lasting_problem_is_reported_once_and_transient_one_never():
-    """Its words may change with each look; what counts is whether something is wrong."""
     answers = iter(["", "slow", "", WHY, "another", "a third", "", "", ""])
     told = []
     health = NodeHealth(lambda: next(answers), lambda writable: writable, told.append)
@@ -49,8 +48,6 @@ def test_loss_of_the_guardian_is_reported_although_the_node_has_another_problem(
 
 
 def test_a_node_that_cannot_fork_reports_it(monkeypatch):
-    """A leak has used up the process numbers."""
-
     def refuse(_thread):
         raise RuntimeError("can't start new thread")
 
@@ -68,7 +65,6 @@ def test_a_node_that_cannot_fork_reports_it(monkeypatch):
 
 
 def test_own_mac_addresses_are_sent_to_peers_when_they_change():
-    """The beats have them: a hung node is known by its answers."""
     cards, told = iter([b"first.", b"first.", b"second"]), []
     health = NodeHealth(lambda: "", lambda writable: writable, told.append, lambda: next(cards))
     for _ in range(3):
@@ -89,7 +85,6 @@ def test_own_mac_addresses_are_sent_to_peers_when_they_change():
     ],
 )
 def test_arp_replies_from_peer_mac_address_are_ignored_only_once_peer_is_proven_dead(known, is_gone):
-    """Then what its hardware address answers is no objection to taking an address; silence proves nothing."""
     config = make_config()
     peer = replace(make_peer(config), mac_addresses=bytes.fromhex("020000000001020000000002"), **known)
     state = make_node(config, [make_instance(State.STOPPED)], peer)
@@ -99,7 +94,6 @@ def test_arp_replies_from_peer_mac_address_are_ignored_only_once_peer_is_proven_
 
 
 def test_degraded_node_is_announced_to_peers_at_once():
-    """The beat has a flag; an older node reads over it."""
     state, effects = step(make_node(make_config()), NodeHealthChanged(WHY), NOW)
     assert [effect.beat.node_degraded for effect in effects if isinstance(effect, fx.SendNow)] == [True]
     _, effects = step(state, NodeHealthChanged(""), NOW)
@@ -108,7 +102,6 @@ def test_degraded_node_is_announced_to_peers_at_once():
 
 @pytest.mark.parametrize(("liveness", "count"), [(Liveness.ALIVE, 1), (Liveness.UNKNOWN, 0)])
 def test_degraded_peer_raises_alarm_only_while_it_sends_heartbeats(liveness, count):
-    """Of a dead node nobody knows what ails it."""
     state = make_node(make_config())
     peers = {name: replace(peer, node_degraded=True, liveness=liveness) for name, peer in state.peers.items()}
     texts = [alarm.line for alarm in alarms(AlarmInput(replace(state, peers=peers), NOW))]
@@ -116,7 +109,6 @@ def test_degraded_peer_raises_alarm_only_while_it_sends_heartbeats(liveness, cou
 
 
 def test_failed_links_give_one_alarm_per_cause():
-    """A disk that is not there has a line of each node."""
     state = make_node(make_config())
     first, second, *others = state.config.links
     counters = {
@@ -128,7 +120,6 @@ def test_failed_links_give_one_alarm_per_cause():
 
 
 def test_each_node_health_problem_gives_separate_alarm():
-    """With the file system that is meant."""
     notices = DaemonProblems(folders=WHY, memory_only="hb.store: cannot be written")
     texts = [alarm.line for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
     assert any(WHY in text for text in texts)
@@ -136,7 +127,6 @@ def test_each_node_health_problem_gives_separate_alarm():
 
 
 def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
-    """An obstacle: the exit code says that a takeover may fail."""
     place = Root(tmp_path)
     assert degraded_nodes(place, "n1", {}) == {}
     [here, there] = degraded_nodes(
@@ -151,7 +141,6 @@ def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
     [(4, 0, "is full"), (8, os.ST_RDONLY, "is read-only"), (6, 0, "no inode left")],
 )
 def test_full_or_read_only_file_system_is_reported(tmp_path, place, value, words):
-    """A folder that is not there yet is on the file system of the nearest above it."""
     assert writable.write_problem([tmp_path / "not/there/yet"]) == ""
     facts = list(os.statvfs(tmp_path))
     facts[5] = max(facts[5], 1)

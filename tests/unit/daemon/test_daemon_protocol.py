@@ -63,7 +63,6 @@ def services(count):
 
 @pytest.mark.parametrize("protocol", Protocol)
 def test_configured_heartbeat_protocol_takes_effect(site, protocol):
-    """With either of C's formats there is no lease, and what both nodes must agree on is something else."""
     files = read(site(f"protocol = {protocol.value}"))
     config = compose_config("n1", files, services(1))
     assert config.protocol is protocol
@@ -73,7 +72,6 @@ def test_configured_heartbeat_protocol_takes_effect(site, protocol):
 
 
 def test_all_settings_unsupported_by_openha_are_refused_together(site):
-    """Every line that the C program cannot live with, at once, in the order of the file."""
     monitor = "n1 net lo 239.131.50.10 5010 0.5\nn2 net lo ff15::1 5012 10\nn1 dio /dev/none 0 10\n"
     root = site("protocol = both\nlease = yes", monitor + "n2 dio /dev/none 15 10\n")
     with pytest.raises(ConfigurationErrors) as refused:
@@ -88,13 +86,11 @@ def test_all_settings_unsupported_by_openha_are_refused_together(site):
 
 
 def test_unknown_protocol_is_refused(site):
-    """With those that there are."""
     with pytest.raises(ConfigurationErrors, match="'serial' is not one of native, openha, both"):
         read(site("protocol = serial"))
 
 
 def test_disk_slot_too_small_for_both_heartbeat_formats_gives_note(site):
-    """It is accepted: the structure alone is written there."""
     close = MONITOR.replace("/dev/none 40", "/dev/none 19")
     [note] = read(site("protocol = both", close)).notes
     assert "carries the C program's structure only" in note
@@ -102,7 +98,6 @@ def test_disk_slot_too_small_for_both_heartbeat_formats_gives_note(site):
 
 
 def test_too_many_services_for_openha_packet_are_reported(site):
-    """128 fit; native beats carry any number."""
     root = site("protocol = openha")
     files = read(root)
     assert protocol_errors(root, files, compose_config("n1", files, services(128))) == ()
@@ -114,20 +109,17 @@ def test_too_many_services_for_openha_packet_are_reported(site):
 
 @pytest.mark.parametrize(("hb_conf", "within_s"), [("", 3000.0), ("leave_within = 30", 30.0)])
 def test_a_node_that_leaves_waits_for_the_longest_stop_timeout(site, hb_conf, within_s):
-    """Only a `leave_within` that the operator has set is shorter."""
     slow = tuple(replace(service, stop_limit_s=3000.0) for service in services(1))
     assert compose_config("n1", read(site(hb_conf)), slow).policies.leave_within_s == within_s
 
 
 def test_missing_lease_under_openha_protocol_is_reported_with_remedy(site):
-    """A disk link would not help as long as the protocol knows no lease."""
     [note] = safety_notes(compose_config("n1", read(site("protocol = both")), services(1)))
     assert "leave protocol = both, which knows no lease" in note
     assert "lease on /dev/none" in safety_notes(compose_config("n1", read(site()), services(1)))[0]
 
 
 def test_links_to_openha_peer_are_never_reported_as_one_way():
-    """Our sending ends are UP while they send: that it does not acknowledge makes none of them one-way."""
     config = replace(make_config("deb1"), protocol=Protocol.BOTH)
     [link] = config.links_from("deb1")
     counters = LinkCounters(link.id, LinkRole.SENDER, sent=1, last_at=NOW)
@@ -212,7 +204,6 @@ def running(site):
 
 
 def test_protocol_change_restarts_links(running):
-    """The old ones end, the new ones speak the new format, and core is told."""
     reload, log, inbox = running
     loaded = reload("protocol = both")
     assert loaded.config.protocol is Protocol.BOTH
@@ -226,7 +217,6 @@ def test_protocol_change_restarts_links(running):
 
 
 def test_reload_that_removes_split_brain_protection_needs_confirmation(running):
-    """Nothing changes before that; the line says what would be lost."""
     reload, _, inbox = running
     reload("takeover = ask")
     assert inbox.get(timeout=LIMIT_S).event.config.policies.takeover is TakeoverPolicy.ASK
@@ -284,7 +274,6 @@ def test_periodic_scan_loads_missed_service_files_but_does_not_apply_cluster_con
 
 
 def test_error_from_refused_reload_clears_when_config_files_are_restored(running):
-    """Configuration management has rewritten hb.conf while the daemon read it."""
     reload, _, _ = running
     reload("")
     conf = reload.configuration.root.hb / "hb.conf"
@@ -296,14 +285,12 @@ def test_error_from_refused_reload_clears_when_config_files_are_restored(running
 
 
 def test_deliberately_removed_service_is_dropped_without_waiting_for_its_file(running):
-    """As by `service -r`; any other file that is gone may be on its way back."""
     reload, _, _ = running
     assert list(reload("", count=1).config.services) == ["svc000", "svc001"]
     assert list(reload("", count=1, removed=("svc001",)).config.services) == ["svc000"]
 
 
 def test_reload_that_exceeds_openha_service_limit_changes_nothing(running):
-    """One service too many: the daemon goes on as it was, and says why."""
     reload, log, inbox = running
     reload("protocol = both")
     inbox.get(timeout=LIMIT_S)

@@ -36,7 +36,6 @@ def ends(links):
 
 
 def test_links_of_removed_node_are_remembered_until_it_is_added_again(tmp_path):
-    """They survive a restart of the daemon, but not the change to another cluster."""
     path = tmp_path / "hb.links"
     assert former_links(path, cluster(1, 2, 3), "a") == ()
     for _ in range(2):
@@ -55,7 +54,6 @@ def test_new_node_may_reuse_ports_and_address_of_removed_node(tmp_path):
 
 @pytest.mark.parametrize("text", ["", "[]", '{"a": [["n3", "cable"]]}', '{"a": [1]}'])
 def test_damaged_file_of_removed_links_does_not_block_daemon_start(tmp_path, text):
-    """It is written again."""
     path = tmp_path / "hb.links"
     path.write_text(text)
     assert former_links(path, cluster(1, 2, 3), "a") == ()
@@ -63,7 +61,6 @@ def test_damaged_file_of_removed_links_does_not_block_daemon_start(tmp_path, tex
 
 
 def test_removed_node_still_gets_our_heartbeats_and_its_own_are_reported_but_ignored(tmp_path):
-    """Real links on loopback."""
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1] - 3

@@ -42,7 +42,6 @@ def node(*states, reserves=True):
 
 
 def test_check_reports_split_brain_protection_of_each_service():
-    """The one with reserved disks has a line of its own."""
     config = node(State.STARTED, State.STOPPED).config
     services = dict(config.services, svc0=replace(config.services["svc0"], reserves=False))
     mixed = replace(config, services=services)
@@ -71,7 +70,6 @@ def keys():
 
 
 def test_only_services_holding_scsi_reservations_on_this_node_are_watched():
-    """What starts may not have them yet; what is stopped, or has none that are reserved, is left out."""
     state = node(State.STARTED, State.STARTING, State.STOPPED, State.STOPPING, State.FROZEN_START)
     wanted = disks_to_watch(state, sorted(state.instances))
     assert wanted.services == (
@@ -84,7 +82,6 @@ def test_only_services_holding_scsi_reservations_on_this_node_are_watched():
 
 
 def test_foreign_reservation_key_is_reported_to_decision_logic(keys):
-    """With the service's name in the heartbeat, and the epoch that had the disks."""
     watch, told = keys(SAYS % (True, "deb2 has it"))
     watch.follow(node(State.STARTED))
     assert told.get(timeout=LIMIT_S) == DisksTaken("svc0", 3, "deb2 has it")
@@ -92,7 +89,6 @@ def test_foreign_reservation_key_is_reported_to_decision_logic(keys):
 
 
 def test_release_of_reservation_by_peer_is_reported_for_service_blocked_by_it(keys):
-    """Of a service that stays away from here for that, and of no other that is frozen."""
     state = node(State.FROZEN_STOP)
     assert disks_to_watch(state, ["svc0"]) == WatchedDisks()
     away = replace(state.instances["svc0"], freeze=Freeze(BY_WATCH, "deb2 has them", ""))
@@ -111,14 +107,12 @@ def replicating(state, replica=None):
 
 
 def test_replicated_disks_are_watched_even_when_service_is_stopped_locally():
-    """With whether this node's copy is given up."""
     given_up = Replica(ReplicaReported("svc0", is_cut=True), must_outdate=True)
     assert disks_to_watch(replicating(State.STOPPED), ["svc0"]).services == (("svc0", "svc0", 7, "copy"),)
     assert disks_to_watch(replicating(State.STARTED, given_up), ["svc0"]).services[0][3] == "old"
 
 
 def test_replica_state_is_reported_to_decision_logic(keys):
-    """A disk that does not answer for a while tells nothing: its copy stays as it was seen last."""
     seen = json.dumps({"lacks": "it is old", "is_cut": False})
     again = f'        said["what"] = {seen!r}\n        print(json.dumps(said), flush=True)\n'
     watch, told = keys(SAYS % (False, "it does not answer") + again)
@@ -129,7 +123,6 @@ def test_replica_state_is_reported_to_decision_logic(keys):
 
 
 def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
-    """Nothing ends for that."""
     watch, told = keys(SAYS % (False, "/dev/sdb does not answer"))
     watch.follow(node(State.STARTED))
     assert wait_for(lambda: watch.problems, "the trouble to be told") == {"svc0": "/dev/sdb does not answer"}
@@ -139,7 +132,6 @@ def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
 
 
 def test_exited_disk_watch_process_is_restarted(keys, tmp_path):
-    """It is an alarm meanwhile."""
     ends_once = (
         f"""
 import pathlib, sys
@@ -156,7 +148,6 @@ if not place.exists():
 
 
 def test_no_disk_watch_process_runs_without_reserved_disks(keys):
-    """A service without reservations costs nothing."""
     watch, told = keys(SAYS % (True, "never said"))
     watch.follow(node(State.STARTED, reserves=False))
     watch.follow(node(State.STARTED))
@@ -168,7 +159,6 @@ def orders(every_s=0.01, **services):
 
 
 def test_hung_disk_does_not_delay_watching_other_disks():
-    """Each service has a thread; one that cannot be read is told in one line."""
     hangs = threading.Event()
     said = queue.Queue()
 
@@ -201,7 +191,6 @@ def test_hung_disk_does_not_delay_watching_other_disks():
 
 
 def test_refused_write_in_kernel_log_triggers_reservation_check(tmp_path):
-    """Whatever came before is old; a log that nobody may read is no matter."""
     refused = threading.Event()
     log = tmp_path / "kmsg"
     os.mkfifo(log)

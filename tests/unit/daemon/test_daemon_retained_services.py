@@ -21,7 +21,6 @@ def files(error="", exists=True, disabled=()):
 
 
 def test_new_and_changed_service_definitions_take_effect():
-    """New services, other time limits, another order of the nodes."""
     other = replace(WEB, nodes=("n2", "n1", "n3"), start_limit_s=5.0)
     found = merge_services(BEFORE, [other, replace(WEB, name="db", svcname="db")], files(), 0.0)
     assert [service.name for service in found.services] == ["web", "db"]
@@ -38,7 +37,6 @@ def test_new_and_changed_service_definitions_take_effect():
     ],
 )
 def test_service_keeps_its_previous_definition_while_file_is_unusable(known, why):
-    """Nothing new is started meanwhile, and one line tells why."""
     found = merge_services(BEFORE, [], known, 5.0, forget_s=lambda _name: FORGET_S)
     assert found.services == (replace(WEB, obstacle=why),)
     (line,) = [finding.line for finding in found.problems]
@@ -51,7 +49,6 @@ def test_service_keeps_its_previous_definition_while_file_is_unusable(known, why
 
 
 def test_service_is_forgotten_once_it_is_stopped_and_its_file_has_been_gone_for_a_while():
-    """One that runs never is; one whose file disables it at once."""
     found = merge_services(BEFORE, [], files(exists=False), 5.0)
     later = 5.0 + FORGET_S
     assert merge_services(
@@ -70,7 +67,6 @@ def test_service_is_forgotten_once_it_is_stopped_and_its_file_has_been_gone_for_
 
 
 def test_truncated_service_file_does_not_remove_nodes_or_rename_service():
-    """Where one node is missing in the list, it would start beside the other."""
     cut = replace(WEB, name="w", nodes=("n1",), stop_limit_s=7.0)
     found = merge_services(BEFORE, [cut], files(), 0.0)
     assert found.services == (replace(WEB, stop_limit_s=7.0),)
@@ -79,7 +75,6 @@ def test_truncated_service_file_does_not_remove_nodes_or_rename_service():
 
 
 def test_unknown_node_in_file_does_not_remove_service():
-    """A typing error in the list of nodes; the right ones stay in force."""
     known = replace(files(), nodes=("n1", "n2"))
     found = merge_services(BEFORE, [replace(WEB, nodes=("n1", "m2"))], known, 0.0)
     assert found.services == (WEB,)
@@ -89,7 +84,6 @@ def test_unknown_node_in_file_does_not_remove_service():
 
 
 def test_older_service_file_wins_when_two_use_same_heartbeat_name():
-    """Whichever comes first in the alphabet."""
     copy = replace(WEB, svcname="backup-web", obstacle="both")
     (found,) = merge_services(BEFORE, [copy], files(), 0.0).services
     assert found.svcname == "web"
@@ -99,7 +93,6 @@ KEYS = generate()
 
 
 def test_reload_lists_each_safety_setting_that_new_config_would_remove():
-    """The lease, a path, a node, a question to the operator, the key."""
     before = make_config(links=("net", "dio"), policies=Policies(takeover=TakeoverPolicy.ASK))
     assert lost_protections(before, before, KEYS, KEYS) == ()
     found = lost_protections(before, make_config(links=("net",)), KEYS, generate())
@@ -113,7 +106,6 @@ def test_reload_lists_each_safety_setting_that_new_config_would_remove():
 
 
 def test_reload_reports_node_that_would_lose_its_fence_device():
-    """A copy of hb.conf without its last sections reads well."""
     after = make_config()
     before = replace(after, fenced=frozenset({"deb2"}))
     (lost,) = lost_protections(before, after, KEYS, KEYS)
@@ -122,7 +114,6 @@ def test_reload_reports_node_that_would_lose_its_fence_device():
 
 
 def test_reload_that_adds_protection_or_rotates_key_needs_no_confirmation():
-    """Only what is taken away needs a word."""
     before = make_config(links=("net",))
     after = make_config(links=("net", "dio"), policies=Policies(takeover=TakeoverPolicy.ASK))
     old = KEYS

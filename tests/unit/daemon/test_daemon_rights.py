@@ -81,7 +81,6 @@ def told(request, peer=ROOT, rights=ROOT_ONLY):
     ],
 )
 def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder, rights, group, met):
-    """5 is a refusal; an order that is taken reaches the monitor, for which 8 stands here."""
     path = folder / "hb.sock"
 
     def handle(request, peer, reply):
@@ -106,7 +105,6 @@ def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder
 
 
 def test_connected_user_loses_revoked_rights_at_next_request():
-    """`control_group` is taken out of hb.conf, and reloaded."""
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("status", "journal", "reload"):
         said, events = told({"request": request}, peer, ROOT_ONLY)
@@ -115,7 +113,6 @@ def test_connected_user_loses_revoked_rights_at_next_request():
 
 
 def test_command_refused_to_read_only_user_mentions_admin_group_setting():
-    """One line, with the keyword; nothing reaches the monitor."""
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
         said, events = told({"request": request, "verb": "stop"}, peer, AccessRights(LOOKS, ACTS))
@@ -136,13 +133,11 @@ def test_command_refused_to_read_only_user_mentions_admin_group_setting():
     ],
 )
 def test_leave_reload_and_monitor_requests_are_journaled_with_their_user(request_, what):
-    """The journal is told before the order is carried out."""
     _, events = told(request_, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
     assert events[0] == OrderGiven(what, "nobody")
 
 
 def test_command_records_calling_user_and_sanitized_reason():
-    """Whatever was typed: no line of its own, no colour, no length."""
     reason = "disk\nfull \x1b[31m" + "x" * 5000
     request = {"request": "command", "verb": "off", "services": ["svc1"], "reason": reason, "who": "root"}
     _, (event,) = told(request, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
@@ -156,7 +151,6 @@ def test_command_records_calling_user_and_sanitized_reason():
 @pytest.mark.parametrize("count", [NAMES_MAX + 1, 100_000])
 @pytest.mark.parametrize("word", ["command", "instances"])
 def test_request_with_too_many_service_names_is_refused(count, word):
-    """The monitor never hears of it."""
     said, events = told({"request": word, "verb": "off", "services": ["x"] * count})
     assert not events
     assert said == [
@@ -169,7 +163,6 @@ def test_request_with_too_many_service_names_is_refused(count, word):
 
 
 def test_service_named_twice_in_request_is_handled_once():
-    """Under one order, one answer."""
     _, events = told({"request": "command", "verb": "off", "services": ["svc1", "svc2", "svc1"]})
     assert [event.service for event in events] == ["svc1", "svc2"]
 
@@ -186,7 +179,6 @@ def test_service_named_twice_in_request_is_handled_once():
     ],
 )
 def test_request_error_is_one_readable_line(request_):
-    """However much of it there was."""
     (answer,), events = told(request_)
     assert not events
     assert answer["error"].isprintable()
@@ -195,7 +187,6 @@ def test_request_error_is_one_readable_line(request_):
 
 @as_root
 def test_journal_permissions_follow_current_groups(folder):
-    """A group taken out of hb.conf reads neither the new entries nor the old ones."""
     path = folder / "hb.journal"
     old = path.with_name("hb.journal.1")
     for file in (path, old):
@@ -214,7 +205,6 @@ def test_journal_permissions_follow_current_groups(folder):
 
 
 def test_without_configured_groups_only_root_and_daemon_user_may_give_commands():
-    """Root, and the user who runs the daemon, may always act."""
     assert ROOT_ONLY.groups == ()
     assert ROOT_ONLY.may_command(PeerCredentials(1, 0, 0))
     assert ROOT_ONLY.may_command(PeerCredentials(1, os.geteuid(), 65534))

@@ -35,7 +35,6 @@ def said(receiver):
 
 
 def test_systemd_is_notified_of_each_lifecycle_step(manager):
-    """Ready, status, reloading, ready again, watchdog, stopping: each is one message."""
     receiver, address = manager
     notifier = Notifier(address, watchdog_s=10.0)
     notifier.ready("2 services,\n1 link")
@@ -63,7 +62,6 @@ def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
 
 
 def test_systemd_notify_variables_are_not_inherited_by_children():
-    """The manager's variables are taken out of the environment; the rest stays."""
     environment = {
         "NOTIFY_SOCKET": "/run/systemd/notify",
         "WATCHDOG_USEC": "30000000",
@@ -81,12 +79,10 @@ def test_systemd_notify_variables_are_not_inherited_by_children():
     [{}, {"WATCHDOG_USEC": "x"}, {"WATCHDOG_USEC": "0"}, {"WATCHDOG_USEC": "1000", "WATCHDOG_PID": "1"}],
 )
 def test_systemd_watchdog_of_another_process_is_not_fed(environment):
-    """No watchdog, a nonsense one, or one for another process: nothing is fed."""
     assert Notifier.from_environment(environment).watchdog_interval_s is None
 
 
 def test_notifications_are_no_ops_without_systemd(tmp_path):
-    """Without a manager, or with one that is gone, every message is a no-op."""
     for notifier in (Notifier(), Notifier(str(tmp_path / "gone"), 1.0), Notifier("/" + "x" * 200)):
         notifier.ready()
         notifier.status("")
@@ -96,7 +92,6 @@ def test_notifications_are_no_ops_without_systemd(tmp_path):
 
 
 def test_unresponsive_systemd_does_not_block_daemon(manager):
-    """A manager whose queue is full is not waited for."""
     _, address = manager
     notifier = Notifier(address, 1.0)
     begin = time.monotonic()
@@ -120,7 +115,6 @@ def logger():
 
 
 def test_plain_log_line_has_time_level_name_and_text(pipe, logger):
-    """Without journald a line begins with the local time and the level."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
     logger.warning("link %s is DOWN", "net")
@@ -130,7 +124,6 @@ def test_plain_log_line_has_time_level_name_and_text(pipe, logger):
 
 
 def test_each_log_line_sent_to_journald_is_prefixed_with_its_level(pipe, logger):
-    """With journald every line, of a traceback too, has its level in front."""
     reading, writing = pipe
     status = os.fstat(writing.fileno())
     environment = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
@@ -147,7 +140,6 @@ def test_each_log_line_sent_to_journald_is_prefixed_with_its_level(pipe, logger)
 
 
 def test_journald_is_detected_only_if_output_stream_matches_journal_stream_variable(pipe):
-    """JOURNAL_STREAM counts only for the stream that it names."""
     _, writing = pipe
     assert not is_journald(writing.fileno(), {})
     assert not is_journald(writing.fileno(), {"JOURNAL_STREAM": "1:2"})
@@ -155,7 +147,6 @@ def test_journald_is_detected_only_if_output_stream_matches_journal_stream_varia
 
 
 def test_stalled_log_reader_does_not_block_daemon(pipe, logger):
-    """When nobody reads the log, lines are dropped at once, and counted when somebody reads again."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
     begin = time.monotonic()
@@ -172,7 +163,6 @@ def test_stalled_log_reader_does_not_block_daemon(pipe, logger):
 
 
 def test_logging_survives_closed_log_pipe(logger):
-    """A pipe without a reader costs lines, nothing else."""
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "w") as writing:
@@ -181,7 +171,6 @@ def test_logging_survives_closed_log_pipe(logger):
 
 
 def test_signals_raise_and_lower_log_level(pipe, logger):
-    """Each step moves the level by one, stops at the ends, and is logged at the new level."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
     change_log_level(1, logger)

@@ -16,7 +16,6 @@ from opensvc_hb.linux import user_lookup
 
 
 def test_defaults_apply_without_config_file(tmp_path):
-    """hb.conf may be left out."""
     settings = read_settings(tmp_path)
     assert settings == Settings()
     assert settings.policies.wait_for_peer_s == 90
@@ -24,14 +23,12 @@ def test_defaults_apply_without_config_file(tmp_path):
 
 
 def test_changed_settings_that_need_daemon_restart_are_listed():
-    """Everything else is in force after a reload."""
     now = Settings(status_interval_s=5.0, max_parallel=2, openha_tree=Path("/usr/local/cluster"))
     assert waiting_for_restart(now, Settings()) == ("status_interval", "max_parallel")
     assert waiting_for_restart(now, now) == ()
 
 
 def test_every_config_keyword_is_parsed_into_settings(tmp_path):
-    """The text has each of them, with a value that is not the default."""
     text = (
         "[hb]\nprotocol = both\nwait_for_peer = 0\ntakeover = ask\ntakeover_frozen = yes\nheal = stop\n"
         "restart_within = 30\nleave_within = 20\nfence_delay = 7\nstatus_interval = 5\nstatus_max_age = 9.5\n"
@@ -68,7 +65,6 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
 
 
 def test_drop_in_file_overrides_main_config_per_keyword(tmp_path):
-    """Keyword by keyword; what it does not name stays."""
     (tmp_path / "hb.conf").write_text("[hb]\nwait_for_peer = 10\nheal = stop\n")
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "conf.d" / "10-site.conf").write_text("[hb]\nwait_for_peer = 20\n")
@@ -89,7 +85,6 @@ def test_drop_in_file_overrides_main_config_per_keyword(tmp_path):
     ],
 )
 def test_reset_method_that_would_not_reset_exactly_this_node_is_refused(tmp_path, line, under_root, words):
-    """A node under OSVC_ROOT shares its machine; one without has no process 1 of its own to end."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{line}\n")
     with pytest.raises(ConfigurationErrors) as refused:
         read_settings(tmp_path, under_root)
@@ -99,7 +94,6 @@ def test_reset_method_that_would_not_reset_exactly_this_node_is_refused(tmp_path
 
 @pytest.mark.parametrize("line", ["reset = process1", "reset = none", "reset = auto", "watchdog ="])
 def test_node_with_own_root_directory_may_use_reset_method_that_affects_only_itself(tmp_path, line):
-    """Such as its own process 1."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{line}\n")
     read_settings(tmp_path, under_root=True)
 
@@ -115,21 +109,18 @@ def test_node_with_own_root_directory_may_use_reset_method_that_affects_only_its
     ],
 )
 def test_configured_watchdog_enables_reset_on_poison_pill(tmp_path, lines, under_root, resets):
-    """Not by the device alone, which the daemon does not have."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{lines}\n")
     assert read_settings(tmp_path, under_root).policies.resets_at_once is resets
 
 
 @pytest.mark.parametrize("text", ["[hb]\nping = 192.0.2.1\n", "[arbitrator#1]\nname = 192.0.2.1\n"])
 def test_quorum_method_that_both_sides_of_a_split_could_pass_is_refused(tmp_path, text):
-    """Both would win, where only the way between them is cut."""
     (tmp_path / "hb.conf").write_text(text)
     with pytest.raises(ConfigurationErrors, match="is no guard: it answers both nodes, so both would run"):
         read_settings(tmp_path)
 
 
 def test_all_errors_are_reported_together_with_file_line_and_keyword(tmp_path):
-    """One look, one mending."""
     (tmp_path / "hb.conf").write_text(
         "[hb]\nwait_for_pear = 3\nheal = maybe\nrestart_within = 0\n[other]\nx = 1\n"
     )
@@ -149,14 +140,12 @@ def test_all_errors_are_reported_together_with_file_line_and_keyword(tmp_path):
 
 
 def test_ini_syntax_error_is_reported_with_line(tmp_path):
-    """With the text that stands there."""
     (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\n")
     with pytest.raises(ConfigurationErrors, match=r"hb\.conf:2: 'this is nothing' is neither"):
         read_settings(tmp_path)
 
 
 def test_ini_syntax_error_does_not_hide_errors_in_other_files(tmp_path):
-    """All files are read to their ends."""
     (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\nnor this\n")
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "conf.d" / "site.conf").write_text("[hb]\nheal = maybe\n")
@@ -176,7 +165,7 @@ def no_web_user(monkeypatch):
 
 
 def test_unknown_group_does_not_block_daemon_start(tmp_path):
-    """Its directory server may be late after a power cut; nobody is let in meanwhile, as nobody's member."""
+    """The directory server may be late after a power cut."""
     (tmp_path / "hb.conf").write_text("[hb]\ncontrol_group = root\ncontrol_admin_group = no-such\n")
     settings = read_settings(tmp_path, allows_late=True)
     [late] = [finding.line for finding in settings.late]
@@ -203,7 +192,6 @@ def directory(monkeypatch):
 
 
 def test_hung_group_lookup_does_not_delay_daemon_start(tmp_path, directory):
-    """Beats first, names later: each of its files is read again until all names are known."""
     text = "[hb]\ncontrol_group = ops\ncontrol_admin_group = chiefs\nnotify_user = pager\n"
     (tmp_path / "hb.conf").write_text(text)
     settings = read_settings(tmp_path, allows_late=True)

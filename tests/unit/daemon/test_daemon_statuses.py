@@ -33,7 +33,6 @@ def play(schedule, until, took=0.0, now=0.0):
 
 
 def test_status_probes_of_services_are_spread_evenly_over_the_interval():
-    """After a quick first pass, evaluations of N services come an N-th of the interval apart."""
     schedule = StatusSchedule(60.0, group_max=1)
     schedule.set_services(["a", "b", "c", "d"], 0.0)
     done = play(schedule, until=179.0)
@@ -46,7 +45,6 @@ def test_status_probes_of_services_are_spread_evenly_over_the_interval():
 
 
 def test_services_probed_together_in_one_process_stay_in_same_probe_group():
-    """Each of its services is evaluated once per interval, exactly: an alarm comes within that time."""
     names = [f"{number:02}" for number in range(30)]
     schedule = StatusSchedule(60.0, group_max=4)
     schedule.set_services(names, 0.0)
@@ -59,7 +57,6 @@ def test_services_probed_together_in_one_process_stay_in_same_probe_group():
 
 
 def test_slow_probe_does_not_delay_other_probes():
-    """Quick looks share one process, however many; slow ones are few together, as all are at first."""
     names = [f"{number:03}" for number in range(100)]
     took_s = {name: 0.5 if name in names[10:50] else 0.002 for name in names}
     schedule = StatusSchedule(60.0)
@@ -82,7 +79,6 @@ def test_slow_probe_does_not_delay_other_probes():
 
 
 def test_monitored_services_are_probed_together_in_one_group():
-    """However many groups all services make: each look is a process."""
     schedule = StatusSchedule(60.0, group_max=4, watch_interval_s=10.0)
     schedule.set_services([f"{number:02}" for number in range(30)], 0.0)
     play(schedule, until=59.0)
@@ -94,7 +90,6 @@ def test_monitored_services_are_probed_together_in_one_group():
 
 
 def test_number_of_concurrent_status_probes_is_limited():
-    """A thousand services due at once are taken in two groups; the next when one of them is done."""
     schedule = StatusSchedule(60.0, parallel=2, group_max=2)
     schedule.set_services([f"svc{n:03}" for n in range(1000)], 0.0)
     assert schedule.take_due(60.0) == ("svc000", "svc001")
@@ -108,7 +103,6 @@ def test_number_of_concurrent_status_probes_is_limited():
 
 
 def test_missed_status_evaluations_are_skipped_and_not_caught_up():
-    """When evaluations take longer than the interval, each service still has its turn."""
     schedule = StatusSchedule(10.0, parallel=1, group_max=1)
     schedule.set_services(["a", "b", "c"], 0.0)
     names = [name for _moment, name in play(schedule, until=200.0, took=7.0)]
@@ -118,7 +112,6 @@ def test_missed_status_evaluations_are_skipped_and_not_caught_up():
 
 
 def test_service_is_probed_right_after_action_and_not_during_it():
-    """While an action runs the service is not evaluated; when it ends the service is next."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b"], 0.0)
     play(schedule, until=5.0)
@@ -129,7 +122,6 @@ def test_service_is_probed_right_after_action_and_not_during_it():
 
 
 def test_services_whose_actions_just_finished_are_probed_first_and_together():
-    """Services whose actions have ended are evaluated together, and not behind others."""
     schedule = StatusSchedule(60.0)
     schedule.set_services([f"{number:02}" for number in range(60)], 0.0)
     play(schedule, until=59.0)
@@ -140,7 +132,6 @@ def test_services_whose_actions_just_finished_are_probed_first_and_together():
 
 
 def test_one_slow_probe_does_not_classify_service_as_slow():
-    """A busy node is slow for a moment; who is slow again has a group of its own."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b"], 0.0)
     looks = []
@@ -155,7 +146,6 @@ def test_one_slow_probe_does_not_classify_service_as_slow():
 
 
 def test_service_suspected_of_hanging_its_probe_group_is_probed_alone():
-    """One that was not reached is evaluated at once, alone; after that in company again."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b", "c"], 0.0)
     assert schedule.take_due(2.0) == ("a", "b", "c")
@@ -169,7 +159,6 @@ def test_service_suspected_of_hanging_its_probe_group_is_probed_alone():
 
 
 def test_monitored_services_are_probed_at_their_own_interval():
-    """They are evaluated at the monitor's interval, the others once per interval as before."""
     schedule = StatusSchedule(60.0, group_max=1, watch_interval_s=10.0)
     schedule.set_services(["a", "b"], 0.0)
     play(schedule, until=59.0)
@@ -183,7 +172,6 @@ def test_monitored_services_are_probed_at_their_own_interval():
 
 
 def test_service_with_requested_probe_is_evaluated_next():
-    """An evaluation that runs at that moment does not count: it may have looked too early."""
     schedule = StatusSchedule(60.0, group_max=1)
     schedule.set_services(["a", "b"], 0.0)
     play(schedule, until=5.0)
@@ -196,7 +184,6 @@ def test_service_with_requested_probe_is_evaluated_next():
 
 
 def test_status_probe_that_overlapped_an_action_is_discarded():
-    """Its result shows neither before nor after; the service is evaluated anew."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a"], 0.0)
     assert schedule.take_due(0.0) == ("a",)
@@ -208,7 +195,6 @@ def test_status_probe_that_overlapped_an_action_is_discarded():
 
 
 def test_probe_schedule_adds_new_services_and_forgets_removed_ones():
-    """A removed service is forgotten, also while it is evaluated; a new one comes soon."""
     schedule = StatusSchedule(60.0, group_max=2)
     schedule.set_services(["a"], 0.0)
     assert schedule.take_due(0.0) == ("a",)
@@ -272,7 +258,6 @@ def services(*svcnames):
 
 
 def test_unreadable_status_is_reported_as_unknown(bench):
-    """The thread goes on, and keeps the reason."""
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", {"resources": {"fs#1": {"state": "down"}}}))
     assert bench.next_report() == ("hb-svc1", Avail.UNKNOWN)
@@ -290,7 +275,6 @@ def test_only_a_check_that_was_asked_for_is_urgent(bench):
 
 
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
-    """The monitor hears the hb name and avail; readers get the document, aged from its beginning."""
     bench.statuses.set_services(services("svc1"))
     callback = bench.next_question("svc1")
     assert bench.statuses.fresh() == {}
@@ -304,7 +288,6 @@ def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
 
 
 def test_resource_warning_raises_alarm(bench):
-    """Whatever its status; it is no reason why the resource is down."""
     log = "info: alarm: /etc/fstab:3 mounts it\ninfo: not here\n"
     document = {**DOWN, "resources": {"fs#1": {"status": "down", "log": log}, "ip#1": {"status": "down"}}}
     assert [part.detail for part in read_status(document).probes] == ["not here", ""]
@@ -317,7 +300,6 @@ def test_resource_warning_raises_alarm(bench):
 
 
 def test_unchanged_status_is_reported_again_with_new_timestamp(bench):
-    """Nothing of it is read anew; its time is, and so is a service that has another name since."""
     bench.statuses.set_services(services("svc1"))
     for made_at in (10.0, 20.0):
         bench.next_question("svc1")(evaluated("svc1", {**UP, "mtime": made_at}))
@@ -331,7 +313,6 @@ def test_unchanged_status_is_reported_again_with_new_timestamp(bench):
 
 
 def test_failed_evaluation_reports_unknown_and_keeps_last_cached_status(bench, caplog):
-    """A failed evaluation reports unknown, once in the log; the old document ages on."""
     caplog.set_level(logging.INFO)
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP))
@@ -353,7 +334,6 @@ def test_failed_evaluation_reports_unknown_and_keeps_last_cached_status(bench, c
 
 
 def test_failure_to_evaluate_any_service_is_reported_as_node_wide_error(bench):
-    """One that can be evaluated is enough, and so is one that has come since."""
     bench.statuses.set_services(services("svc1", "svc2"))
     answer = bench.next_question("svc1", "svc2")
     for svcname, blind in (("svc1", ""), ("svc2", "no Python")):
@@ -367,7 +347,6 @@ def test_failure_to_evaluate_any_service_is_reported_as_node_wide_error(bench):
 
 
 def test_removed_service_is_dropped_from_status_cache(bench):
-    """A service that left the configuration has no document, and its late answer is ignored."""
     bench.statuses.set_services(services("svc1", "svc2"))
     late = bench.next_question("svc1", "svc2")
     late(evaluated("svc1", UP))
@@ -380,7 +359,6 @@ def test_removed_service_is_dropped_from_status_cache(bench):
 
 
 def test_status_obtained_during_start_keeps_timestamp_of_when_it_was_taken(bench):
-    """What the runner knew already is aged from the moment at which it was true."""
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
     assert bench.next_report() == ("hb-svc1", Avail.UP)
@@ -388,7 +366,6 @@ def test_status_obtained_during_start_keeps_timestamp_of_when_it_was_taken(bench
 
 
 def test_service_that_got_no_result_from_group_probe_is_probed_alone(bench, caplog):
-    """Nobody is told that it is unknown before it was asked alone."""
     bench.statuses.set_services(services("svc1", "svc2"))
     callback = bench.next_question("svc1", "svc2")
     callback(evaluated("svc1", UP))
@@ -400,7 +377,6 @@ def test_service_that_got_no_result_from_group_probe_is_probed_alone(bench, capl
 
 
 def test_status_thread_wakes_by_itself_when_probe_is_due():
-    """With a real clock a service is evaluated again and again, without being asked."""
     count = threading.Semaphore(0)
 
     def ask(svcnames, callback, limit_s, at_once):

@@ -73,7 +73,6 @@ def reread(path):
 
 
 def test_missing_store_file_gives_empty_state(path):
-    """A node without a file begins with an empty record, and says that it is fresh."""
     with closing(Store.open(path, 2)) as store:
         assert store.fresh
         assert store.damaged is None
@@ -83,7 +82,6 @@ def test_missing_store_file_gives_empty_state(path):
 
 
 def test_store_file_is_fully_allocated_before_first_write(path):
-    """Every block of the file exists on the disk before the first write."""
     with closing(Store.open(path, 100)):
         status = path.stat()
     assert status.st_size == 2 * copy_size_for(100)
@@ -91,7 +89,6 @@ def test_store_file_is_fully_allocated_before_first_write(path):
 
 
 def test_stored_state_is_read_back_by_next_daemon(path):
-    """What was written is read by the next daemon, in whichever of the copies it is."""
     for incarnation in range(1, 6):
         with closing(Store.open(path, 2)) as store:
             assert store.read().incarnation == incarnation - 1
@@ -109,7 +106,6 @@ def test_suspicion_of_a_duplicate_node_is_read_back_by_next_daemon(path):
 
 
 def test_store_is_written_in_place_without_changing_file_size(path):
-    """A write happens in place: same inode, same size."""
     with closing(Store.open(path, 2)) as store:
         before = path.stat()
         for incarnation in range(10):
@@ -120,7 +116,6 @@ def test_store_is_written_in_place_without_changing_file_size(path):
 
 @pytest.mark.parametrize("writes", [1, 2, 3])
 def test_write_torn_at_any_byte_preserves_previous_state(path, writes):
-    """A write torn at any byte leaves the record before it; only the whole write counts."""
     with closing(Store.open(path, 2, sync=no_sync)) as store:
         for incarnation in range(1, writes + 1):
             store.write(record(incarnation))
@@ -136,7 +131,6 @@ def test_write_torn_at_any_byte_preserves_previous_state(path, writes):
 
 
 def test_any_subset_of_written_sectors_leaves_one_complete_state_copy(path):
-    """A power cut that keeps any selection of a write's 512-byte sectors leaves one whole record."""
     many = 40
     with closing(Store.open(path, many, sync=no_sync)) as store:
         for incarnation in (1, 2):
@@ -156,7 +150,6 @@ def test_any_subset_of_written_sectors_leaves_one_complete_state_copy(path):
 
 
 def test_state_copy_with_any_changed_byte_is_rejected():
-    """A copy with any one byte changed is unreadable."""
     encoded = encode_copy(record(5), 7, 8192)
     assert decode_copy(encoded) == Copy(7, 8192, record(5))
     for position in range(len(encoded)):
@@ -166,7 +159,6 @@ def test_state_copy_with_any_changed_byte_is_rejected():
 
 
 def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
-    """A store with no readable copy reports the damage, gives an empty record and can be written."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
     path.write_bytes(b"\xff" * path.stat().st_size)
@@ -181,7 +173,6 @@ def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
 
 
 def test_state_copy_in_unknown_format_never_overrides_later_writes(path):
-    """A copy in another version's format is damage, and is gone behind our first write."""
     with closing(Store.open(path, 2)) as store:
         for incarnation in range(1, 4):
             store.write(record(incarnation))
@@ -199,7 +190,6 @@ def test_state_copy_in_unknown_format_never_overrides_later_writes(path):
 
 @pytest.mark.parametrize("size", [1, 100, 5000, copy_size_for(2), copy_size_for(2) + 100])
 def test_truncated_file_is_reported_and_repaired(path, size):
-    """A file cut short is reported, what is left of it is used, and the file is made whole."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         store.write(record(2))
@@ -215,7 +205,6 @@ def test_truncated_file_is_reported_and_repaired(path, size):
 
 
 def test_empty_store_file_is_not_reported_as_damaged(path):
-    """An empty file counts as none."""
     path.parent.mkdir()
     path.write_bytes(b"")
     with closing(Store.open(path, 2)) as store:
@@ -226,7 +215,6 @@ def test_empty_store_file_is_not_reported_as_damaged(path):
 
 
 def test_failed_write_preserves_previous_state_and_can_be_retried(path):
-    """A disk that fails a write leaves the record before it; the next write goes to the same copy."""
     failing = [False]
 
     def sync(descriptor):
@@ -252,7 +240,6 @@ def test_failed_write_preserves_previous_state_and_can_be_retried(path):
 
 
 def test_store_grows_with_service_count_and_keeps_its_content(path):
-    """Reserving room for more services keeps what is stored, and never shrinks the file."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         store.reserve(1000)
@@ -267,7 +254,6 @@ def test_store_grows_with_service_count_and_keeps_its_content(path):
 
 
 def test_store_has_room_for_twice_the_services_with_longest_names(path):
-    """Twice as many services as announced fit, with the longest names and any length of reasons."""
     count = 200
     names = [f"{number:03d}".ljust(63, "x") for number in range(2 * count)]
     stored = Stored(
@@ -290,7 +276,6 @@ def test_store_has_room_for_twice_the_services_with_longest_names(path):
 
 
 def test_oversized_state_is_refused_and_previous_one_kept(path):
-    """A record that cannot fit is refused with what to do, and the one before it stays."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         with pytest.raises(StoreError, match="do not fit"):
@@ -300,7 +285,6 @@ def test_oversized_state_is_refused_and_previous_one_kept(path):
 
 
 def test_removed_store_file_is_recreated(path):
-    """A file removed, or replaced, under a running daemon is made again with what the daemon knows."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
         path.unlink()
@@ -311,7 +295,6 @@ def test_removed_store_file_is_recreated(path):
 
 
 def test_unwritable_store_path_gives_error_with_that_path(tmp_path):
-    """A store that cannot be made is one error with its path."""
     (tmp_path / "var").write_text("a file, no directory")
     with pytest.raises(StoreError, match=r"var/store: "):
         Store.open(tmp_path / "var" / "store", 2)
@@ -335,7 +318,6 @@ while True:
 
 
 def test_a_daemon_killed_at_any_moment_loses_nothing_it_announced(path):
-    """kill -9 at any moment, again and again: the last announced record, or the one being written."""
     chance = random.Random(11)
     last = 0
     for _ in range(8):
@@ -399,7 +381,6 @@ def run_on_full_disk(directory, before, fill, says, wrapper=()):
 
 
 def test_state_is_stored_even_when_file_size_limit_forbids_growth(tmp_path):
-    """Where no file may grow any more, 200 records are stored, and enlarging fails cleanly."""
     limit = 2 * copy_size_for(2)
     finished = run_on_full_disk(
         tmp_path,
@@ -412,7 +393,6 @@ def test_state_is_stored_even_when_file_size_limit_forbids_growth(tmp_path):
 
 
 def test_state_is_stored_even_on_full_disk(tmp_path):
-    """On a file system without a free block, 200 records are stored, and enlarging fails cleanly."""
     wrapper = ["unshare", "--mount", "--propagation", "private"]
     if os.geteuid() != 0:
         wrapper += ["--user", "--map-root-user"]

@@ -41,7 +41,6 @@ def record(incarnation, state=State.STOPPED, **of_peer):
 
 
 def test_no_fallback_store_file_is_created_while_disk_works(node):
-    """What was written is read by the next daemon, from the disk."""
     store = node.open()
     store.write(record(1))
     assert (store.disk_problem, store.damaged, node.spare.exists()) == ("", None, False)
@@ -49,7 +48,6 @@ def test_no_fallback_store_file_is_created_while_disk_works(node):
 
 
 def test_state_is_kept_in_fallback_file_while_disk_is_read_only(node):
-    """The next daemon reads the spare; once the disk takes records again the spare goes."""
     store = node.open()
     store.write(record(1))
     node.is_read_only = True
@@ -69,7 +67,6 @@ def test_state_is_kept_in_fallback_file_while_disk_is_read_only(node):
 
 
 def test_stale_fallback_file_left_by_killed_daemon_is_ignored(node):
-    """It was killed between the disk's record and the end of the spare."""
     store = node.open()
     node.is_read_only = True
     store.write(record(1))
@@ -84,7 +81,6 @@ def test_stale_fallback_file_left_by_killed_daemon_is_ignored(node):
 
 
 def test_removing_store_also_discards_fallback_file(node):
-    """The way to have a node forget its states is to remove that file."""
     store = node.open()
     node.is_read_only = True
     store.write(record(5))
@@ -118,12 +114,10 @@ def test_state_that_peer_relies_on_is_not_kept_only_in_memory(node):
     ],
 )
 def test_outdated_state_on_disk_is_tolerated_only_if_it_is_as_safe_for_peers_as_new_state(kept, new, covered):
-    """To hold back too long harms nobody; to forget what a peer counts on may start a service twice."""
     assert can_lose(record(1, **kept), record(2, State.STARTED, **new)) is covered
 
 
 def test_full_fallback_file_system_is_an_error(node):
-    """Then nothing is announced, as ever when a state is stored nowhere."""
     store = node.open()
     node.is_read_only = True
     node.spare.parent.rmdir()
@@ -133,7 +127,6 @@ def test_full_fallback_file_system_is_an_error(node):
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_failed_write_is_assumed_to_have_possibly_reached_disk(node, is_restarted):
-    """A power cut may bring back what it said, less careful than the record before it, and than the next."""
     store = node.open()
     store.write(record(1, maintenance=("web",)))
     node.is_read_only = True
@@ -148,7 +141,6 @@ def test_failed_write_is_assumed_to_have_possibly_reached_disk(node, is_restarte
 
 
 def test_fallback_file_of_removed_store_is_discarded_before_first_write(node):
-    """The store was removed: the spare goes with it, at once."""
     store = node.open()
     node.is_read_only = True
     store.write(record(5))

@@ -79,7 +79,6 @@ def make(disk, told, quick_s, clock=lambda: 0.0):
 
 
 def test_fast_state_write_completes_without_waking_event_loop(disk, told):
-    """The answer is there at once: no event, no second turn."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release()
     thread.write(1, record(1))
@@ -90,7 +89,6 @@ def test_fast_state_write_completes_without_waking_event_loop(disk, told):
 
 
 def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, told, caplog):
-    """The record in between is never written; the operator hears which disk is slow."""
     now = [100.0]
     thread = make(disk, told, 0.0, lambda: now[0])
     thread.write(1, record(1))
@@ -113,7 +111,6 @@ def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, to
 
 
 def test_failed_write_is_reported_until_a_write_succeeds(disk, told, caplog):
-    """It stands in the alarms as long as it lasts."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release(3)
     thread.write(1, record(1))
@@ -129,7 +126,7 @@ def test_failed_write_is_reported_until_a_write_succeeds(disk, told, caplog):
 
 
 def test_failed_slow_write_is_retried_with_next_heartbeat(disk, told):
-    """No event wakes the daemon for it: it would run in circles."""
+    """An immediate retry would make the daemon spin."""
     disk.broken = True
     thread = make(disk, told, 0.0)
     thread.write(1, record(1))
@@ -139,7 +136,6 @@ def test_failed_slow_write_is_retried_with_next_heartbeat(disk, told):
 
 
 def test_store_grows_in_advance_and_full_disk_is_reported(disk, told, caplog):
-    """While there is time to make room, not at the takeover."""
     disk.broken = True
     thread = StoreThread(disk, told, 0.0, lambda: 0.0)
     thread.request_capacity(200)
@@ -152,7 +148,6 @@ def test_store_grows_in_advance_and_full_disk_is_reported(disk, told, caplog):
 
 
 def test_pending_state_is_written_before_daemon_exits(disk, told):
-    """A daemon that ends leaves nothing unsaid."""
     thread = make(disk, told, 0.0)
     thread.write(1, record(1))
     disk.may_end.release()
@@ -161,7 +156,6 @@ def test_pending_state_is_written_before_daemon_exits(disk, told):
 
 
 def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk, told):
-    """No number is asked for, nobody hears of its end, and a new state may follow at once."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release()
     thread.write(1, record(1))

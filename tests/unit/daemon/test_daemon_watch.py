@@ -17,7 +17,6 @@ from opensvc_hb.node.paths import Root
 
 
 def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
-    """An editor writes a file in several steps: it is read when they are done."""
     told = threading.Event()
     watch = DirectoryWatch((tmp_path,), told.set)
     watch.start()
@@ -45,7 +44,6 @@ def test_change_whose_handling_fails_is_reported_again(tmp_path):
 
 
 def test_config_change_made_before_watch_started_is_detected(tmp_path):
-    """A file that is copied while the daemon starts: it was read too early, and no change of it is told."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
     before = directory_state(root)

@@ -68,7 +68,6 @@ def without_time(text):
 
 
 def test_start_logs_same_lines_as_opensvc_agent(tmp_path, launcher):
-    """A start says what is spawned, how long it took, its exit status and where its output is."""
     recorder = Recorder()
     app(tmp_path, recorder, script=str(launcher), start="10", check="50").start()
     log = tmp_path / "var/tmp/opensvc/svc_svc1_db.log"
@@ -80,7 +79,6 @@ def test_start_logs_same_lines_as_opensvc_agent(tmp_path, launcher):
 
 
 def test_slow_start_is_logged_while_script_still_runs(tmp_path):
-    """Who looks why it takes so long finds what was called; the script ends when the line is there."""
     recorder = Recorder()
     waits = script(tmp_path, "#!/bin/sh\nread go < $0.go\n")
     os.mkfifo(f"{waits}.go")
@@ -98,7 +96,6 @@ def test_slow_start_is_logged_while_script_still_runs(tmp_path):
 
 
 def test_start_stop_and_check_commands_can_be_configured_instead_of_a_script(tmp_path, launcher):
-    """As files of agent 2.1 have them, with their arguments."""
     called = {"start": f"{launcher} start 'a b'", "stop": f"{launcher} stop", "check": f"{launcher} status"}
     recorder = Recorder()
     resource = app(tmp_path, recorder, **called)
@@ -138,7 +135,6 @@ def test_a_check_without_an_answer_does_not_prove_a_failed_stop(tmp_path):
 
 
 def test_app_of_type_simple_is_up_while_its_command_runs(tmp_path):
-    """`type = simple`: nobody waits for its end, and a stop needs no command."""
     resource = app(tmp_path, Recorder(), type="simple", start="/bin/sleep 1000")
     assert resource.status() is Status.DOWN
     resource.start()
@@ -158,13 +154,11 @@ def test_app_of_type_simple_is_up_while_its_command_runs(tmp_path):
 
 @pytest.mark.parametrize("text", ["", "  ", "curl http://localhost/"])
 def test_check_keyword_without_an_absolute_program_is_refused_with_a_remedy(text):
-    """An empty value is an error of the file, and no crash of the driver."""
     with pytest.raises(ValueError, match="is no command: write its program with the whole path"):
         module("_keywords").parse_check_command(text)
 
 
 def test_start_of_running_application_does_not_run_script_again(tmp_path, launcher):
-    """An application whose check says up is not started again."""
     recorder = Recorder()
     resource = app(tmp_path, recorder, script=str(launcher), start="10", check="50")
     resource.start()
@@ -174,7 +168,6 @@ def test_start_of_running_application_does_not_run_script_again(tmp_path, launch
 
 
 def test_script_output_file_holds_only_output_of_last_action(tmp_path, launcher):
-    """The output file is that of the last start or stop."""
     resource = app(tmp_path, Recorder(), script=str(launcher), start="10", stop="10")
     resource.start()
     resource.stop()
@@ -182,7 +175,6 @@ def test_script_output_file_holds_only_output_of_last_action(tmp_path, launcher)
 
 
 def test_failed_start_raises_error_with_exit_code_and_log_path(tmp_path):
-    """A start that exits 3 fails with the line that the agent wrote at ERROR."""
     path = script(tmp_path, "#!/bin/sh\nexit 3\n")
     with pytest.raises(ActionError) as caught:
         app(tmp_path, Recorder(), script=str(path), start="10").start()
@@ -193,7 +185,6 @@ def test_failed_start_raises_error_with_exit_code_and_log_path(tmp_path):
 
 @pytest.mark.parametrize("verb", ["start", "stop"])
 def test_script_is_not_called_for_start_or_stop_without_sequence_number_keyword(tmp_path, launcher, verb):
-    """A launcher without `start` or `stop` is not called with it."""
     recorder = Recorder()
     getattr(app(tmp_path, recorder, script=str(launcher), check="1"), verb)()
     assert calls(tmp_path) == []
@@ -211,7 +202,6 @@ def test_script_is_not_called_for_start_or_stop_without_sequence_number_keyword(
     ],
 )
 def test_status_follows_exit_code_of_check_script(tmp_path, code, status, messages):
-    """The check's exit code is the status: 0 up, 1 or 3 down, else a warning with the code."""
     path = script(tmp_path, f'#!/bin/sh\ntest "$1" = status && exit {code}\n')
     resource = app(tmp_path, Recorder(), script=str(path), check="50")
     assert resource.status() is status
@@ -219,28 +209,24 @@ def test_status_follows_exit_code_of_check_script(tmp_path, code, status, messag
 
 
 def test_status_is_not_applicable_without_check_keyword(tmp_path, launcher):
-    """Without `check` the script is not run and the status is n/a."""
     resource = app(tmp_path, Recorder(), script=str(launcher), start="1")
     assert (resource.status(), resource.messages) == (Status.NA, ["check disabled"])
     assert calls(tmp_path) == []
 
 
 def test_status_is_not_applicable_when_script_is_missing(tmp_path):
-    """A missing script is n/a, with the agent's two messages."""
     resource = app(tmp_path, Recorder(), script="/nowhere/db", check="50")
     assert resource.status() is Status.NA
     assert resource.messages == ["script /nowhere/db does not exist", "script does not exist"]
 
 
 def test_script_without_interpreter_gives_warning_status(tmp_path):
-    """A script without a #! line is a warning that says so."""
     resource = app(tmp_path, Recorder(), script=str(script(tmp_path, "exit 0\n")), check="50")
     assert resource.status() is Status.WARN
     assert resource.messages[0].startswith("exec format error")
 
 
 def test_status_check_writes_no_log_or_output_file(tmp_path, launcher):
-    """A status writes neither a log line nor an output file."""
     recorder = Recorder()
     app(tmp_path, recorder, script=str(launcher), check="50").status()
     assert recorder.lines == []
@@ -248,20 +234,17 @@ def test_status_check_writes_no_log_or_output_file(tmp_path, launcher):
 
 
 def test_start_with_missing_script_fails(tmp_path):
-    """A start of a missing script fails and names it."""
     with pytest.raises(ActionError, match="script /nowhere/db does not exist"):
         app(tmp_path, Recorder(), script="/nowhere/db", start="1").start()
 
 
 def test_stop_with_missing_script_only_warns(tmp_path):
-    """A script on a file system already unmounted does not fail the stop."""
     recorder = Recorder()
     app(tmp_path, recorder, script="/nowhere/db", stop="1").stop()
     assert recorder.texts("WARNING") == ["script /nowhere/db does not exist: not stopped by it"]
 
 
 def test_relative_script_name_is_looked_up_in_service_directory(tmp_path, launcher):
-    """A script given by name is the one in SVC.d."""
     folder = tmp_path / "etc/opensvc/svc1.d"
     folder.mkdir(parents=True)
     (folder / "web").symlink_to(launcher)
@@ -272,14 +255,12 @@ def test_relative_script_name_is_looked_up_in_service_directory(tmp_path, launch
 
 
 def test_symlinked_script_is_run_by_its_configured_path(tmp_path, launcher):
-    """The script is executed by the path as written: it sees the link's name."""
     (tmp_path / "link").symlink_to(launcher)
     app(tmp_path, Recorder(), script=str(tmp_path / "link"), start="1").start()
     assert (tmp_path / "calls").read_text() == f"{tmp_path}/link start\n"
 
 
 def test_script_gets_service_environment_variables(tmp_path):
-    """A script sees the agent's variables beside its environment."""
     path = script(tmp_path, '#!/bin/sh\necho "$OPENSVC_SVCNAME $PATH"\n')
     resource = app(tmp_path, Recorder(), script=str(path), start="1", environment={"OPENSVC_SVCNAME": "svc1"})
     resource.start()
@@ -287,7 +268,6 @@ def test_script_gets_service_environment_variables(tmp_path):
 
 
 def test_start_does_not_wait_for_daemon_left_by_script(tmp_path):
-    """A start ends with its script, though the daemon that it left behind lives and holds the log."""
     pid_file = tmp_path / "pid"
     path = script(tmp_path, f"#!/bin/sh\nsleep 300 &\necho $! > {pid_file}\n")
     resource = app(tmp_path, Recorder(), script=str(path), start="1")
@@ -306,7 +286,6 @@ def test_start_does_not_wait_for_daemon_left_by_script(tmp_path):
 
 
 def test_stop_kills_processes_that_start_script_left_running(tmp_path):
-    """Held are the processes of this launcher's start, and no others; a stop ends them, and says so."""
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && sleep 300 &\n')
     other = script(tmp_path, "#!/bin/sh\nsleep 300 &\n", "other")
     recorder = Recorder()
@@ -328,7 +307,6 @@ def test_stop_kills_processes_that_start_script_left_running(tmp_path):
 
 
 def test_process_that_is_slow_to_exit_gets_full_stop_timeout_before_kill(tmp_path, monkeypatch):
-    """The launcher only sends the signal; ten seconds later the database was killed as it wrote."""
     saves = (
         "trap 'trap : TERM; sleep 1; touch {0}/saved; exit' TERM; touch {0}/up; while :; do sleep 0.1; done"
     )
@@ -346,7 +324,6 @@ def test_process_that_is_slow_to_exit_gets_full_stop_timeout_before_kill(tmp_pat
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 def test_process_started_with_cleared_environment_is_also_stopped(tmp_path):
-    """As `su -` begins it: another mark tells of it, which is there for the time of the action."""
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && env -i setsid sleep 300 &\n')
     one = app(tmp_path, Recorder(), script=str(left), start="1", stop="1")
     one.exit_s = 0.1
@@ -396,7 +373,6 @@ def test_failed_stop_on_passive_node_is_only_a_warning(tmp_path):
     ],
 )
 def test_unrunnable_script_is_reported_before_takeover(tmp_path, text, mode, expected):
-    """Each with its remedy; nothing where the script lies on a file system that another node has."""
     path = tmp_path / "srv/db"
     path.parent.mkdir()
     if text is not None:
@@ -411,7 +387,6 @@ def test_unrunnable_script_is_reported_before_takeover(tmp_path, text, mode, exp
 
 
 def test_script_without_start_or_check_keyword_gives_warning(tmp_path, launcher):
-    """Somebody thought that the path is enough, or the end of the file is missing."""
     resource = app(tmp_path, log := Recorder(), script=str(launcher))
     resource.start()
     assert [f"{launcher} is not called" in text for text in (*checked(resource), *log.texts("WARNING"))] == [
@@ -422,14 +397,12 @@ def test_script_without_start_or_check_keyword_gives_warning(tmp_path, launcher)
 
 
 def test_missing_script_interpreter_is_reported_in_error(tmp_path):
-    """The system says only that something does not exist."""
     path = script(tmp_path, "#!/no/such/perl\n")
     with pytest.raises(ActionError, match=r"db needs /no/such/perl, which does not exist$"):
         app(tmp_path, Recorder(), script=str(path), start="1").start()
 
 
 def test_hanging_start_is_killed_at_its_timeout(tmp_path):
-    """A start that outlives `timeout` fails, and neither it nor its children live on."""
     pid_file = tmp_path / "pids"
     path = script(tmp_path, f"#!/bin/sh\nsleep 300 &\necho $$ $! > {pid_file}\nwait\n")
     for limit_s in growing_limits(1):
@@ -446,7 +419,6 @@ def test_hanging_start_is_killed_at_its_timeout(tmp_path):
 
 
 def test_hanging_check_script_gives_warning_status(tmp_path):
-    """A check that hangs is neither up nor down."""
     path = script(tmp_path, "#!/bin/sh\nexec sleep 300\n")
     resource = app(tmp_path, Recorder(), script=str(path), check="1", timeout="1")
     assert resource.status() is Status.WARN
@@ -454,7 +426,6 @@ def test_hanging_check_script_gives_warning_status(tmp_path):
 
 
 def test_unwritable_log_does_not_prevent_start(tmp_path, launcher):
-    """Where the output cannot be kept the start goes on and says so."""
     (tmp_path / "var").write_text("a file where the directory should be")
     recorder = Recorder()
     app(tmp_path, recorder, script=str(launcher), start="1").start()
@@ -463,7 +434,6 @@ def test_unwritable_log_does_not_prevent_start(tmp_path, launcher):
 
 
 def test_scripts_are_ordered_by_start_and_stop_sequence_number(tmp_path):
-    """Launchers are sorted by start number, for a stop by stop number, those without one last."""
     apps = [
         app(tmp_path, Recorder(), rid="app#1", script="/a", start="20", stop="5"),
         app(tmp_path, Recorder(), rid="app#2", script="/b", start="3", stop="90"),
@@ -475,7 +445,6 @@ def test_scripts_are_ordered_by_start_and_stop_sequence_number(tmp_path):
 
 @pytest.mark.parametrize(("keyword", "text"), [("timeout", "0"), ("start", "ten"), ("run_as", "nobody")])
 def test_invalid_app_keyword_values_are_refused(tmp_path, keyword, text):
-    """Values that cannot be meant are refused with a reason."""
     with pytest.raises(ValueError, match="not"):
         app(tmp_path, Recorder(), script="/a", **{keyword: text})
 
@@ -493,7 +462,6 @@ esac
 @pytest.mark.patient
 @pytest.mark.parametrize("stop", ["while runs; do sleep 0.02; done", "sleep 600", "true"])
 def test_recovery_kills_a_program_that_ignores_its_stop(tmp_path, stop):
-    """The stop script may wait for the program, hang by itself, or return at once."""
     path = script(tmp_path, STUBBORN.format(lock=tmp_path / "lock", stop=stop))
     resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
     resource.start()

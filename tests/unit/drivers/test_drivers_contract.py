@@ -134,7 +134,6 @@ def made(name, tmp_path):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_every_driver_declares_its_resource_group_sections_and_types(name):
-    """A driver says where it belongs: group, set, sections; and its types are lower case."""
     kind = driver(name)
     assert issubclass(kind, Resource)
     assert kind.group == name.partition(".")[0]
@@ -145,7 +144,6 @@ def test_every_driver_declares_its_resource_group_sections_and_types(name):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_every_driver_keyword_has_unique_name_and_description(name):
-    """Every keyword has a lower case name, once, and a text of sentences."""
     kind = driver(name)
     names = [keyword.name for keyword in kind.keywords]
     assert len(set(names)) == len(names)
@@ -160,7 +158,6 @@ def test_every_driver_keyword_has_unique_name_and_description(name):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_resource_label_and_sort_order_are_computed_without_system_access(name, tmp_path):
-    """Label and sort keys are one line and comparable, without a look at the machine."""
     resource, recorder = made(name, tmp_path)
     assert resource.label
     assert "\n" not in resource.label
@@ -170,7 +167,6 @@ def test_resource_label_and_sort_order_are_computed_without_system_access(name, 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_status_check_of_every_driver_has_no_side_effects(name, tmp_path):
-    """A status changes nothing, logs nothing, runs no tool that is not asked for, and repeats itself."""
     resource, recorder = made(name, tmp_path)
     first = resource.status()
     messages = list(resource.messages)
@@ -184,7 +180,6 @@ def test_status_check_of_every_driver_has_no_side_effects(name, tmp_path):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_stop_of_down_resource_succeeds_without_running_external_programs(name, tmp_path):
-    """A stop of a resource that is down succeeds, runs no tool, and says so in one line."""
     resource, recorder = made(name, tmp_path)
     resource.stop()
     resource.stop()
@@ -194,13 +189,11 @@ def test_stop_of_down_resource_succeeds_without_running_external_programs(name, 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_every_driver_implements_its_own_check_for_active_resources(name):
-    """A status tells what is up at its place; what is held may be somewhere else."""
     assert driver(name).held is not Resource.held
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_down_resource_reports_nothing_active(name, tmp_path):
-    """What is held is told without a tool while there is nothing."""
     resource, recorder = made(name, tmp_path)
     assert resource.held() == ()
     assert recorder.lines == []
@@ -208,7 +201,6 @@ def test_down_resource_reports_nothing_active(name, tmp_path):
 
 @pytest.mark.parametrize("name", CANNOT_START)
 def test_start_that_cannot_succeed_gives_one_line_error_in_every_driver(name, tmp_path):
-    """A start that cannot be is an ActionError of one line, and leaves nothing to roll back."""
     resource, _ = made(name, tmp_path)
     with pytest.raises(ActionError) as caught:
         resource.start()
@@ -218,14 +210,12 @@ def test_start_that_cannot_succeed_gives_one_line_error_in_every_driver(name, tm
 
 
 def test_helper_modules_define_no_driver():
-    """A file whose name starts with an underscore defines no driver that a section could choose."""
     shared = [p for p in (DRIVERS / "resource").glob("*/_[!_]*.py") if p.parent.name in OURS]
     assert shared, "the fs and ip drivers share code"
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_drivers_import_only_the_public_resource_interface_of_our_package(name):
-    """Of ours, a driver imports the resource interface, its neighbours, and what the kernel offers."""
     group = name.partition(".")[0]
     for path in [*(DRIVERS / "resource" / group).glob("*.py"), *(DRIVERS / "resource").glob("_*.py")]:
         imported = re.findall(r"^\s*(?:from|import) (opensvc_hb[\w.]*)", path.read_text(), re.MULTILINE)

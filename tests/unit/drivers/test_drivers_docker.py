@@ -30,7 +30,6 @@ def top():
 
 @pytest.mark.parametrize("private", [True, False])
 def test_container_is_down_with_reason_when_docker_daemon_is_not_running(top, private):
-    """Nobody on the socket: down, the reason, and the bare image as label."""
     service = Service(top, private=private, run_image="624a72289d96")
     assert service.first.status() is Status.DOWN
     assert service.first.messages == ["docker daemon is not running"]
@@ -39,7 +38,6 @@ def test_container_is_down_with_reason_when_docker_daemon_is_not_running(top, pr
 
 @pytest.mark.parametrize("private", [True, False])
 def test_running_container_is_up_and_its_status_label_shows_its_id(top, private):
-    """Up; label of id and image, for an image written by id the tag that it has."""
     service = Service(top, private=private, run_image=image_id(1)[:12])
     with engine(service, named(1)):
         assert service.first.status() is Status.UP
@@ -48,7 +46,6 @@ def test_running_container_is_up_and_its_status_label_shows_its_id(top, private)
 
 
 def test_status_label_shows_image_name_as_configured(top):
-    """With a colon as it stands; by id without a tag the id; a container that is not there has no id."""
     for text, tags, expected in [
         ("opensvc/busybox:date", ("opensvc/busybox:date",), "111111111111@opensvc/busybox:date"),
         (image_id(1)[:12], (), f"111111111111@{image_id(1)[:12]}"),
@@ -77,7 +74,6 @@ def test_status_label_shows_image_name_as_configured(top):
     ],
 )
 def test_status_follows_container_state(top, state, status, messages):
-    """Only running is up; what is neither up nor down is a warning that says so."""
     service = Service(top)
     with engine(service, named(1, state=state)):
         assert service.first.status() is status
@@ -86,7 +82,6 @@ def test_status_follows_container_state(top, state, status, messages):
 
 @pytest.mark.parametrize(("private", "answer"), [(False, ProbeStatus.UPGRADING), (True, ProbeStatus.DOWN)])
 def test_container_stopped_by_docker_upgrade_does_not_count_as_failed(top, monkeypatch, private, answer):
-    """The service's own daemon is no package's."""
     monkeypatch.setattr(module("container.docker"), "busy_packager", lambda: "dpkg")
     service = Service(top, private=private)
     assert service.first.status() is Status.DOWN
@@ -95,7 +90,6 @@ def test_container_stopped_by_docker_upgrade_does_not_count_as_failed(top, monke
 
 @pytest.mark.parametrize(("recreate", "outcome"), [("true", "the next start replaces it"), ("no", "kept")])
 def test_container_running_different_image_is_up_with_a_hint(top, recreate, outcome):
-    """It runs, and is up. Both ids are named, 12 digits each; an image that is not there tells nothing."""
     service = Service(top, recreate=recreate)
     with engine(service, named(1, image=2), images=[("opensvc/busybox:date",), ("other:1",)]):
         assert service.first.status() is Status.UP
@@ -108,7 +102,6 @@ def test_container_running_different_image_is_up_with_a_hint(top, recreate, outc
 
 
 def test_container_restart_policies_give_only_one_warning(top):
-    """Our own container's by its resource; a stranger's in the service's own data by the first resource."""
     service = Service(top, count=2, private=True)
     stranger = FakeContainer("mine", 9, policy="always")
     with engine(service, named(1), named(2, policy="on-failure"), stranger):
@@ -126,7 +119,6 @@ def test_container_restart_policies_give_only_one_warning(top):
 
 @pytest.mark.parametrize("state", ["running", "exited"])
 def test_system_docker_daemon_is_kept_from_restarting_container_of_service(top, state):
-    """Made by hand, or by an agent: it would run beside the other node's. Until a start: an alarm."""
     service = Service(top)
     with engine(service, named(1, state=state, policy="always")) as asked:
         service.first.status()
@@ -136,7 +128,6 @@ def test_system_docker_daemon_is_kept_from_restarting_container_of_service(top, 
 
 
 def test_exited_containerd_gives_only_one_warning(top):
-    """The containers run, and nobody watches over them: the first resource warns."""
     service = Service(top, count=2, private=True)
     with engine(service, named(1), named(2)):
         (top / "run/opensvc/svc1.docker/containerd/containerd.sock").unlink()
@@ -157,7 +148,6 @@ def test_one_query_serves_all_containers_of_service(top):
 
 
 def test_hung_docker_daemon_gives_warning_after_only_one_timeout(top):
-    """What it runs is not known, so its containers are not down; the others take the first one's word."""
     service = Service(top, count=7)
     for resource in service.containers:
         resource.query_limit_s = 0.2
@@ -170,7 +160,6 @@ def test_hung_docker_daemon_gives_warning_after_only_one_timeout(top):
 
 
 def test_container_processes_without_docker_daemon_give_warning(top):
-    """Containers that outlived their daemon are no "down": the first resource says what goes on."""
     service = Service(top, count=2, private=True)
     places = module("container._daemon_paths").private_daemon_paths(service.first.context, DATA)
     # a shim, to all appearances: its command line names the daemon's own socket
@@ -190,7 +179,6 @@ def test_container_processes_without_docker_daemon_give_warning(top):
 
 
 def test_docker_socket_is_placed_in_run_directory_when_var_is_read_only(top, monkeypatch):
-    """It stays there until that daemon has ended, also when /var is writable again."""
     service = Service(top, private=True)
     private_places = module("container._daemon_paths").private_daemon_paths
 
@@ -218,7 +206,6 @@ def test_docker_socket_is_placed_in_run_directory_when_var_is_read_only(top, mon
 
 
 def test_process_whose_main_thread_exited_still_counts_as_alive(top):
-    """A zombie by its state, and yet its files are open: it is found by what its other threads tell."""
     service = Service(top, private=True)
     places = module("container._daemon_paths").private_daemon_paths(service.first.context, DATA)
     code = (
@@ -243,7 +230,6 @@ def test_process_whose_main_thread_exited_still_counts_as_alive(top):
 
 
 def test_existing_container_is_started_without_recreating_it(top):
-    """The lines of the agents, and a note by which the container's processes can be found."""
     service = Service(top)
     with engine(service, named(1, state="exited")) as asked:
         service.first.start()
@@ -270,7 +256,6 @@ def test_start_waits_for_busy_docker_daemon(top):
 
 
 def test_start_leaves_running_container_alone(top):
-    """One line says that it runs, and where; there is nothing to roll back."""
     service = Service(top)
     with engine(service, named(1)):
         service.first.start()
@@ -279,7 +264,6 @@ def test_start_leaves_running_container_alone(top):
 
 
 def test_missing_container_is_created_by_docker_client(top):
-    """Options go to docker's client word by word, a restart policy does not."""
     service = Service(
         top,
         run_args="-v /srv/a:/a -e 'A=b c' --restart=always -d -p 5000:5000",
@@ -305,7 +289,6 @@ def test_missing_container_is_created_by_docker_client(top):
 
 @pytest.mark.parametrize(("tags", "image"), [(("app:1",), "app:1"), ((), image_id(1)[:12])])
 def test_container_of_image_id_is_created_using_image_tag(top, tags, image):
-    """The engine shows what a container was made from: a name tells people more than an id."""
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service, images=[tags]) as asked:
 
@@ -323,14 +306,12 @@ def test_container_of_image_id_is_created_using_image_tag(top, tags, image):
 def test_run_command_keyword_is_one_argument_in_env_file_and_split_into_words_in_conf_file(
     top, is_conf, words
 ):
-    """One argument in SVC.env, a shell's words in SVC.conf."""
     service = Service(top, is_conf=is_conf, run_command="sh -c true")
     assert service.first._definition.command_args == words
 
 
 @pytest.mark.parametrize("how", ["ends_at_once", "ends_soon"])
 def test_start_fails_if_container_exits_immediately(top, how):
-    """Whether or not it was seen running: its exit code, and where its output is."""
     service = Service(top)
     service.first.settle_s = LIMIT_S  # it is told of its end before, by a thread of a busy process
     with (
@@ -343,7 +324,6 @@ def test_start_fails_if_container_exits_immediately(top, how):
 
 
 def test_start_fails_with_message_when_system_docker_daemon_is_down(top):
-    """The system's daemon is not ours to start."""
     service = Service(top)
     with pytest.raises(ActionError, match=r"^docker daemon is not running$"):
         service.first.start()
@@ -351,7 +331,6 @@ def test_start_fails_with_message_when_system_docker_daemon_is_down(top):
 
 
 def test_private_docker_daemon_is_not_started_while_its_data_directory_is_not_mounted(top):
-    """The inmost file system that is not up is named; a message of its own status stays its own."""
     mounts = [
         FileSystem("fs#1", "/nowhere", Status.DOWN),
         FileSystem("fs#2", DATA, Status.DOWN),
@@ -399,7 +378,6 @@ def test_wait_for_docker_daemon_polls_slowly_and_tolerates_one_missed_poll(top, 
 
 
 def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
-    """Its own socket, data, pid file, exec root and configuration, then the operator's words."""
     service = Service(top, private=True)
     own = f"{top}/var/lib/opensvc/svc1"
     daemon = service.first.daemon
@@ -413,7 +391,6 @@ def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
 
 
 def test_private_containerd_config_uses_only_service_directories(top):
-    """State beside the daemon's sockets, data in the data directory; nothing of the system's."""
     service = Service(top, private=True)
     text = module("container._containerd").configuration(service.first.daemon.paths)
     assert 'root = "/nowhere/data/containerd/daemon"\n' in text
@@ -422,7 +399,6 @@ def test_private_containerd_config_uses_only_service_directories(top):
 
 
 def test_docker_data_outside_service_file_systems_give_warning(top):
-    """They would stay behind; with a file system under them, or with one node, there is nothing to say."""
     service = Service(top, count=2, private=True)
     service.defaults["docker_daemon_args"] = ()
     assert checked(service.first) == (
@@ -435,7 +411,6 @@ def test_docker_data_outside_service_file_systems_give_warning(top):
 
 
 def test_too_long_socket_path_prevents_start(top):
-    """Said before anything is touched, with the bytes too many; the exec root finds another place."""
     service = Service(top, private=True)
     service.first.context = service.first.context._replace(svcname="x" * 90)
     objection = service.first.may_start()
@@ -449,7 +424,6 @@ def test_too_long_socket_path_prevents_start(top):
 
 
 def test_stop_waits_until_container_is_down(top):
-    """The lines of the agents; the note goes with the container."""
     service = Service(top)
     with engine(service, named(1)) as asked:
         service.first.start()
@@ -465,7 +439,6 @@ def test_stop_waits_until_container_is_down(top):
 
 
 def test_a_container_that_survives_its_stop_is_killed(top):
-    """After the wait; the limits are shortened here."""
     service = Service(top)
     service.first.down_limit_s = 0.0
     with engine(service, named(1, survives_stop=True)) as asked:
@@ -486,7 +459,6 @@ def test_paused_container_is_unpaused_before_stop(top):
 
 
 def test_stop_kills_private_docker_daemon_that_does_not_answer(top):
-    """Asked for a while first; then nothing of it may be left, whatever it still knows."""
     service = Service(top, private=True)
     service.first.query_limit_s = service.first.silent_limit_s = 0.1
     silent = SilentEngine(service.socket)
@@ -500,7 +472,6 @@ def test_stop_kills_private_docker_daemon_that_does_not_answer(top):
 
 
 def test_stop_fails_when_system_docker_daemon_does_not_answer(top):
-    """It is not ours to end."""
     service = Service(top)
     service.first.query_limit_s = service.first.silent_limit_s = 0.1
     silent = SilentEngine(service.socket)
@@ -513,7 +484,6 @@ def test_stop_fails_when_system_docker_daemon_does_not_answer(top):
 
 @pytest.mark.parametrize("containers", [(), (named(1, state="exited"),)])
 def test_stop_of_stopped_container_only_logs_one_line(top, containers):
-    """One line, whether there is a container or not."""
     service = Service(top)
     with engine(service, *containers):
         service.first.stop()
@@ -541,7 +511,6 @@ def test_stop_of_stopped_container_only_logs_one_line(top, containers):
     ],
 )
 def test_docker_run_options_are_parsed_and_restart_policy_is_separated(text, words, policy):
-    """Short ones together or with their value, long ones with and without a sign; run's own left out."""
     made = module("container._run_options").run_options(text)
     assert (made.args, made.restart_policy) == (words, policy)
 
@@ -560,7 +529,6 @@ def test_docker_run_options_are_parsed_and_restart_policy_is_separated(text, wor
     ],
 )
 def test_unknown_docker_run_options_are_refused(text, what):
-    """One line that names the option."""
     with pytest.raises(ValueError, match=what) as caught:
         module("container._run_options").run_options(text)
     assert "\n" not in str(caught.value)

@@ -60,12 +60,10 @@ COMMIT
 
 
 def test_kernel_route_table_is_parsed():
-    """The default route leads anywhere: it takes no range."""
     assert network.parse_routes(ROUTES) == (IPv4Network("192.168.1.0/24"), IPv4Network("172.17.0.0/16"))
 
 
 def test_bridge_gets_address_range_that_overlaps_no_route():
-    """The first choice is the service's own; each range that is taken leads to another."""
     taken = []
     for _ in range(40):
         address = network.free_address(7, taken)
@@ -77,7 +75,6 @@ def test_bridge_gets_address_range_that_overlaps_no_route():
 
 
 def test_error_suggests_keyword_when_no_private_address_range_is_free():
-    """The remedy is a keyword that there is."""
     everything = [IPv4Network(text) for space in network.ADDRESS_SPACES for text in space]
     with pytest.raises(ActionError, match=r"docker_daemon_args = --bip ADDRESS/24"):
         network.free_address(7, everything)
@@ -94,7 +91,6 @@ def test_interface_and_chain_names_fit_and_are_unique():
 
 
 def test_bridge_is_created_with_configured_address(tmp_path):
-    """Its alias names the service; a refusal is one line; a bridge that is there is left as it is."""
     name = "nosuch-bridge0"
     done = (0, "", "")
     recorder = Recorder(
@@ -127,7 +123,6 @@ def test_bridge_gets_short_arp_retransmit_time(tmp_path, monkeypatch):
 
 
 def test_only_firewall_rules_of_private_docker_daemon_of_service_are_removed():
-    """Its rules in the kernel's chains, then its chains; other daemons' and the administrator's stay."""
     assert [" ".join(words) for words in network.removal_commands(SAVED, NAMES)] == [
         "-t filter -D FORWARD -j DK-1a2b3c4-ISOLATION-STAGE-1",
         "-t filter -D FORWARD -o br-8f197da8609c -j DK-1a2b3c4",
@@ -147,7 +142,6 @@ def test_only_firewall_rules_of_private_docker_daemon_of_service_are_removed():
 
 
 def test_bridge_and_firewall_rules_are_removed_and_tool_errors_only_warn(tmp_path):
-    """What the tools refuse is a warning: it holds no data."""
     recorder = Recorder([("iptables-save", (0, "*nat\n:DK-1a2b3c4 - [0:0]\nCOMMIT\n", ""))])
     recorder.transcript += [
         ("ip6tables-save", (0, "", "")),
@@ -167,7 +161,6 @@ def test_bridge_and_firewall_rules_are_removed_and_tool_errors_only_warn(tmp_pat
 
 
 def test_rules_and_chains_are_removed_by_one_call(tmp_path):
-    """Each table is one transaction, and an argument with spaces keeps its quotes."""
     folder, comment = tmp_path / "packet-filter", '-o dk-1a2b3c4 -m comment --comment "a \\"b\\"" -j DROP'
     saved = f"*filter\n-A FORWARD {comment}\nCOMMIT\n*nat\n:DK-1a2b3c4 - [0:0]\nCOMMIT\n"
     restore = f"iptables-restore --wait --noflush {folder}/removal"
@@ -197,7 +190,6 @@ def made(tmp_path, *arguments, node=None, own=None, stores=()):
 
 
 def test_private_docker_daemon_gets_own_bridge_and_address_pool(tmp_path):
-    """Nothing needs to be configured for that."""
     found = made(tmp_path)
     assert (found.arguments, found.bridge, found.address, found.warning) == ((), "dk-1a2b3c4", "", "")
     assert found.file["bridge"] == "dk-1a2b3c4"
@@ -209,7 +201,6 @@ def test_private_docker_daemon_gets_own_bridge_and_address_pool(tmp_path):
 
 
 def test_private_daemon_copies_only_generic_settings_from_docker_config_of_node(tmp_path):
-    """Places, sockets and bridges are the node's daemon's; what the service says itself counts more."""
     node = {
         "data-root": "/srv/docker",
         "hosts": ["unix:///run/docker.sock"],
@@ -229,14 +220,12 @@ def test_private_daemon_copies_only_generic_settings_from_docker_config_of_node(
 
 @pytest.mark.parametrize("text", ["{", "[]"])
 def test_broken_docker_config_of_node_does_not_block_service_start(tmp_path, text):
-    """It is said, and the service's daemon starts without it."""
     found = made(tmp_path, node=text)
     assert found.warning.startswith(f"{tmp_path}/node.json: not ")
     assert found.bridge == "dk-1a2b3c4"
 
 
 def test_explicit_docker_daemon_config_is_used_unmodified(tmp_path):
-    """Nothing of the node's is beside it."""
     found = made(
         tmp_path, node={"debug": True}, own={"iptables": False, "live-restore": False, "bridge": "br0"}
     )
@@ -253,7 +242,6 @@ def test_explicit_docker_daemon_config_is_used_unmodified(tmp_path):
     ],
 )
 def test_invalid_explicit_docker_daemon_config_is_refused(tmp_path, own, expected):
-    """One line with the file's name."""
     with pytest.raises(ValueError, match=expected) as caught:
         made(tmp_path, own=own)
     assert str(caught.value).startswith(f"{tmp_path}/own.json: ")
@@ -279,7 +267,6 @@ def test_user_bridge_options_are_honoured_for_private_daemon(tmp_path, arguments
 
 
 def test_default_stop_timeout_comes_from_docker_daemon_config(tmp_path):
-    """Ten seconds where nothing is said."""
     path = tmp_path / "daemon.json"
     assert settings.stop_grace_s(str(path)) == 10
     path.write_text('{"default-stop-timeout": 90}')
@@ -324,7 +311,6 @@ def test_new_data_get_the_classic_store_unless_one_is_configured(tmp_path):
 
 
 def test_store_that_the_service_names_is_not_overruled(tmp_path):
-    """That is how an administrator changes the store."""
     found = made(tmp_path, own={"features": {FEATURE: True}}, stores=[CLASSIC])
     assert (found.file["features"], "storage-driver" in found.file) == ({FEATURE: True}, False)
     found = made(tmp_path, "--feature", f"{FEATURE}=true", stores=[CLASSIC])
@@ -340,7 +326,6 @@ def test_store_is_an_option_if_another_feature_is_one(tmp_path):
 
 
 def test_images_in_two_stores_are_reported_until_the_service_chooses(tmp_path):
-    """The remedy of the warning selects the driver with its store."""
     found = made(tmp_path, stores=[CLASSIC, CONTAINERD])
     assert found.warning.endswith("has images of overlay2 and overlayfs: choose one with --storage-driver")
     assert found.file["features"] == {FEATURE: False}

@@ -47,7 +47,6 @@ def digest(service):
 
 
 def test_container_of_older_image_is_recreated_at_next_start(top):
-    """Its own volumes go on in the new one, unless the options say otherwise; the old one is kept aside."""
     service = Service(top, run_args="-v /srv/a:/a")
     volumes = [("volume", "v" * 64, "/no"), ("volume", "ab" * 32, "/data"), ("volume", "cd" * 32, "/a")]
     mounts = [{"Type": kind, "Name": name, "Destination": place} for kind, name, place in volumes]
@@ -67,7 +66,6 @@ def test_container_of_older_image_is_recreated_at_next_start(top):
 
 
 def test_changed_run_options_are_detected_by_comparing_container_label(top):
-    """A container without a label is of an earlier release: only its image can be compared."""
     for labels, expected in [
         ({"opensvc.definition": "of before"}, ["run_args or run_command have changed"]),
         ({}, []),
@@ -81,7 +79,6 @@ def test_changed_run_options_are_detected_by_comparing_container_label(top):
 
 @pytest.mark.parametrize(("is_conf", "is_changed"), [(False, False), (True, True)])
 def test_run_command_parsed_differently_after_service_file_rename_counts_as_change(top, is_conf, is_changed):
-    """The container was made from SVC.env, of one argument; as SVC.conf the same text means others."""
     service = Service(top, run_command="httpd -f", is_conf=is_conf)
     labels = {"opensvc.definition": service.first._definition.digest}
     with engine(service, named(1, labels=labels, command=["httpd -f"])):
@@ -90,7 +87,6 @@ def test_run_command_parsed_differently_after_service_file_rename_counts_as_chan
 
 
 def test_error_explains_run_command_that_docker_treats_as_program_name(top):
-    """Its own words speak of a file that nobody has named."""
     said = 'unable to start container process: exec: "httpd -f": stat httpd -f: no such file or directory'
     for is_conf, command, is_ours in [
         (False, "httpd -f", True),
@@ -104,7 +100,6 @@ def test_error_explains_run_command_that_docker_treats_as_program_name(top):
 
 @pytest.mark.parametrize("case", ["told to keep it", "image is not here"])
 def test_old_container_is_kept_when_it_cannot_or_may_not_be_recreated(top, case):
-    """A takeover with the container of before beats none."""
     written = {"recreate": "false"} if case == "told to keep it" else {"run_image": "nosuch:1"}
     service = Service(top, **written)
     with engine(service, named(1, state="exited", labels={"opensvc.definition": "of before"})) as asked:
@@ -114,7 +109,6 @@ def test_old_container_is_kept_when_it_cannot_or_may_not_be_recreated(top, case)
 
 
 def test_failed_recreation_keeps_old_container(top):
-    """The start fails with docker's reason, and nothing is lost."""
     service = Service(top)
     old = named(1, image=2, state="exited")
     with engine(service, old, images=[("opensvc/busybox:date",), ("other:1",)]) as asked:
@@ -129,7 +123,6 @@ def test_failed_recreation_keeps_old_container(top):
 
 @pytest.mark.parametrize("timeout", [None, -1, 0, 300])
 def test_container_stop_timeout_is_left_to_docker_daemon(top, timeout):
-    """The daemon knows what the container, or its own configuration, says."""
     service = Service(top)
     with engine(service, named(1, stop_timeout=timeout)) as asked:
         service.first.stop()
@@ -177,7 +170,6 @@ def stranger(path, answer):
     ],
 )
 def test_unreachable_docker_daemon_is_neither_assumed_dead_nor_killed(top, answer, reason):
-    """A warning with the cause; no start beside it, and a stop fails and ends nothing."""
     service = Service(top, private=True)
     containerd = top / "run/opensvc/svc1.docker/containerd/containerd.sock"
     with stranger(service.socket, answer), stranger(containerd, b""):
@@ -195,7 +187,6 @@ def test_unreachable_docker_daemon_is_neither_assumed_dead_nor_killed(top, answe
 
 
 def test_nothing_counts_as_active_when_no_docker_process_runs(top):
-    """Whatever the daemon's status warns of."""
     assert Service(top, private=True).first.held() == ()
     service = Service(top)
     with engine(service, named(1, state="exited", policy="always")):
@@ -203,7 +194,6 @@ def test_nothing_counts_as_active_when_no_docker_process_runs(top):
 
 
 def test_running_container_is_reported_as_still_active(top):
-    """Each resource tells of its own; what is left of a daemon is told by the first."""
     service = Service(top, count=2, private=True)
     kind = module("container._processes")
     shim = kind.EngineProcess(kind.Role.SHIM, Process(7, 7, 1, True, 1, "containerd-shim"))
@@ -220,7 +210,6 @@ def test_running_container_is_reported_as_still_active(top):
 
 
 def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top):
-    """Then the stop counts as failed."""
     service = Service(top, private=True)
     service.first.query_limit_s = 0.1
     service.first.live_processes = lambda: ("something",)
@@ -236,7 +225,6 @@ def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top):
 
 
 def test_missing_image_gives_warning_with_pull_command(top):
-    """With the command that fetches it; nothing is said of one that is there."""
     service = Service(top, run_image="nosuch:1")
     for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
         with engine(service, *containers):
@@ -248,7 +236,6 @@ def test_missing_image_gives_warning_with_pull_command(top):
 
 
 def test_published_port_used_by_other_process_gives_warning(top):
-    """Who has it is named; a running container has its ports itself."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         service = Service(top, run_args=f"-p {port}:80 -p 80 -p 127.0.0.2:{port}:80")
@@ -262,7 +249,6 @@ def test_published_port_used_by_other_process_gives_warning(top):
 
 
 def test_published_ports_are_parsed_as_docker_does():
-    """With an address, a range, a protocol; a port without a number on the node is anybody's."""
     words = [
         "--publish=80",
         "--publish=8000-8001:80-81/udp",
@@ -277,7 +263,6 @@ def test_published_ports_are_parsed_as_docker_does():
 
 
 def test_daemon_options_that_dockerd_refuses_give_warning(top):
-    """Its program judges them itself."""
     service = Service(top, private=True)
     service.resources[0].context = service.first.context._replace(nodes=("deb1",))
     refusal = "Status: unknown flag: --nosuch\nSee 'dockerd --help'., Code: 125\n"
@@ -287,7 +272,6 @@ def test_daemon_options_that_dockerd_refuses_give_warning(top):
 
 
 def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blocks_start(top):
-    """The same sentence, before anything is touched."""
     service = Service(top, private=True)
     service.defaults["docker_daemon_args"] = ("--config-file=/nowhere/x.json",)
     expected = "docker daemon: /nowhere/x.json: No such file or directory"
@@ -296,14 +280,12 @@ def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blo
 
 
 def test_stopped_system_docker_daemon_gives_warning(top):
-    """Containers of the system's daemon need it; a service's own is started with the service."""
     assert checked(Service(top).first) == (
         "docker daemon of this node is not running: systemctl enable --now docker",
     )
 
 
 def test_image_configured_by_short_id_is_found(top):
-    """As it stands in the file, 12 digits of it."""
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service):
         assert checked(service.first) == ()

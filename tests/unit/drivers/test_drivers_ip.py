@@ -110,7 +110,6 @@ def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
 
 
 def test_start_probes_for_conflict_then_adds_and_announces_address(tmp_path):
-    """A start asks the network, adds the address with the interface's netmask, and announces it."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network)
     made.start()
@@ -129,7 +128,6 @@ def test_start_probes_for_conflict_then_adds_and_announces_address(tmp_path):
 
 
 def test_second_start_or_stop_changes_nothing(tmp_path):
-    """A second start or stop changes nothing and says so as the agent did."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network)
     made.start()
@@ -146,7 +144,6 @@ def test_second_start_or_stop_changes_nothing(tmp_path):
 
 
 def test_all_addresses_of_service_are_probed_at_once(tmp_path):
-    """Each question takes 0.6 s: users wait for one, however many addresses there are."""
     network, resources = FakeNetwork(), []
     for number in (26, 27, 28):
         lent = {"service_resources": lambda: resources}
@@ -189,7 +186,6 @@ def cut(network, name="eth0"):
 
 
 def test_address_on_interface_without_link_is_reported_as_unreachable(tmp_path):
-    """The service may move for it. Who looks for an instance finds one; a start takes it all the same."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
     cut(network)
@@ -212,7 +208,6 @@ def test_advice_after_ifdown_is_ifup(tmp_path):
 
 
 def test_gratuitous_arp_is_sent_at_each_status_check(tmp_path):
-    """By the service's first one for all; of what was given back nothing is said."""
     network = FakeNetwork()
     everyone = []
     for number in range(1, 4):
@@ -228,7 +223,6 @@ def test_gratuitous_arp_is_sent_at_each_status_check(tmp_path):
 
 
 def test_address_in_use_by_another_host_is_never_taken(tmp_path):
-    """An address that answers vetoes the start of the service, and fails the start of the resource."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
     made, recorder = ip(tmp_path, network)
     why = f"37.59.71.26 is already up on another host: {STRANGER}"
@@ -249,7 +243,7 @@ def cards_of_deb2(*, gone):
 
 
 def test_arp_reply_from_node_proven_dead_is_not_an_address_conflict(tmp_path):
-    """A hung node's kernel does, for hours; that it has no right to the address is proven."""
+    """The kernel of a hung node may answer ARP requests for hours."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
     made, recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=True))
     assert made.may_start() is None
@@ -259,8 +253,6 @@ def test_arp_reply_from_node_proven_dead_is_not_an_address_conflict(tmp_path):
 
 
 def test_late_announcement_of_the_former_node_is_no_conflict(tmp_path):
-    """That node is heard once, and does not answer the next probe."""
-
     class Announcing(FakeNetwork):
         def other_host(self, *arguments, **keywords):
             answer = super().other_host(*arguments, **keywords)
@@ -272,21 +264,18 @@ def test_late_announcement_of_the_former_node_is_no_conflict(tmp_path):
 
 
 def test_address_is_not_taken_from_node_not_proven_dead(tmp_path):
-    """It is named: silence alone is no proof."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
     made, _recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=False))
     assert made.may_start() == f"37.59.71.26 is already up on another host: deb2 ({STRANGER})"
 
 
 def test_conflict_message_says_when_conflicting_host_is_not_a_cluster_node(tmp_path):
-    """Where the daemon knows the nodes, nobody has to look for the machine among them."""
     lent = {"ask_daemon": lambda _request: {"cards": {"02:00:00:00:00:02": {"node": "deb2", "gone": True}}}}
     made, _recorder = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
     assert made.may_start().endswith(f": {STRANGER}, which is none of this cluster's nodes")
 
 
 def test_proxy_arp_router_is_identified_in_conflict_message(tmp_path):
-    """Proxy ARP stands against each start, and no host has the address."""
     network = FakeNetwork(elsewhere=("37.59.71.26", "37.59.71.250", "37.59.71.232"))
     made, _recorder = ip(tmp_path, network)
     assert "a router with proxy ARP" in made.may_start()
@@ -302,7 +291,6 @@ def test_service_address_does_not_replace_source_address_of_node(tmp_path):
 
 
 def test_start_reuses_address_conflict_probe_that_just_passed(tmp_path):
-    """The probe of the veto stands for the start that follows at once."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
     assert made.may_start() is None
@@ -311,7 +299,6 @@ def test_start_reuses_address_conflict_probe_that_just_passed(tmp_path):
 
 
 def test_address_already_on_this_node_does_not_block_start(tmp_path):
-    """An address that this node has already is no reason against a start; nobody is asked."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.26", label="eth0:3"),))
     made, recorder = ip(tmp_path, network)
     assert made.may_start() is None
@@ -320,7 +307,6 @@ def test_address_already_on_this_node_does_not_block_start(tmp_path):
 
 
 def test_address_counts_as_up_only_on_configured_interface(tmp_path):
-    """That the loopback interface has it too, as behind a balancer, neither is up nor hinders; it stays."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.10"), at("lo", "37.59.71.26", 32)))
     made, _ = ip(tmp_path, network)
     assert (made.status(), made.messages) == (Status.DOWN, ["37.59.71.26 on lo, not on eth0"])
@@ -335,7 +321,6 @@ def test_address_counts_as_up_only_on_configured_interface(tmp_path):
 
 
 def test_stop_removes_address_from_old_interface_after_config_change(tmp_path):
-    """The section named eth0 when it was started, and names another one by now."""
     network = FakeNetwork()
     ip(tmp_path, network)[0].start()
     changed, _ = ip(tmp_path, network, ipdev="enx020000000001")
@@ -359,7 +344,6 @@ OWN = "37.59.71.10"
     ],
 )
 def test_own_address_of_node_is_refused_as_service_address(tmp_path, known, hosts, why):
-    """It is refused by name, and a stop leaves the node on the network."""
     (tmp_path / "hosts").write_text(hosts)
     network = FakeNetwork(addresses=(at("eth0", OWN, **known),))
     made, recorder = ip(tmp_path, network, ipname=OWN)
@@ -382,7 +366,6 @@ def test_own_address_of_node_is_refused_as_service_address(tmp_path, known, host
     ids=["an agent's", "beside the node's own", "an earlier release's, alone on its interface"],
 )
 def test_address_added_outside_our_start_is_treated_as_service_address(tmp_path, known, started):
-    """Whoever started it: it is up, a start has nothing to do, and a stop removes it."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.26", **known),))
     if started:
         (tmp_path / "run/opensvc").mkdir(parents=True)
@@ -396,7 +379,6 @@ def test_address_added_outside_our_start_is_treated_as_service_address(tmp_path,
 
 
 def test_stop_keeps_own_address_of_node_even_if_edited_service_file_now_names_it(tmp_path):
-    """What it took is given back, the node's own stays."""
     network = FakeNetwork(addresses=(at("eth0", OWN),))
     (tmp_path / "run/opensvc").mkdir(parents=True)
     (tmp_path / "run/opensvc/svc1.started").touch()
@@ -407,7 +389,6 @@ def test_stop_keeps_own_address_of_node_even_if_edited_service_file_now_names_it
 
 
 def test_address_left_by_crash_is_still_recognised_as_service_address(tmp_path):
-    """It was noted before it was taken: alone on its interface, in another action, it is known."""
     network = FakeNetwork(addresses=())
     first, _ = ip(tmp_path, network, netmask="24")
     first.start()
@@ -417,7 +398,6 @@ def test_address_left_by_crash_is_still_recognised_as_service_address(tmp_path):
 
 
 def test_address_gets_first_free_interface_label_like_opensvc(tmp_path):
-    """The first free DEV:N; none where the name has no room, nor for IPv6."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.10"), at("eth0", "37.59.71.9", label="eth0:1")))
     ip(tmp_path, network)[0].start()
     ip(tmp_path, network, rid="ip#2", ipname="37.59.71.27", ipdev="enx020000000001")[0].start()
@@ -426,7 +406,6 @@ def test_address_gets_first_free_interface_label_like_opensvc(tmp_path):
 
 
 def test_simultaneous_arp_probe_by_other_host_counts_as_address_conflict(tmp_path):
-    """Another node that starts the same service in the same moment."""
     made, _ = ip(tmp_path, FakeNetwork(wanted=("37.59.71.26",)))
     wanted = "37.59.71.26 is wanted by 02:00:00:00:00:99 at the same time"
     assert made.may_start() == f"{wanted}: a switch that probes, if it never takes it"
@@ -435,7 +414,6 @@ def test_simultaneous_arp_probe_by_other_host_counts_as_address_conflict(tmp_pat
 
 
 def test_conflict_probe_is_repeated_if_arp_traffic_for_address_was_seen_since(tmp_path):
-    """Somebody spoke of the address between the veto's probe and the start."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
     assert made.may_start() is None
@@ -452,7 +430,6 @@ def test_conflict_probe_is_repeated_if_arp_traffic_for_address_was_seen_since(tm
     ],
 )
 def test_missing_or_down_interface_fails_start(tmp_path, device, reason):
-    """An interface that is missing or not set up fails the start, by the start and not by a veto."""
     made, _ = ip(tmp_path, FakeNetwork(), ipdev=device)
     assert made.may_start() is None
     with pytest.raises(ActionError, match=reason):
@@ -472,7 +449,6 @@ def test_missing_or_down_interface_fails_start(tmp_path, device, reason):
     ],
 )
 def test_netmask_comes_from_keyword_or_else_from_interface_subnet(tmp_path, written, addresses, bits):
-    """The netmask is the configured one, else of the subnet around, else the first, else one address."""
     network = FakeNetwork(addresses=addresses)
     made, _ = ip(tmp_path, network, **written)
     made.start()
@@ -480,7 +456,6 @@ def test_netmask_comes_from_keyword_or_else_from_interface_subnet(tmp_path, writ
 
 
 def test_netmask_too_long_for_address_family_is_refused(tmp_path):
-    """A netmask longer than the address is refused."""
     made, _ = ip(tmp_path, FakeNetwork(), netmask="64")
     with pytest.raises(ActionError, match="netmask 64 is too long"):
         made.start()
@@ -488,27 +463,23 @@ def test_netmask_too_long_for_address_family_is_refused(tmp_path):
 
 @pytest.mark.parametrize("text", ["", "255.0.255.0", "0.0.0.255", "129", "/24", "mask"])
 def test_invalid_netmasks_are_refused(tmp_path, text):
-    """What is no netmask is refused."""
     with pytest.raises(ValueError, match="not a netmask"):
         ip(tmp_path, FakeNetwork(), netmask=text)
 
 
 @pytest.mark.parametrize("text", ["", "-a", "two words", "10.9.0.300", "10.9.0", "http://web"])
 def test_invalid_host_names_are_refused(tmp_path, text):
-    """A name is one word that no tool takes for an option, and that has a letter."""
     with pytest.raises(ValueError, match="neither a host name nor an address"):
         ip(tmp_path, FakeNetwork(), ipname=text)
 
 
 def test_address_with_prefix_length_is_refused_with_hint(tmp_path):
-    """It says what to write instead."""
     with pytest.raises(ValueError, match=r"write ipname = 10\.9\.0\.8 and netmask = 24$"):
         ip(tmp_path, FakeNetwork(), ipname="10.9.0.8/24")
 
 
 @pytest.mark.parametrize("text", ["", "10.9.0.8", "a/b", "an-interface-too-long"])
 def test_invalid_interfaces_are_refused(tmp_path, text):
-    """An interface has a name of 15 bytes at most, and is no address."""
     with pytest.raises(ValueError, match="no interface, as `ip link` shows them"):
         ip(tmp_path, FakeNetwork(), ipdev=text)
 
@@ -517,7 +488,6 @@ FOUND = "37.59.71.26     STREAM app.opensvc.com\n37.59.71.26     DGRAM  \n37.59.
 
 
 def test_host_name_is_resolved_once_per_action(tmp_path):
-    """A name is resolved by the system's resolver, once per action."""
     made, _ = ip(
         tmp_path,
         FakeNetwork(),
@@ -531,7 +501,6 @@ def test_host_name_is_resolved_once_per_action(tmp_path):
 
 
 def test_name_with_only_ipv6_address_resolves_to_it(tmp_path):
-    """A name without IPv4 address gives its IPv6 address, but not an IPv4 one in IPv6 notation."""
     transcript = [
         ("getent ahostsv4 six", (2, "", "")),
         ("getent ahostsv6 six", (0, "::ffff:10.0.0.1 STREAM six\nfd00::50  STREAM six\n", "")),
@@ -544,7 +513,6 @@ def test_name_with_only_ipv6_address_resolves_to_it(tmp_path):
 
 @pytest.mark.parametrize("answer", [(2, "", ""), ActionError("'getent ...' did not end within 5 s, killed")])
 def test_unresolvable_name_warns_and_fails_start(tmp_path, answer):
-    """An unknown name, or a resolver that hangs, is a warning, and fails a start; an action asks once."""
     lines = [("getent ahostsv4 nosuch", answer)]
     if not isinstance(answer, ActionError):
         lines.append(("getent ahostsv6 nosuch", answer))
@@ -563,7 +531,6 @@ NAME = "app.opensvc.com"
 
 
 def test_stop_releases_address_without_resolving_name(tmp_path):
-    """No name server is asked once it is up, nor by a second stop."""
     network = FakeNetwork()
     ip(tmp_path, network, [(f"getent ahostsv4 {NAME}", (0, FOUND, ""))], ipname=NAME)[0].start()
     later, _ = ip(tmp_path, network, ipname=NAME)
@@ -576,7 +543,6 @@ def test_stop_releases_address_without_resolving_name(tmp_path):
 
 
 def test_start_uses_last_known_address_when_dns_is_down(tmp_path):
-    """A start takes the address that the name had at its last one here, and says so."""
     network = FakeNetwork()
     first, _ = ip(tmp_path, network, [(f"getent ahostsv4 {NAME}", (0, FOUND, ""))], ipname=NAME)
     first.start()
@@ -592,7 +558,6 @@ def test_start_uses_last_known_address_when_dns_is_down(tmp_path):
 
 
 def test_address_is_not_assumed_released_if_its_name_is_unresolvable_and_was_never_saved(tmp_path):
-    """It wrote no note: where the name leads nowhere by now, nobody can say that the address is gone."""
     (tmp_path / "run/opensvc").mkdir(parents=True)
     (tmp_path / "run/opensvc/svc1.started").touch()
     hangs = [(f"getent ahostsv4 {NAME}", ActionError("killed"))]
@@ -603,7 +568,6 @@ def test_address_is_not_assumed_released_if_its_name_is_unresolvable_and_was_nev
 
 
 def test_failure_to_save_resolved_address_does_not_prevent_start(tmp_path):
-    """The address is taken all the same: its label tells whose it is."""
     (tmp_path / "run").write_text("a file where a directory should be")
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network)
@@ -614,7 +578,6 @@ def test_failure_to_save_resolved_address_does_not_prevent_start(tmp_path):
 
 
 def test_stop_keeps_other_addresses_of_same_subnet(tmp_path):
-    """Before an address with others behind it is deleted, the kernel is told to keep those."""
     network = FakeNetwork(
         addresses=(at("eth0", "37.59.71.26", label="eth0:1"), at("eth0", "37.59.71.27", secondary=True)),
     )
@@ -624,7 +587,6 @@ def test_stop_keeps_other_addresses_of_same_subnet(tmp_path):
 
 
 def test_address_is_announced_only_when_present_on_this_node(tmp_path):
-    """An announcement tells nothing of an address that is not here."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
     made.announce()
@@ -636,8 +598,6 @@ def test_address_is_announced_only_when_present_on_this_node(tmp_path):
 
 
 def test_failed_arp_announcement_is_only_a_warning(tmp_path):
-    """An address that could not be announced is up all the same."""
-
     class Mute(FakeNetwork):
         def announce(self, interface, address):
             raise OSError(100, "Network is down")
@@ -668,14 +628,12 @@ CONCERNS = [
 
 @pytest.mark.parametrize(("written", "words"), CONCERNS)
 def test_ip_problems_that_would_fail_takeover_are_reported_with_remedy(tmp_path, written, words):
-    """One line each, with its remedy."""
     made, _ = ip(tmp_path, FakeNetwork(), **written)
     (concern,) = checked(made)
     assert concern.startswith(words)
 
 
 def test_host_name_that_could_not_be_resolved_at_takeover_is_reported(tmp_path):
-    """The hosts file needs no name server."""
     nowhere = [(f"getent {database} nosuch", (2, "", "")) for database in ("ahostsv4", "ahostsv6")]
     made, _ = ip(tmp_path, FakeNetwork(), nowhere, ipname="nosuch")
     hosts = tmp_path / "hosts"
@@ -692,7 +650,6 @@ def test_host_name_that_could_not_be_resolved_at_takeover_is_reported(tmp_path):
     ],
 )
 def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, states, is_said):
-    """Where the service runs somewhere, or nobody knows, an address in use is as it should be."""
     instances = {node: {"state": state} for node, state in zip(nodes, states)}
     status = {"ok": True, "status": {"services": {"svc1": {"service": "svc1", "instances": instances}}}}
     lent = {"nodes": nodes, "ask_daemon": lambda request: status if states else {"ok": False}}
@@ -719,7 +676,6 @@ def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, stat
 def test_systemd_networkd_config_that_would_remove_service_address_is_reported(
     tmp_path, state, written, is_said
 ):
-    """At each restart, unless it is told to keep it: in the interface's file, or in one beside it."""
     concerns = module("ip._concerns").networkd_concerns
     folder = tmp_path / "systemd/network"
     for name, text in written.items():
@@ -736,7 +692,6 @@ def test_systemd_networkd_config_that_would_remove_service_address_is_reported(
 
 @pytest.mark.parametrize("at_s", [0.0, 1000.0])
 def test_address_is_announced_again_at_growing_intervals(at_s):
-    """At growing intervals, while it is here; then the announcing process ends."""
     due = module("ip._announce").due_addresses
     taken = IpRecord("web", ADDRESS, "eth0", sent_at=at_s)
     gone = IpRecord("db", ADDRESS, "eth0", is_active=False, sent_at=at_s)
@@ -751,7 +706,6 @@ def test_address_is_announced_again_at_growing_intervals(at_s):
 
 
 def test_address_on_loopback_is_not_announced(tmp_path):
-    """On the loopback interface there is nobody to tell, and no subnet is claimed."""
     network = FakeNetwork(addresses=(at("lo", "127.0.0.1", 8),))
     made, recorder = ip(tmp_path, network, ipdev="lo")
     made.start()
@@ -760,7 +714,6 @@ def test_address_on_loopback_is_not_announced(tmp_path):
 
 
 def test_scripts_get_ip_address_environment_variables(tmp_path):
-    """Scripts get the agents' variables; what is not known reads None."""
     made, _ = ip(
         tmp_path,
         FakeNetwork(),
@@ -777,7 +730,6 @@ def test_scripts_get_ip_address_environment_variables(tmp_path):
 
 
 def test_arp_probe_uses_zero_sender_address():
-    """A probe asks for the address with the sender 0.0.0.0, so that no neighbour learns from it."""
     frames = module("ip._frames")
     probe = frames.arp_probe(MAC, ADDRESS)
     assert (
@@ -793,7 +745,6 @@ def test_arp_probe_uses_zero_sender_address():
 
 
 def test_gratuitous_arp_is_sent_as_request_and_reply():
-    """A gratuitous ARP goes out as request and as reply, both about the address itself."""
     frames = module("ip._frames")
     announced = frames.arp_announcements(MAC, ADDRESS)
     assert [frame[20:22].hex() for frame in announced] == ["0001", "0002"]
@@ -803,7 +754,6 @@ def test_gratuitous_arp_is_sent_as_request_and_reply():
 
 @given(st.binary(max_size=80))
 def test_arp_parser_accepts_any_bytes_without_crash(data):
-    """A frame of any bytes is parsed or left out."""
     module("ip._frames").parse_arp(data)
 
 
@@ -811,7 +761,6 @@ SIX = ipaddress.ip_address("fd00:9::1:50")
 
 
 def test_neighbour_solicitation_goes_to_solicited_node_group():
-    """Every host is in the group of the last three bytes of each address that it has."""
     frames = module("ip._frames")
     assert frames.solicited_group(SIX) == "ff02::1:ff01:50"
     question = frames.neighbour_solicitation(MAC, SIX)
@@ -819,7 +768,6 @@ def test_neighbour_solicitation_goes_to_solicited_node_group():
 
 
 def test_competing_ipv6_probe_is_detected():
-    """Its checksum is right, and our own question, sent back by the network, is not another's."""
     frames = module("ip._frames")
     frame = frames.dad_solicitation(MAC, SIX, b"nonce1")
     assert frame[:6].hex() == "3333ff010050"
@@ -834,7 +782,6 @@ def test_competing_ipv6_probe_is_detected():
 
 
 def test_neighbour_advertisement_identifies_holder_of_address():
-    """Of this address only; a question for it says nothing, nor does an advertisement that is cut."""
     frames = module("ip._frames")
     said = frames.neighbour_advertisement(MAC, SIX)
     assert frames.advertised_mac(said, SIX) == MAC
@@ -845,18 +792,15 @@ def test_neighbour_advertisement_identifies_holder_of_address():
 
 @given(st.binary(max_size=80))
 def test_neighbour_advertisement_parser_accepts_any_bytes_without_crash(data):
-    """Whatever a neighbour sends, nothing raises."""
     assert module("ip._frames").advertised_mac(data, SIX) is None
 
 
 @given(st.binary(max_size=80), st.sampled_from((4, 6)))
 def test_random_bytes_are_not_taken_for_ping_reply(data, version):
-    """Bytes that do not carry our token are no answer to our ping."""
     assert not module("ip._frames").is_echo_reply(version, data, bytes(range(200, 216)))
 
 
 def test_icmp_echo_request_has_correct_checksum():
-    """The checksum of an IPv4 echo request sums to all ones, as RFC 792 wants."""
     request = module("ip._frames").echo_request(4, b"0123456789abcde")
     padded = request + bytes(len(request) % 2)
     total = sum(int.from_bytes(padded[i : i + 2], "big") for i in range(0, len(padded), 2))
@@ -879,7 +823,6 @@ def test_address_lost_with_its_link_reports_link_as_cause(tmp_path):
     ("state", "is_said"), [("managed=true", True), ("managed=false", False), ("", False)]
 )
 def test_network_manager_config_that_would_remove_service_address_is_reported(tmp_path, state, is_said):
-    """Only from an interface that it manages."""
     made, _ = ip(tmp_path, FakeNetwork())
     (tmp_path / "devices").mkdir()
     (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
@@ -920,7 +863,6 @@ class AnsweringSocket:
 def test_wait_for_a_released_address_follows_the_slowest_answer_of_the_stopping_peer(
     monkeypatch, delays_s, wait_s
 ):
-    """The wait is ten times that answer's delay, from 5 to 30 ms; 30 ms if the peer has never answered."""
     probes, arp_socket = module("ip._probe"), AnsweringSocket(delays_s)
     monkeypatch.setattr(probes, "boottime", lambda: arp_socket.now)
     address, leaving_macs = ipaddress.ip_address("10.9.0.50"), frozenset({arp_socket.PEER_MAC})

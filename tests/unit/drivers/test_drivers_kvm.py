@@ -33,12 +33,10 @@ def machine(tmp_path):
     [("running", Status.UP), ("in shutdown", Status.UP), ("shut off", Status.DOWN), ("crashed", Status.DOWN)],
 )
 def test_status_follows_libvirt_domain_state(machine, state, status):
-    """A machine that is being shut down runs still."""
     assert machine((f"{VIRSH} domstate svc1 --reason", (0, f"{state} (user)\n\n", ""))).status() is status
 
 
 def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeypatch):
-    """libvirtd may be restarted under it; without a process there is none."""
     monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
     question = (f"{VIRSH} domstate svc1 --reason", GONE)
     assert machine(question).status() is Status.DOWN
@@ -48,7 +46,6 @@ def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeyp
 
 
 def test_vm_unknown_to_libvirt_is_defined_from_xml_file_of_service(machine, tmp_path):
-    """It is booted anew, and by nobody else; without a definition the other node is told beforehand."""
     assert "virsh define" in obstacle_of(machine())
     off = (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", ""))
     with pytest.raises(PersonNeededError, match="no machine svc1"):
@@ -82,7 +79,6 @@ def test_numeric_vm_name_does_not_select_another_vm(machine, tmp_path):
 
 @pytest.mark.parametrize("reason", [" (migrated)", " (unknown)", ""])
 def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path, reason):
-    """It runs on the other node, on the same disk, until the service was stopped here and started there."""
     (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
     moved = (f"{VIRSH} domstate svc1 --reason", (0, f"shut off{reason}\n", ""))
     ended = (f"{VIRSH} domstate svc1 --reason", (0, "shut off (shutdown)\n", ""))
@@ -99,7 +95,6 @@ def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path,
 
 
 def test_vm_killed_locally_can_start_again_after_libvirt_restart(machine, tmp_path):
-    """The guardian ends it without a stop, and an upgrade restarts libvirt: a takeover must still work."""
     (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
     unknown, crashed, running = (
         (f"{VIRSH} domstate svc1 --reason", (0, f"{state}\n", ""))
@@ -166,7 +161,6 @@ class Guest:
 
 @pytest.mark.usefixtures("machine")
 def test_vm_firmware_state_is_sent_to_peer_when_it_changes_and_after_stop(tmp_path):
-    """The other node boots with it. A node that did not run the machine sends nothing."""
     guest = Guest(tmp_path)
     guest.resource().start()
     for content in ("old", "old", "new", "new"):
@@ -181,7 +175,6 @@ def test_vm_firmware_state_is_sent_to_peer_when_it_changes_and_after_stop(tmp_pa
 
 @pytest.mark.usefixtures("machine")
 def test_failed_firmware_state_copy_raises_alarm_but_does_not_fail_stop(tmp_path):
-    """The other node may be down."""
     guest = Guest(tmp_path)
     guest.resource().start()
     for failure in ("no route", "", "no route"):
@@ -206,7 +199,6 @@ def test_node_whose_vm_may_have_been_taken_over_sends_no_firmware_state(tmp_path
 
 
 def test_differing_vm_definition_and_libvirt_autostart_raise_alarms(machine, tmp_path):
-    """Each with the command that ends it."""
     own = tmp_path / "etc/libvirt/qemu/svc1.xml"
     copy = tmp_path / "var/lib/opensvc/svc1.svc1.xml"
     own.write_text("<domain/>")

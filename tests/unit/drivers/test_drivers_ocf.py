@@ -43,7 +43,6 @@ def agent(tmp_path):
 
 
 def test_ocf_agent_starts_and_monitors_resource_with_its_parameters(agent, tmp_path):
-    """Started once; looked at closely where it runs; its parameters have the capitals that it gives them."""
     resource = agent(timeout="50")
     assert resource.status() is Status.DOWN
     resource.start()
@@ -63,7 +62,7 @@ def test_ocf_agent_starts_and_monitors_resource_with_its_parameters(agent, tmp_p
     ("default", "limits"), [({}, "20000 120000 90000"), ({"stop_timeout": 300.0}, "20000 120000 300000")]
 )
 def test_ocf_agent_gets_timeouts_from_its_metadata(agent, tmp_path, default, limits):
-    """It plans its time by what it is told: a database ends at once when that is nearly over."""
+    """An agent plans its stop by these limits: a database ends at once when its time is nearly over."""
     resource = agent(default)
     resource.start()
     resource.stop()
@@ -73,7 +72,6 @@ def test_ocf_agent_gets_timeouts_from_its_metadata(agent, tmp_path, default, lim
 
 
 def test_missing_ocf_agent_is_reported_with_package_to_install(agent, tmp_path):
-    """With what to install."""
     (tmp_path / "resource.d/ours/state").unlink()
     assert "apt install resource-agents" in obstacle_of(agent())
     with pytest.raises(ActionError):
@@ -82,13 +80,11 @@ def test_missing_ocf_agent_is_reported_with_package_to_install(agent, tmp_path):
 
 @pytest.mark.parametrize("name", ["pgsql", "heartbeat:galera", "pacemaker:ping", "ocf:heartbeat:mariadb"])
 def test_agent_that_needs_pacemaker_is_refused(name):
-    """Nor is a name without its provider one."""
     with pytest.raises(ValueError, match=r"Pacemaker|PROVIDER"):
         converted(driver("app.ocf"), ocf=name)
 
 
 def test_resource_section_accepts_parameters_of_its_ocf_agent_as_keywords(tmp_path):
-    """No keyword of ours, and no error."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nocf = ocf:heartbeat:nginx\nconfigfile = /srv/nginx.conf\n")
     assert site.loader.validate("svc")[0] == []

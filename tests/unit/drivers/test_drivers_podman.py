@@ -68,12 +68,11 @@ def options_of(resource):
     ],
 )
 def test_container_status_follows_its_processes(web, answer, lives, status):
-    """Podman calls it running for ever when its processes were killed."""
+    """If a container's processes were killed, podman still reports it as running."""
     assert web((LOOK, answer), lives=lambda: lives).status() is status
 
 
 def test_keywords_of_opensvc_agent_2_1_are_translated_to_podman_options(web):
-    """They are podman's options; ours come last, and hold."""
     resource = web(
         run_args="-dit --detach -p 80:80 --restart=always --name x",
         netns="container#0",
@@ -93,7 +92,6 @@ def test_keywords_of_opensvc_agent_2_1_are_translated_to_podman_options(web):
 
 
 def test_unstartable_container_is_recreated(web, tmp_path):
-    """With the volume that its image asked for; and it is noted before it runs."""
     volumes = [{"Name": VOLUME, "Destination": "/var/lib/db"}, {"Name": "shared", "Destination": "/s"}]
     killed = told("running", Mounts=volumes)
     alive = []
@@ -119,7 +117,6 @@ def test_unstartable_container_is_recreated(web, tmp_path):
 
 
 def test_container_is_recreated_only_when_its_config_changes(web):
-    """What was made by hand, or by agent 2.1, is started as it is."""
     for labels, is_made in ((None, False), ({"opensvc.definition": "other"}, True)):
         resource = web()
         found = told("exited", Config={"Labels": labels})
@@ -192,5 +189,5 @@ def test_container_name_is_not_matched_as_prefix_of_another_container_id(web):
     ],
 )
 def test_environment_values_are_kept_off_command_line(words, bare, values):
-    """Everybody can read that one. What would change the command itself stays there."""
+    """All users can read a command line."""
     assert module("container._run_options").split_env_values(words) == (tuple(bare), values)

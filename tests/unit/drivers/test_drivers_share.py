@@ -151,7 +151,6 @@ def bed(tmp_path):
 
 
 def test_nfs_export_list_is_parsed():
-    """Paths are unescaped; options come as written."""
     found = module("share._exports").parse_etab(ETAB)
     assert [(each.path, each.client) for each in found] == [
         ("/srv/web", "client1.example.com"),
@@ -164,7 +163,6 @@ def test_nfs_export_list_is_parsed():
 
 @given(st.text())
 def test_export_list_parser_accepts_any_text_without_crash(text):
-    """What is no export is left out."""
     for export in module("share._exports").parse_etab(text):
         assert export.path
         assert export.client
@@ -187,14 +185,12 @@ def test_export_list_parser_accepts_any_text_without_crash(text):
     ],
 )
 def test_export_options_are_compared_ignoring_defaults_and_synonyms(wanted, missing):
-    """The tools write each default, and other words than a person does."""
     exports = module("share._exports")
     current = exports.parse_etab(ETAB)[0].options
     assert exports.missing_options(wanted.split(","), current) == missing
 
 
 def test_start_exports_and_stop_unexports_each_client(bed):
-    """Each client in turn; a second time says so."""
     made = bed.share("10.77.1.0/24(rw,no_subtree_check) *(ro)")
     assert made.status() is Status.DOWN
     made.start()
@@ -217,7 +213,6 @@ def test_start_exports_and_stop_unexports_each_client(bed):
 
 
 def test_status_warns_when_exported_clients_or_options_differ_from_config(bed):
-    """A client that lacks, or has less than is asked for, is a warning; down when none has the directory."""
     bed.share("n3(rw)").start()
     assert bed.share("n9(rw)").status() is Status.DOWN
     made = bed.share("n3(rw) n9(rw)")
@@ -240,7 +235,6 @@ def test_status_does_not_run_exportfs(bed):
 
 
 def test_export_client_is_matched_by_canonical_host_name(bed):
-    """The tools list a host by another name than the section, also once DNS is gone."""
     bed.share("client1(rw)").start()
     assert bed.exportfs.clients() == ["client1.example.com"]
     assert bed.share("client1(rw)").status() is Status.UP
@@ -252,7 +246,6 @@ def test_export_client_is_matched_by_canonical_host_name(bed):
 
 
 def test_export_missing_from_our_exports_file_is_found_by_resolving_client_name(bed):
-    """Exports of an earlier release, or of a node whose /etc takes no writes, are adopted."""
     made = bed.share("client1(rw)")
     made.start()
     made.file.unlink()
@@ -262,7 +255,6 @@ def test_export_missing_from_our_exports_file_is_found_by_resolving_client_name(
 
 
 def test_exports_survive_nfs_server_restart(bed):
-    """The server reads our file; what a crash leaves of it exports nothing, for nothing is mounted."""
     made = bed.share("client1(rw) fe80::1(ro,mp)", around=[bed.own_fs()])
     made.start()
     assert bed.file() == [
@@ -274,7 +266,6 @@ def test_exports_survive_nfs_server_restart(bed):
 
 
 def test_unwritable_exports_directory_is_only_a_warning(bed):
-    """The export is there all the same."""
     (bed.folder / "exports.d").write_text("a file")
     made = bed.share("n3(rw)")
     made.start()
@@ -283,10 +274,6 @@ def test_unwritable_exports_directory_is_only_a_warning(bed):
 
 
 def test_stale_export_from_before_power_cut_counts_as_neither_up_nor_in_use(bed):
-    """The list of exports outlives the node; without its file system mounted the share is down.
-
-    A server that runs may keep a file system busy which was unmounted lazily: what it has is held.
-    """
     made = bed.share("n3(rw)", around=[bed.own_fs()])
     made.start()
     assert made.status() is Status.UP
@@ -298,7 +285,6 @@ def test_stale_export_from_before_power_cut_counts_as_neither_up_nor_in_use(bed)
 
 
 def test_exported_path_behind_symlink_is_recognised(bed):
-    """The tools list the directory by its real name."""
     (bed.folder / "link").symlink_to(bed.path)
     made = bed.share("n3(rw)", path=bed.folder / "link")
     made.start()
@@ -309,7 +295,6 @@ def test_exported_path_behind_symlink_is_recognised(bed):
 
 
 def test_stop_removes_manual_exports_of_service_directories(bed):
-    """Nobody may have a directory whose file system is to be unmounted; elsewhere it is none of ours."""
     others = Other("share", "share#2", path=str(bed.path), opts=(("n3", ("rw",)),))
     for around, left in (([bed.own_fs(), others], ["n3"]), ([others], ["n3", "10.0.0.9"])):
         made = bed.share("client1(rw)", around=around)
@@ -322,7 +307,6 @@ def test_stop_removes_manual_exports_of_service_directories(bed):
 
 
 def test_hung_exportfs_does_not_block_stop(bed):
-    """It waits for the names of other clients; the export is taken out of the list without it."""
     bed.exportfs.add("/srv/other\tnobody-knows(rw)")
     made = bed.share("n3(rw)")
     made.start()
@@ -333,7 +317,6 @@ def test_hung_exportfs_does_not_block_stop(bed):
 
 
 def test_only_missing_exports_are_added(bed):
-    """A client that has other options gets those asked for; what was up is no start of ours."""
     bed.share("10.77.1.0/24(rw) *(ro)").start()
     made = bed.share("10.77.1.0/24(rw) *(rw)")
     del bed.recorder.lines[:]
@@ -343,7 +326,6 @@ def test_only_missing_exports_are_added(bed):
 
 
 def test_failed_start_removes_its_exports(bed):
-    """A client that exportfs refuses fails the start; the others do not keep the directory."""
     made = bed.share("n3(rw) n4(bad)")
     with pytest.raises(ActionError, match="unknown keyword bad"):
         made.start()
@@ -361,7 +343,6 @@ def test_ipv6_client_address_is_bracketed(bed):
 
 
 def test_problems_that_would_fail_nfs_export_are_reported_in_advance(bed):
-    """Each with its remedy; nothing on a standby node, whose file system is not mounted."""
     made = bed.share("n3(rw) nobody(rw) 10.0.0.0/24(rw)", path=bed.folder / "nowhere")
     made.tools_path = ""
     missing = checked(made)[-1]
@@ -382,7 +363,6 @@ def test_problems_that_would_fail_nfs_export_are_reported_in_advance(bed):
 
 @pytest.mark.parametrize("opts", ["", "n3", "n3(rw", "n3(rw) n3(ro)", "(rw)", "n3(a b)"])
 def test_malformed_export_options_are_refused(opts):
-    """Refused with the agents' sentence."""
     expected = f"malformed share opts: '{opts}'. must be in client(opts) client(opts) format"
     with pytest.raises(ValueError) as refused:  # noqa: PT011  # the whole sentence is compared
         converted(driver("share.nfs"), opts=opts)
@@ -391,6 +371,5 @@ def test_malformed_export_options_are_refused(opts):
 
 @pytest.mark.parametrize("path", ["srv", "/a b", ""])
 def test_invalid_paths_are_refused(path):
-    """A path is absolute and one word."""
     with pytest.raises(ValueError, match="is not an absolute path"):
         converted(driver("share.nfs"), path=path)

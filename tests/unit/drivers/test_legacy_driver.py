@@ -153,7 +153,6 @@ class Node:
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
 def test_opensvc_agent_status_shows_current_cluster_state_of_service(tmp_path, version, python):
-    """Without --refresh; started is up, stopped is down, all else is a warning that names it."""
     node = Node(tmp_path, version, python)
     daemon = Daemon(node.socket)
     shown = {
@@ -177,7 +176,6 @@ def test_opensvc_agent_status_shows_current_cluster_state_of_service(tmp_path, v
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
 def test_manual_agent_action_is_forwarded_to_daemon(tmp_path, version, python):
-    """What the heartbeat orders, and what is limited to a resource, does not."""
     node = Node(tmp_path, version, python)
     daemon = Daemon(node.socket)
     assert node.svcmgr("stop")[0] == 0
@@ -223,7 +221,6 @@ def test_older_daemon_without_on_and_off_commands_gets_per_node_commands(tmp_pat
 
 @pytest.mark.patient
 def test_freeze_and_thaw_in_opensvc_agent_1_8_also_apply_to_cluster_daemon(tmp_path, python):
-    """A daemon that refuses, or is not there, leaves the agent's own flag as it is."""
     node = Node(tmp_path, "1.8", python)
     status, output = node.svcmgr("freeze")
     assert (status, "open-ha daemons are not running" in output) == (1, True)
@@ -239,7 +236,6 @@ def test_freeze_and_thaw_in_opensvc_agent_1_8_also_apply_to_cluster_daemon(tmp_p
 
 @pytest.mark.patient
 def test_refused_stop_of_frozen_service_does_not_turn_it_off_and_thaw_still_works(tmp_path, python):
-    """The daemon would keep the word, and stop the service when it is thawed."""
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
     daemon.state, daemon.peer = "FROZEN_STOP", "FROZEN_START"
@@ -256,7 +252,6 @@ def test_refused_stop_of_frozen_service_does_not_turn_it_off_and_thaw_still_work
 
 @pytest.mark.patient
 def test_driver_that_cannot_hook_into_agent_gives_warning_status(tmp_path):
-    """Otherwise a person's commands would lose their meaning in silence."""
     node = Node(tmp_path, "1.8", sys.executable)
     Daemon(node.socket)
     fixed = "    action = property(lambda self: self._action)\n\n    def _action(self"
@@ -285,7 +280,6 @@ print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], on
 
 @pytest.mark.patient
 def test_slow_daemon_delays_opensvc_agent_only_once_by_half_a_second(tmp_path, python):
-    """And nobody is fenced because this node's daemon does not answer, or is not there."""
     node = Node(tmp_path, "1.8", python)
 
     def scene(answer_s=LIMIT_S):
@@ -452,7 +446,6 @@ HERE = os.uname().nodename.lower()
     ],
 )
 def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, result):
-    """The daemon knows only the `web` of the root namespace. A second state is that of the other node."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     daemon = Daemon(tmp_path / "hb.sock")
     daemon.state, daemon.peer, *_ = *state.split(), "STOPPED"
@@ -504,7 +497,7 @@ for action in ("status", "stop", "start"):
 
 
 def test_application_start_or_stop_waits_for_running_status_check(python):
-    """The monitor asks for many. An agent that met one skipped the program, and unmounted its file system."""
+    """An agent that met a running check skipped the program, and still unmounted its file system."""
     said = subprocess.check_output([python, "-B", "-E", "-c", LOCKED], cwd=DRIVER.parent, text=True)
     assert said == "status 0, stop 5, start 5, "
 
@@ -519,7 +512,6 @@ print([each.hb_name for each in svc.Svc("registry.opensvc.com", {}).get_resource
 
 
 def test_heartbeat_name_keyword_reaches_our_driver_in_agent_2_1(tmp_path):
-    """As the tutorial has it. This agent passes on what a driver has registered, and nothing else."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}"}
     argv = [sys.executable, "-c", NAMED]
@@ -544,7 +536,7 @@ orchestrator_auto_grace()
 
 
 def test_automatic_node_freeze_by_agent_2_1_does_not_count_as_operator_freeze(tmp_path):
-    """It does so while another node is missing, which is when the heartbeat must take over."""
+    """The agent freezes a node while another node is missing, which is when a takeover is needed."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     (tree / "core/freezer.py").write_text(FREEZER)
     agent = find_agent(tmp_path)
@@ -579,7 +571,6 @@ Freezer().node_thaw()
 
 @pytest.mark.parametrize("standby", [{}, {"n1": {"why": "new disks"}}, {"n1": {"why": ""}}])
 def test_thaw_ends_node_standby_only_if_drain_action_had_set_it(tmp_path, standby):
-    """An operator's own standby outlasts a drain and a thaw, with its reason."""
     daemon = Daemon(tmp_path / "hb.sock")
     daemon.standby = standby
     argv, environment = [sys.executable, "-B", "-c", DRAINED], {"OPENSVC_HB_SOCKET": daemon.path}
@@ -660,7 +651,6 @@ except LookupError:
     ],
 )
 def test_action_on_a_resource_needs_the_daemons_permission(tmp_path, python, state, typed, result):
-    """The second state is that of the other node."""
     environment = dict(f"OPENSVC_HB_{word}".split("=") for word in typed.split() if "=" in word)
     environment["OPENSVC_HB_SOCKET"] = str(tmp_path / "hb.sock")
     if not state.startswith("DOWN"):
@@ -691,7 +681,6 @@ for name, namespace in (("data", None), ("logs", None), ("data", "test")):
 
 
 def test_volume_that_a_running_service_names_is_neither_stopped_nor_deleted(tmp_path):
-    """Another volume, or one of the same name in another namespace, is left to the agent."""
     (tmp_path / "web.conf").write_text("[volume#1]\nname = data\n[hb#0]\n")
     environment = {"PYTHONPATH": DRIVER.parent, "OPENSVC_HB_SOCKET": Daemon(tmp_path / "hb.sock").path}
     statuses = subprocess.check_output([sys.executable, "-B", "-c", VOLUME], cwd=tmp_path, env=environment)

@@ -48,7 +48,6 @@ def images(tmp_path, monkeypatch):
 
 
 def test_docker_image_missing_on_peer_is_sent_once(images, tmp_path):
-    """Another one of the same name is no reason to leave it out."""
     peer = Peer("n2", "/")
     (tmp_path / "n1/web:1").write_text("sha256:new\n")
     (tmp_path / "n2/web:1").write_text("sha256:old\n")
@@ -58,7 +57,6 @@ def test_docker_image_missing_on_peer_is_sent_once(images, tmp_path):
 
 
 def test_docker_image_that_did_not_arrive_on_peer_is_reported(images, tmp_path):
-    """By its id there, with the other node's reason."""
     with pytest.raises(ActionError, match="there is no image web:1 here"):
         images.send(Peer("n2", "/"))
     (tmp_path / "n1/web:1").write_text("sha256:new\n")
@@ -68,7 +66,6 @@ def test_docker_image_that_did_not_arrive_on_peer_is_reported(images, tmp_path):
 
 
 def test_images_of_private_docker_daemon_need_no_sync(images):
-    """There is nothing to send."""
     images.defaults.update(docker_data_dir="/srv/docker", docker_daemon_private=True, dockerd_exe="dockerd")
     images.defaults["docker_daemon_args"] = ()
     assert images.status() is Status.NA

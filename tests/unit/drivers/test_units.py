@@ -67,14 +67,12 @@ from opensvc_hb.runner.protocol.status_codec import resource_reports
     ],
 )
 def test_status_follows_systemd_unit_state(active, sub, says):
-    """What stops runs still; what starts is not up yet."""
     found = {"ActiveState": active, "SubState": sub, "StateChangeTimestampMonotonic": "1000000000"}
     answer = reply_from(found, 1001.0)
     assert (answer.state, answer.is_stopping) == (says, active == "deactivating")
 
 
 def test_unit_stuck_in_activating_state_is_down():
-    """Its own limit may be none: somebody waits for this service."""
     found = {"ActiveState": "activating", "SubState": "start", "StateChangeTimestampMonotonic": "1000000000"}
     assert reply_from(found, 2000.0).state is ReportedState.DOWN
 
@@ -90,7 +88,6 @@ def test_unit_stuck_in_activating_state_is_down():
     ],
 )
 def test_unit_names_are_accepted_in_same_forms_as_by_systemctl(text, name):
-    """`systemctl` takes these names, too."""
     assert unit_name(text) == name
 
 
@@ -99,7 +96,6 @@ def test_unit_names_are_accepted_in_same_forms_as_by_systemctl(text, name):
     ["srv-data.mount", "multi-user.target", "/etc/nginx", "a b", "db@", ".hidden", "php*", "ssh?", "[a-z]"],
 )
 def test_mount_units_and_other_non_application_units_are_refused(text):
-    """A file system has a resource of its own; a path names no unit."""
     with pytest.raises(ValueError, match=r"unit"):
         unit_name(text)
 
@@ -122,7 +118,6 @@ def test_timer_resource_includes_unit_that_it_triggers():
     ],
 )
 def test_requested_unit_stop_is_not_a_failure(left, ended, more, stopped):
-    """Its program ends behind that; one that ends by itself, whatever its exit status, ends before."""
     found = {"ActiveState": "inactive", "Result": "success", "ActiveExitTimestampMonotonic": left}
     assert was_stopped({**found, "ExecMainExitTimestampMonotonic": ended, **more}) is stopped
 
@@ -138,7 +133,6 @@ sys.stdin.read()
 
 @pytest.mark.parametrize(("how", "name"), [("alone", "dpkg"), ("shared", "")])
 def test_busy_package_manager_is_detected_by_its_lock(tmp_path, monkeypatch, how, name):
-    """Whoever only asks what is installed shares it."""
     lock = tmp_path / "lock"
     lock.touch()
     locks = {"rpm": [str(tmp_path / "none")], "dpkg": [str(lock)]}
@@ -151,7 +145,6 @@ def test_busy_package_manager_is_detected_by_its_lock(tmp_path, monkeypatch, how
 
 
 def test_unit_triggered_by_timer_or_socket_is_derived_from_unit_files(tmp_path):
-    """A timer's service may be called otherwise, and a socket may start one for each connection."""
     folders = [str(tmp_path / "etc"), str(tmp_path / "lib")]
     for path, text in {
         "lib/other.timer": "[Timer]\nUnit=early.service\n",
@@ -174,7 +167,6 @@ def test_unit_triggered_by_timer_or_socket_is_derived_from_unit_files(tmp_path):
 
 
 def test_service_can_manage_all_instances_of_template_unit(tmp_path):
-    """Each connection begins one."""
     group = tmp_path / "system.slice/system-accept.slice/accept@3-127.0.0.1:7777.service"
     group.mkdir(parents=True)
     (group / "cgroup.procs").write_text(f"{os.getpid()}\n")
@@ -186,12 +178,10 @@ def test_service_can_manage_all_instances_of_template_unit(tmp_path):
 
 
 def test_systemd_time_spans_are_parsed():
-    """As `systemctl show` writes them."""
     assert (timespan_s("1min 30s"), timespan_s("1h"), timespan_s("infinity")) == (90.0, 3600.0, float("inf"))
 
 
 def test_unit_is_identified_by_cgroup_path():
-    """What a user's own systemd runs is no unit of the node's, whatever its name."""
     slices = "0::/system.slice/system-postgresql.slice"
     assert unit_of_group(f"{slices}/postgresql@15-main.service/x") == "postgresql@15-main.service"
     assert (
@@ -202,7 +192,6 @@ def test_unit_is_identified_by_cgroup_path():
 
 
 def test_unit_existence_is_determined_from_unit_files(tmp_path):
-    """An instance has its template's; a masked one leads to nothing."""
     (tmp_path / "db@.service").write_text("")
     (tmp_path / "web.service").symlink_to("/dev/null")
     assert file_error("db@1.service", [str(tmp_path)]) == ""
@@ -226,7 +215,6 @@ class Systemctl:
 
 
 def test_systemd_drop_in_files_are_installed_and_removed_with_services(tmp_path):
-    """One reload for all that has changed; a file that cannot be read keeps its units."""
     run, place = tmp_path / "run", tmp_path / "system"
     systemctl = Systemctl()
     drop_ins = DropIns(str(run), systemctl, place)
@@ -274,7 +262,6 @@ After={}
     ],
 )
 def test_unit_ordering_cycle_at_boot_is_reported(after, told):
-    """systemd leaves out one of them, which may be the daemon."""
     said = ordering_cycle(
         lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=SHOWN.format(after), stderr="")
     )
@@ -346,7 +333,6 @@ def test_unit_without_processes_gets_its_stop_order_while_its_state_is_unknown(o
 
 
 def test_stop_completes_when_all_unit_processes_have_exited(ours):
-    """The daemon calls down what has left a program, and answers nothing when it is gone."""
     for says in (DOWN, UNKNOWN):
         thing, said = ours(says), []
         external_manager.stop(thing, boottime() + LIMIT_S, said.append)
@@ -355,7 +341,6 @@ def test_stop_completes_when_all_unit_processes_have_exited(ours):
 
 
 def test_stop_is_repeated_if_someone_restarts_unit(ours, monkeypatch):
-    """Who has asked is not who decides."""
     monkeypatch.setattr(Ours, "repeat_stop_s", 0.05)
     thing = ours(UNKNOWN, heeds=3)
     external_manager.stop(thing, boottime() + LIMIT_S, print)
@@ -363,7 +348,6 @@ def test_stop_is_repeated_if_someone_restarts_unit(ours, monkeypatch):
 
 
 def test_unit_that_does_not_stop_in_time_is_killed(ours):
-    """And it is said which."""
     thing, said = ours(UNKNOWN, script="trap '' TERM; echo; while :; do sleep 1; done"), []
     thing.child.stdout.readline()
     external_manager.stop(thing, boottime() + 0.1, said.append)
@@ -372,7 +356,6 @@ def test_unit_that_does_not_stop_in_time_is_killed(ours):
 
 
 def test_unit_still_active_without_process_does_not_count_as_stopped(ours):
-    """As a unit whose file says RemainAfterExit, and whose stop systemd refuses."""
     thing = ours(UP)
     thing.child.kill()
     thing.child.wait()
@@ -381,7 +364,6 @@ def test_unit_still_active_without_process_does_not_count_as_stopped(ours):
 
 
 def test_unit_is_not_started_while_processes_of_its_earlier_run_remain(ours):
-    """Two databases on one directory."""
     thing, said = ours(UP), []
     external_manager.start(thing, LIMIT_S, said.append)
     assert thing.processes() == ()
@@ -392,7 +374,6 @@ def test_unit_is_not_started_while_processes_of_its_earlier_run_remain(ours):
 
 
 def test_unit_keyword_selects_systemd_driver():
-    """`unit` needs no `type`, and a launcher is what it was."""
     finder = DriverFinder()
     assert finder.choose("app", "", {"unit", "start"}).__name__ == "UnitApp"
     assert finder.choose("app", "", {"script", "start"}).__name__ == "SimpleApp"
@@ -400,7 +381,6 @@ def test_unit_keyword_selects_systemd_driver():
 
 
 def test_units_and_scripts_share_one_start_order(tmp_path):
-    """Those with a number first; the stop goes the other way."""
     unit, script = driver("app.unit"), driver("app.simple")
     lent = context(tmp_path, Recorder())
     first = unit("app#1", converted(unit, unit="db", start="5"), lent)
@@ -468,7 +448,6 @@ RUNS = "ActiveState=active\nSubState=running\nResult=success\n"
 
 
 def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monkeypatch):
-    """systemd calls a database up that has not answered for hours."""
     unit, show = driver("app.unit"), " ".join(show_argv("nowhere.service"))
     hangs = ActionError("'/bin/true' did not end within 10 s, killed")
     transcript = [(show, (0, RUNS, "")), ("/bin/true", (0, "", ""))]
@@ -508,7 +487,6 @@ def test_unit_is_awaited_after_its_start_unless_systemd_reports_its_end(tmp_path
 
 
 def test_check_keyword_of_systemd_unit_resource_must_be_a_command(tmp_path):
-    """A launcher's `check = 1` says nothing here; one without a unit is told where to stand."""
     site = Site(tmp_path)
     for text, told in (("unit = db\ncheck = 1", "whole path"), ("check = /bin/true", "or unit")):
         site.service("svc", f"{BASE}[app#1]\n{text}\n")
@@ -518,8 +496,6 @@ def test_check_keyword_of_systemd_unit_resource_must_be_a_command(tmp_path):
 
 @pytest.mark.patient
 def test_unit_does_not_count_as_down_when_systemd_is_unresponsive(tmp_path):
-    """It has just executed itself anew, or it hangs."""
-
     class Silent(Recorder):
         def run(self, argv, timeout_s):
             return SimpleNamespace(status=1, stdout="", stderr="Failed to get properties: Connection reset\n")
@@ -532,7 +508,7 @@ def test_unit_does_not_count_as_down_when_systemd_is_unresponsive(tmp_path):
 
 @pytest.mark.patient
 def test_briefly_disconnected_systemd_is_queried_again():
-    """systemd says "disconnected" to whoever asks while it executes itself anew."""
+    """systemd answers "disconnected" while it re-executes itself."""
     answers = [
         SimpleNamespace(status=1, stdout="", stderr="disconnected"),
         SimpleNamespace(status=0, stdout="ActiveState=active\nSubState=running\n", stderr=""),
@@ -550,7 +526,6 @@ STOPPED = (
     [("dpkg", True, Answers.UPGRADING), ("", True, Answers.STOPPED), ("", False, Answers.DOWN)],
 )
 def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch, manager, is_ours, answer):
-    """The monitor hears who is at work on it; our own stop is none of that."""
     monkeypatch.setattr(module("app.unit"), "busy_packager", lambda: manager)
     unit = driver("app.unit")
     systemctl = Recorder([(" ".join(show_argv("nowhere.service")), (0, STOPPED, ""))])
@@ -568,7 +543,6 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
 
 
 def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path, monkeypatch):
-    """It cannot tell who has stopped a unit, and would move the service."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(unit_launcher, "busy_packager", lambda: "dpkg")
     unit = Unit(
@@ -581,7 +555,6 @@ def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path,
 
 @pytest.mark.patient
 def test_symlink_named_after_unit_acts_as_its_start_script(tmp_path):
-    """For the installed agents, which call it with start, stop and status."""
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
     (tmp_path / "systemctl.state").write_text("inactive")

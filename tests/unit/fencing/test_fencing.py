@@ -119,7 +119,6 @@ def there(monkeypatch):
 
 
 def test_config_section_defines_fence_device(tmp_path):
-    """The node's name as everywhere, the agent's options as they are written."""
     device = card(tmp_path)
     assert (device.node, device.agent, device.level, device.location) == (
         "n2",
@@ -155,7 +154,6 @@ def test_config_section_defines_fence_device(tmp_path):
     ],
 )
 def test_invalid_fence_section_is_refused_with_file_and_line(tmp_path, text, what):
-    """With file and line."""
     with pytest.raises(ConfigurationErrors) as refused:
         read(tmp_path, text)
     assert what in str(refused.value)
@@ -163,20 +161,17 @@ def test_invalid_fence_section_is_refused_with_file_and_line(tmp_path, text, wha
 
 
 def test_quotes_around_value_are_stripped(tmp_path):
-    """Nor is a comment behind it, but for a password: as everywhere in the file."""
     text = 'node = "n2"\nagent = fence_x\nip = "10.0.0.1" # its card\npassword = "a # b"\nplug = n 2\n'
     (device,) = read(tmp_path, f"[fence#1]\n{text}")
     assert device.options == (("ip", "10.0.0.1"), ("password", "a # b"), ("plug", "n 2"))
 
 
 def test_fence_command_may_have_arguments(tmp_path):
-    """The node's name comes behind them."""
     (device,) = read(tmp_path, "[fence#1]\nnode = n2\ncommand = /off --by 'the card'\n")
     assert (device.command, device.words) == ("/off", ("--by", "the card", "n2"))
 
 
 def test_invalid_fence_agent_options_are_reported_at_validation(tmp_path):
-    """A name that is almost right, a value that cannot be, an option that is missing."""
     about = parse_metadata("fence_card", ABOUT)
     assert option_errors(card(tmp_path), about) == []
     odd = card(tmp_path, "usrname = x\nport = many\nmethod = off\naction = on\n")
@@ -192,7 +187,6 @@ def test_invalid_fence_agent_options_are_reported_at_validation(tmp_path):
 
 
 def test_password_script_must_be_executable(tmp_path):
-    """Agents go on without a password then, and the device says something about that."""
     about = ABOUT.replace('name="password"', 'name="password_script"')
     script = tmp_path / "password"
 
@@ -226,7 +220,6 @@ def test_fence_agent_that_leaves_node_powered_on_is_refused(tmp_path):
 
 
 def test_fence_agent_without_metadata_is_reported_in_an_error():
-    """An agent that died while it was asked, for instance."""
     with pytest.raises(
         agent_metadata.AgentError, match="fence_card describes itself in words that are not understood"
     ):
@@ -234,7 +227,6 @@ def test_fence_agent_without_metadata_is_reported_in_an_error():
 
 
 def test_node_is_off_only_when_status_query_confirms_it(tmp_path):
-    """What it answers to the order proves nothing, and no password stands on a command line."""
     strip = Strip([IS_ON, IS_ON, IS_OFF])
     answer = strip.switch([card(tmp_path)]).off()
     assert answer.is_off
@@ -250,7 +242,6 @@ def test_node_is_off_only_when_status_query_confirms_it(tmp_path):
 
 
 def test_fencing_fails_if_node_stays_on_after_accepted_off_command(tmp_path):
-    """It took the order, and the node is on: until the time is over, and no longer."""
     strip = Strip([IS_ON])
     answer = strip.switch([card(tmp_path, "within = 20\n")]).off()
     assert (answer.is_off, answer.is_known) == (False, True)
@@ -259,7 +250,6 @@ def test_fencing_fails_if_node_stays_on_after_accepted_off_command(tmp_path):
 
 
 def test_unresponsive_device_does_not_prove_node_is_off(tmp_path):
-    """It is known at once, and no password comes out with its words."""
     strip = Strip([1], off=1)
     answer = strip.switch([card(tmp_path, "within = 60\n")]).off()
     assert (answer.is_off, answer.is_known) == (False, False)
@@ -272,7 +262,7 @@ def test_unresponsive_device_does_not_prove_node_is_off(tmp_path):
 
 @pytest.mark.parametrize("order", [1, None])
 def test_failed_or_unfinished_power_off_command_does_not_count_as_node_being_off(tmp_path, order):
-    """Agents say "off" of a machine that they do not know, too, and of a message that nobody has read."""
+    """Fence agents also report "off" for a machine that they do not know."""
     strip = Strip([IS_OFF])
     strip.off = order
     for ask in (strip.switch([card(tmp_path)]).off, strip.switch([card(tmp_path)]).is_off):
@@ -283,7 +273,6 @@ def test_failed_or_unfinished_power_off_command_does_not_count_as_node_being_off
 
 
 def test_booting_node_queries_peer_power_state_but_never_powers_it_off(tmp_path):
-    """It may be the one that was powered off: it switches nobody off."""
     strip = Strip([IS_ON])
     assert not strip.switch([card(tmp_path)]).is_off().is_off
     assert not any("action=off" in words for words in strip.words)
@@ -305,7 +294,6 @@ def test_fencing_requires_both_power_supplies_off_or_tries_next_level(tmp_path):
 
 
 def test_fencing_fails_if_another_device_still_reports_node_on(tmp_path):
-    """The card says that the node is on, before and after the strip has switched something off."""
     both = read(
         tmp_path,
         "[fence#card]\nnode = n2\nagent = fence_card\nwithin = 2\n"
@@ -333,14 +321,12 @@ def test_fencing_fails_if_another_device_still_reports_node_on(tmp_path):
 
 
 def test_hung_fence_agent_is_killed_with_its_children(tmp_path):
-    """An agent waits for a card that waits for nobody."""
     ended = run(["/bin/sh", "-c", "sleep 600 & sleep 600"], "", 0.2)
     assert ended.status is None
     assert "did not answer" in ended.why
 
 
 def test_cancelled_fence_request_kills_agent_and_reports_which_device_may_still_act(tmp_path):
-    """Its agent is ended, no further level begins, and who may do it yet is named."""
     slow = tmp_path / "slow"
     slow.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/began\nexec sleep 600\n")
     slow.chmod(0o755)
@@ -362,7 +348,6 @@ def test_cancelled_fence_request_kills_agent_and_reports_which_device_may_still_
 
 
 def test_fence_request_cancelled_before_start_reaches_no_device(tmp_path):
-    """Its process may not have read yet what it is to do."""
     program = tmp_path / "off"
     program.write_text(f"#!/bin/sh\ntouch {tmp_path}/told\nsleep 600\n")
     program.chmod(0o755)
@@ -376,7 +361,6 @@ def test_fence_request_cancelled_before_start_reaches_no_device(tmp_path):
 
 
 def test_ctrl_c_terminates_running_fence_agent(tmp_path):
-    """Ctrl-C behind `hbmgr fence test NODE --off`: the agent, in a session of its own, gets none."""
     began = tmp_path / "began"
 
     def interrupt():
@@ -396,7 +380,6 @@ def test_ctrl_c_terminates_running_fence_agent(tmp_path):
 
 
 def test_slow_power_off_command_leaves_time_for_status_query(tmp_path):
-    """Some wait in the order until the node is off: the device of one that stays on is asked all the same."""
     strip = Strip([IS_ON])
 
     def waits(argv, words, limit_s, _environment=None):
@@ -437,7 +420,6 @@ def describes(about):
 
 
 def test_fence_error_shows_the_relevant_line_of_agent_output():
-    """Neither the moment, which the journal has, nor how the program is used."""
     began = "2026-12-20 13:18:35,571 ERROR:"
     errors = f"{began} no route to 10.0.0.12\n\n{began} see 'card -h'\n"
     assert Result(1, errors=errors).why == "exit status 1: no route to 10.0.0.12"
@@ -455,7 +437,6 @@ def test_endless_output_line_of_fence_agent_is_truncated_quickly():
 
 
 def test_fence_devices_of_service_are_tried_after_cluster_wide_devices(tmp_path):
-    """Each service is a level of its own, and nobody is to switch himself off."""
     service = Service("web", "web", ("n1", "n2"), fences=(("fence", "now"),))
     mail = Service("mail", "mail", ("n2", "n1"))
     first, last = devices_of("n1", [card(tmp_path)], [service, mail])
@@ -473,7 +454,6 @@ def test_fence_devices_of_service_are_tried_after_cluster_wide_devices(tmp_path)
 
 
 def test_different_fence_devices_count_as_configuration_mismatch(tmp_path):
-    """One that alone can have the other switched off is not powered off before a takeover from it."""
     both = read(tmp_path, CARD + "[fence#2]\nnode = n1\nagent = fence_card\nip = 10.0.0.11\n")
     seen = [
         compose_config(node, ClusterFiles(("n1", "n2"), (), generate(), Settings(fences=fences)), ())
@@ -484,7 +464,6 @@ def test_different_fence_devices_count_as_configuration_mismatch(tmp_path):
 
 
 def test_fence_device_definition_survives_json_round_trip(tmp_path):
-    """By JSON."""
     import json
     from dataclasses import asdict
 

@@ -62,7 +62,7 @@ class Site:
 
 
 def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
-    """It has another one's plug: that one would be off, and both nodes would run the services."""
+    """The device controls another machine's outlet, so both nodes would run the services."""
     with Site(monkeypatch) as site:
         site.power = SAYS_OFF
         wait_for(lambda: "n2" in site.fences.statuses and not site.fences.statuses["n2"].is_healthy, "a lie")
@@ -80,7 +80,6 @@ def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
 def test_fence_device_that_manual_test_found_unreliable_is_distrusted_by_daemon_at_once(
     monkeypatch, tmp_path
 ):
-    """Also for the next daemon: nobody has to wait until it looks itself."""
     with Site(monkeypatch, tmp_path) as site:
         wait_for(lambda: site.fences.statuses, "a look")
         site.fences.close()
@@ -94,7 +93,6 @@ def test_fence_device_that_manual_test_found_unreliable_is_distrusted_by_daemon_
 
 @pytest.mark.parametrize("heard_s", [-1.0, 0.0])
 def test_fence_device_reporting_dead_node_as_off_is_trusted(monkeypatch, heard_s):
-    """It may lose its power while its device is asked: its last write to a disk is read just behind that."""
     with Site(monkeypatch) as site:
         monkeypatch.setattr(tried_module, "boottime", lambda: 100.0)
         site.heard_at, site.power = 100.001 + heard_s, SAYS_OFF
@@ -105,7 +103,6 @@ def test_fence_device_reporting_dead_node_as_off_is_trusted(monkeypatch, heard_s
 
 
 def test_fence_device_is_distrusted_if_node_it_reported_off_keeps_running(monkeypatch):
-    """What it says now is no proof that it switches anything. A new life proves it right."""
     state = SimpleNamespace(peers={"n2": SimpleNamespace(incarnation=5)})
     for life, is_openha, is_trusted in ((6, False, True), (5, True, True), (5, False, False)):
         state.peers["n2"].is_openha = is_openha
@@ -124,7 +121,6 @@ def test_fence_device_is_distrusted_if_node_it_reported_off_keeps_running(monkey
 
 
 def test_measured_power_off_names_the_within_to_write(tmp_path):
-    """A default is too long for a quick takeover, and a shorter limit than the measurement is a fault."""
     config = replace(make_config(), fenced=frozenset({"deb2"}))
     never = FenceLog(tmp_path).warning(CARD, config)
     assert never.line.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
@@ -158,7 +154,6 @@ def test_limit_of_a_power_off_adds_up_the_levels_of_the_slowest_node():
 
 
 def test_recorded_fence_test_result_applies_only_to_same_device(tmp_path):
-    """Another password is the same device, another address is not; a full disk costs only the next."""
     FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 2.0)
     known = [
         FenceLog(tmp_path).took_s(device(options))
@@ -177,12 +172,10 @@ def device(options, level=1):
 
 
 def test_untested_second_level_fence_device_gives_no_warning(tmp_path):
-    """`--off` tries it only where the first fails."""
     strip = device((), level=2)
     assert first_level_devices([strip, CARD]) == [CARD]
 
 
 def test_fence_test_does_not_wait_for_already_silent_node():
-    """At three in the morning nobody needs three seconds more."""
     for last in (None, 0.0):
         assert not is_still_heard(lambda last=last: last, lambda _s: pytest.fail("it waited"))

@@ -65,7 +65,6 @@ def card(tmp_path, more=""):
     ],
 )
 def test_agent_that_cannot_prove_power_off_is_reported_and_never_used(tmp_path, words, why):
-    """The daemon goes on, since it may have been in force before; nothing is taken over by such a word."""
     (device,) = devices(tmp_path, f"[fence#1]\nnode = n2\n{words}")
     (said,) = read_settings(tmp_path).nonfatal_errors
     assert said.startswith(f"{tmp_path}/hb.conf:1: fence#1: ")
@@ -83,7 +82,6 @@ def test_agent_that_cannot_prove_power_off_is_reported_and_never_used(tmp_path, 
     ("dark", "seen", "is_guess"), [(1, 0, False), (2, 0, True), (2, 2, False), (0, 0, False)]
 )
 def test_fence_agent_that_reports_unreachable_node_as_off_is_detected(tmp_path, dark, seen, is_guess):
-    """A ping in other words, whatever its name: it is asked where there is no network."""
     found = agent_metadata.off_errors(
         card(tmp_path), lambda argv, *_: Result(dark if "--net" in argv else seen)
     )
@@ -91,7 +89,6 @@ def test_fence_agent_that_reports_unreachable_node_as_off_is_detected(tmp_path, 
 
 
 def test_node_without_fence_device_is_reported(tmp_path):
-    """Both sections say `node = n1`, say. Where a lease guards, one device is better than none."""
     settings = SimpleNamespace(fences=devices(tmp_path, "[fence#1]\nnode = n1\ncommand = /off\n"))
     pair = SimpleNamespace(nodes=("n1", "n2"), lease_links={}, services={})
     (said,) = unfenced_nodes(Root(tmp_path), settings, pair)
@@ -101,7 +98,6 @@ def test_node_without_fence_device_is_reported(tmp_path):
 
 
 def test_replicated_disk_requires_lease_or_fencing():
-    """Nobody could take it over: a lease or a device is a proof, silence is none."""
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
     (said,) = unguarded_replicas(config)
@@ -111,7 +107,7 @@ def test_replicated_disk_requires_lease_or_fencing():
 
 
 def test_same_fence_device_for_two_nodes_is_an_error(tmp_path):
-    """A section that was copied: the node that survives would switch itself off."""
+    """After a section was copied, the surviving node would power itself off."""
     text = "[fence#{0}]\nnode = {0}\nagent = fence_card\nip = 10.0.0.11\nplug = {1}\npassword = of {0}\n"
     n1, n2 = devices(tmp_path, text.format("n1", 1) + text.format("n2", 1))
     assert "fence#n1: this is the device of n2, too (fence#n2): n1 has another plug or address" in n1.refusal
@@ -123,7 +119,6 @@ def test_same_fence_device_for_two_nodes_is_an_error(tmp_path):
 
 
 def test_fence_agent_is_asked_to_validate_its_own_options(tmp_path):
-    """That of IPMI says that it needs no address, and does nothing without one."""
     asked = []
 
     def ask(argv, words, _limit_s):
@@ -145,7 +140,6 @@ def test_fence_agent_is_asked_to_validate_its_own_options(tmp_path):
 
 
 def test_missing_helper_program_of_fence_agent_is_reported_in_advance(tmp_path):
-    """The package of the agents does not bring it."""
     tool = tmp_path / "ipmitool"
     about = parse_metadata("fence_card", ABOUT.replace("TOOL", str(tool)))
     (missing,) = option_errors(card(tmp_path), about)
@@ -157,7 +151,6 @@ def test_missing_helper_program_of_fence_agent_is_reported_in_advance(tmp_path):
 
 
 def test_fence_agent_requires_only_helper_program_of_its_chosen_transport():
-    """A power strip is reached by telnet, or by ssh; snmp has three programs and one package."""
     strip = {"ssh": "", "ssh_path": "/none/ssh", "telnet_path": "/none/telnet"}
     assert missing_helper_errors(strip) == ["it needs /none/telnet: apt install telnet"]
     assert missing_helper_errors({**strip, "ssh": "1"}) == ["it needs /none/ssh: apt install openssh-client"]
@@ -166,7 +159,6 @@ def test_fence_agent_requires_only_helper_program_of_its_chosen_transport():
 
 
 def test_command_line_of_fence_agent_is_hidden_from_errors():
-    """The password that a program has printed for it stands there."""
     for said in (
         "Cannot run command /usr/bin/snmpget -A 's3cret' 'strip'",
         "Unable to run /x/ipmitool -P s3cret",
@@ -189,7 +181,6 @@ def test_command_line_of_fence_agent_is_hidden_from_errors():
 )
 @pytest.mark.parametrize("source", ["password = a&b 'c'\n", "password_script = SCRIPT\n"])
 def test_password_echoed_by_device_is_masked(tmp_path, source, spelt):
-    """Wherever it is from, and however it is spelt; nor the half of it that a long line leaves."""
     script = tmp_path / "password"
     script.write_text("#!/bin/sh\necho \"a&b 'c'\"\n")
     script.chmod(0o700)
@@ -200,7 +191,6 @@ def test_password_echoed_by_device_is_masked(tmp_path, source, spelt):
 
 
 def test_invalid_fence_section_leaves_other_devices_usable(tmp_path):
-    """A node that its card can switch off is no node that nothing can."""
     both = devices(
         tmp_path,
         "[fence#card]\nnode = n2\nagent = fence_card\n"
@@ -229,7 +219,6 @@ def test_invalid_fence_section_leaves_other_devices_usable(tmp_path):
     ],
 )
 def test_fence_alarm_says_whether_takeover_is_at_risk(look, text):
-    """And ends with what to type."""
     told = " ".join(
         alarm.line
         for alarm in fence_device_alarms(AlarmInput(None, 0.0, DaemonProblems(fences={"n2": look})))

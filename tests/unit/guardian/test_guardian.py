@@ -60,7 +60,6 @@ def pause(daemon):
 
 
 def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
-    """Not before it, and the guardian ends when nothing is left to guard."""
     daemon = site.daemon()
     until = due(STOP_SHARE, 0.3)
     daemon.order(until)
@@ -75,7 +74,6 @@ def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
 
 
 def test_stalled_daemon_is_treated_like_dead_daemon(site):
-    """It is connected, and renews nothing; what was done is told to it in words."""
     daemon = site.daemon()
     daemon.order(due(STOP_SHARE, 0.1))
     begun = daemon.event("the guardian stops svc1")
@@ -98,7 +96,6 @@ def test_guardian_does_not_stop_service_again_while_daemon_is_stopping_it(site):
 
 
 def test_lease_renewal_cancels_pending_kill_of_service_processes(site):
-    """The daemon is back in time: the kill is called off."""
     process = site.stubborn()
     site.stop("exit 1")
     daemon = site.daemon()
@@ -142,7 +139,6 @@ def test_guardian_reports_service_that_is_gone_although_its_stop_failed(site):
 
 
 def test_hung_stop_action_is_killed_before_next_one_begins(site):
-    """With all that it has started, the daemon's own stop action as well."""
     own = site.run("svc1", ["/bin/sleep", "600"], verb="stop")
     site.stop(f"until [ -e {site.top}/mended ]; do sleep 0.1; done")
     daemon = site.daemon()
@@ -157,7 +153,6 @@ def test_hung_stop_action_is_killed_before_next_one_begins(site):
 
 
 def test_guardian_kills_process_that_holds_service_lock(site):
-    """An action that hangs with it, a child of it that outlived it too, have no mark of their own."""
     lock = site.root.locks / "svc1"
     text = (
         "import fcntl, os, sys, time\n"
@@ -179,7 +174,6 @@ def test_guardian_kills_process_that_holds_service_lock(site):
 
 
 def test_only_processes_of_the_service_are_killed(site, tmp_path):
-    """Not those of another service, of another root on this machine, of nobody; and not the daemon."""
     others = [
         site.stubborn("svc2"),
         site.stubborn("svc1", top=tmp_path / "elsewhere"),
@@ -197,7 +191,6 @@ def test_only_processes_of_the_service_are_killed(site, tmp_path):
 
 
 def test_child_process_without_service_marker_is_killed_with_its_marked_parent(site):
-    """As in a container, or behind sudo: no mark, but a marked ancestor."""
     text = "import os, sys; os.spawnve(os.P_WAIT, '/bin/sleep', ['sleep', '600'], {})"
     parent = site.run("svc1", [sys.executable, "-S", "-c", text])
     children = Path(f"/proc/{parent.pid}/task/{parent.pid}/children")
@@ -210,7 +203,6 @@ def test_child_process_without_service_marker_is_killed_with_its_marked_parent(s
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 def test_service_process_started_with_cleared_environment_is_also_killed(site):
-    """As `su - oracle` begins a database: it ran on both nodes."""
     process_tags.set_tag(str(site.root.run), "svc1", "start", "app#1")
     process = subprocess.Popen(["/bin/sleep", "600"], env={}, start_new_session=True)
     process_tags.stop_tagging()
@@ -221,7 +213,6 @@ def test_service_process_started_with_cleared_environment_is_also_killed(site):
 
 
 def test_resources_still_active_are_reported_when_node_reset_is_not_allowed(site):
-    """A mount point that nobody unmounts; it is looked at again, and stopped again, and not forgotten."""
     site.held = {"svc1": (Holding(HoldingKind.MOUNT_POINT, "/proc"), Holding(HoldingKind.LOOP_FILE, "/x"))}
     daemon = site.daemon()
     daemon.order(boottime(), timeout_s=SHORT_T)
@@ -231,7 +222,6 @@ def test_resources_still_active_are_reported_when_node_reset_is_not_allowed(site
 
 
 def test_service_stopped_in_time_causes_neither_process_kill_nor_node_reset(site):
-    """Nothing of it is left, and the guardian of a daemon that is gone ends."""
     process = site.run("svc1", ["/bin/sleep", "600"])
     site.stop(f"kill {process.pid}")
     daemon = site.daemon()
@@ -244,7 +234,6 @@ def test_service_stopped_in_time_causes_neither_process_kill_nor_node_reset(site
 
 
 def test_blocked_log_file_does_not_delay_guardian_deadline(site):
-    """Its file is a pipe that nobody reads: who opens it waits for ever."""
     log = site.root.log / "guardian.log"
     os.mkfifo(log)
     process = site.stubborn()
@@ -269,7 +258,6 @@ def test_blocked_log_file_does_not_delay_guardian_deadline(site):
 
 
 def test_restarted_daemon_inherits_lease_deadline_and_gets_report_of_guardian_actions(site):
-    """What was done is told again unless a daemon has gone on since: one that hangs reads nothing."""
     first = site.daemon()
     assert first.found.lease[0] is None
     until = boottime() + 60
@@ -290,7 +278,6 @@ def test_restarted_daemon_inherits_lease_deadline_and_gets_report_of_guardian_ac
 
 
 def test_guardian_still_obeys_last_message_of_exited_daemon(site):
-    """It is read together with the line before it, whose answer finds nobody."""
     daemon = site.daemon()
     pause(daemon)
     daemon.guardian.configure(site.know())
@@ -301,7 +288,6 @@ def test_guardian_still_obeys_last_message_of_exited_daemon(site):
 
 
 def test_restarted_daemon_waits_until_guardian_finishes_stopping_service(site):
-    """It asks the agent only then: in the middle of a stop the answer would be neither."""
     site.stop(f"while [ ! -e {site.top}/go ]; do sleep 0.01; done")
     first = site.daemon()
     first.order(due(STOP_SHARE))
@@ -323,7 +309,6 @@ def test_restarted_daemon_waits_until_guardian_finishes_stopping_service(site):
 
 
 def test_guardian_with_no_services_to_watch_sets_no_deadline(site):
-    """The next daemon hears of no lease, and need not wait for its end."""
     first = site.daemon()
     first.order(boottime() + 60, services=())
     first.keeper._closing.set()  # it must not come back by itself
@@ -331,7 +316,6 @@ def test_guardian_with_no_services_to_watch_sets_no_deadline(site):
 
 
 def test_guardian_obeys_only_newest_daemon(site):
-    """The one before it, which was paused, say, loses its connection."""
     first = site.daemon()
     first.order(boottime() + 60)
     first.keeper._closing.set()  # it must not come back by itself
@@ -342,7 +326,6 @@ def test_guardian_obeys_only_newest_daemon(site):
 
 
 def test_a_new_guardian_is_moved_out_of_the_daemons_control_group(site):
-    """Once, by its number; one that is there already stays where it is."""
     moved = []
 
     def enter(pid):
@@ -370,7 +353,6 @@ def test_guardian_that_is_slow_to_start_gets_more_time_at_each_try(site, monkeyp
 
 
 def test_second_guardian_on_same_node_is_refused(site):
-    """A second one says who the first is, and leaves it alone."""
     daemon = site.daemon()
     refused = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn_guardian()
     assert refused == f"another guardian, process {daemon.pid}, runs already"
@@ -378,7 +360,6 @@ def test_second_guardian_on_same_node_is_refused(site):
 
 
 def test_guardian_with_nothing_to_guard_exits_with_daemon(site):
-    """It outlives the daemon only for what it guards."""
     daemon = site.daemon()
     daemon.close()
     wait_for(lambda: not lives(daemon.pid), "the end of the guardian")
@@ -394,7 +375,6 @@ def test_sigterm_does_not_terminate_guardian(site):
 
 
 def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site):
-    """Between the two nothing starts; then it does, and the deadline holds."""
     daemon = site.daemon()
     until = boottime() + 60
     daemon.order(until)
@@ -408,7 +388,6 @@ def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site):
 
 
 def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site):
-    """Neither asking nor starting is possible meanwhile; the thread that does it goes on."""
     daemon = site.daemon()
     with short_of_descriptors():
         os.kill(daemon.pid, signal.SIGKILL)
@@ -418,7 +397,6 @@ def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site)
 
 
 def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
-    """Nothing is known of it, and it holds the deadline."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     with short_of_descriptors():
@@ -431,7 +409,6 @@ def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
 
 
 def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, monkeypatch):
-    """It is waited for a quarter of a second; other services are not concerned."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     daemon.confirmed("svc1")
@@ -453,7 +430,6 @@ def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, m
 
 
 def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_passed(site):
-    """What an order that has run out named is ended, and forgotten: another start needs a new word."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     daemon.confirmed("svc1")
@@ -467,7 +443,6 @@ def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_pas
 
 @pytest.mark.slow
 def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch):
-    """It is killed, and its successor gets the newest order."""
     daemon = site.daemon()
     monkeypatch.setattr(supervisor, "ANSWER_WITHIN_S", 1.0)
     monkeypatch.setattr(client, "SILENT_MAX_S", 0.2)
@@ -485,7 +460,6 @@ def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch)
 
 
 def test_guardian_of_other_release_hands_its_lease_deadline_to_new_guardian(site):
-    """An upgrade replaces the program of the guardian, not its deadline."""
     first = site.daemon()
     until = boottime() + 60
     first.order(until)
@@ -500,7 +474,6 @@ def test_guardian_of_other_release_hands_its_lease_deadline_to_new_guardian(site
 
 
 def test_new_guardian_can_stop_services_it_inherited(site):
-    """The new daemon ends in the next moment: it was told how, together with the order."""
     first = site.daemon()
     first.order(due(STOP_SHARE, 0.5))
     first.close()
@@ -533,7 +506,6 @@ def older(site, first):
 
 
 def test_malformed_message_to_guardian_is_refused_and_changes_nothing(site):
-    """Whatever it is; the order in force stays."""
     until = boottime() + 60
     good = wire.encode(wire.Ordered(1, GuardOrder(until, T, (("svc1", "svc1"),))))
     bad = [
@@ -576,7 +548,6 @@ def test_malformed_message_to_guardian_is_refused_and_changes_nothing(site):
 
 
 def test_guardian_socket_is_accessible_to_owner_only(site):
-    """Whoever may write to it may end services."""
     site.daemon()
     assert site.root.guardian_socket.stat().st_mode & 0o777 == 0o600
 
@@ -605,7 +576,6 @@ def test_guardian_out_of_file_descriptors_sleeps_and_recovers(site):
 
 
 def test_guardian_handles_thousand_services_with_little_memory(site):
-    """Its own memory counts: the pages of the interpreter are shared with whoever runs one, too."""
     daemon = site.daemon()
     for number in range(50):
         daemon.order(boottime() + 60, services=(f"svc{number}",))
@@ -620,7 +590,6 @@ def test_guardian_handles_thousand_services_with_little_memory(site):
 
 
 def test_guardian_aborts_its_stop_action_when_daemon_finishes_its_own_stop(site):
-    """A daemon that woke has ended the service, and starts it anew: the guardian's stop would end that."""
     site.stop(f"echo $$ > {site.top}/new; mv {site.top}/new {site.top}/pid; exec sleep 300")
     daemon = site.daemon()
     daemon.order(due(STOP_SHARE))
@@ -632,7 +601,6 @@ def test_guardian_aborts_its_stop_action_when_daemon_finishes_its_own_stop(site)
 
 
 def test_new_daemon_does_not_interrupt_guardian_stop_action(site):
-    """It has ended nothing itself yet: half a stop would be all that there is."""
     site.stop(f"while [ ! -e {site.top}/go ]; do sleep 0.01; done; touch {site.top}/whole")
     before = site.daemon()
     before.order(due(KILL_SHARE), ending=("svc1",))

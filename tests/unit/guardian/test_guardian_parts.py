@@ -103,20 +103,17 @@ answers = st.one_of(
 
 @given(requests)
 def test_daemon_requests_survive_encode_and_decode(request_):
-    """Each request is one line, whatever it holds."""
     line = wire.encode(request_)
     assert (line.count(b"\n"), wire.read_request(line)) == (1, request_)
 
 
 @given(answers)
 def test_guardian_messages_survive_encode_and_decode(answer):
-    """Answers and deeds alike, whatever their texts hold."""
     assert wire.read_answer(wire.encode(answer)) == answer
 
 
 @given(st.binary(max_size=200))
 def test_malformed_message_is_refused_with_reason(line):
-    """No line ends the guardian."""
     for read in (wire.read_request, wire.read_answer):
         with pytest.raises(wire.WireError) as refused:
             read(line)
@@ -124,7 +121,6 @@ def test_malformed_message_is_refused_with_reason(line):
 
 
 def test_unknown_resource_kind_from_later_release_is_skipped():
-    """This one could not look for it."""
     known = Holding(HoldingKind.ADDRESS, "192.0.2.1")
     know = wire.Know(1, ("stop",), "/", {}, "none", "", {"svc1": (known,)})
     line = wire.encode(know).replace(b'[["ADDRESS"', b'[["QUORUM","q"],["ADDRESS"')
@@ -169,14 +165,11 @@ def node(tmp_path, addresses=("192.0.2.10", "::1")):
     ],
 )
 def test_active_mounts_addresses_and_volumes_are_distinguished_from_released_ones(tmp_path, kind, held, free):
-    """Mounts, addresses in any spelling, volume groups with dashes, files behind loop devices."""
     both = (Holding(kind, held), Holding(kind, free))
     assert node(tmp_path).still_held(both) == both[:1]
 
 
 def test_resource_that_cannot_be_checked_counts_as_active(tmp_path):
-    """A node is better reset than believed."""
-
     def unreadable():
         raise OSError(errno.ENOBUFS, "no buffer")
 
@@ -187,7 +180,6 @@ def test_resource_that_cannot_be_checked_counts_as_active(tmp_path):
 
 
 def test_address_given_by_hostname_is_checked_using_ip_saved_at_start(tmp_path):
-    """The name may lead elsewhere by now. What was given back is not held by its old note."""
     here = node(tmp_path)
     wanted = (Holding(HoldingKind.ADDRESS, "web.example.com on eth0"),)
     note = record_path(str(tmp_path / "run"), "svc1", "ip#1")
@@ -202,12 +194,10 @@ def test_address_given_by_hostname_is_checked_using_ip_saved_at_start(tmp_path):
 
 
 def test_local_addresses_are_read_from_kernel():
-    """127.0.0.1 is among them, with its interface."""
     assert "127.0.0.1 on lo" in [str(held) for held in read_network().addresses]
 
 
 def test_leftover_loop_device_causes_no_node_reset_and_long_resource_lists_are_shortened():
-    """A node is not reset for an image file that nobody has mounted."""
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
     others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
     unlisted = [HoldingKind.DEVICE, HoldingKind.LOOP_FILE]  # a device has a probe of its own
@@ -226,12 +216,10 @@ LOCKS = """1: FLOCK  ADVISORY  WRITE 4711 fe:00:1234 0 EOF
 
 
 def test_process_holding_lock_is_distinguished_from_one_waiting_for_it():
-    """Only flock's locks count, and only those with a process."""
     assert flock_holders(LOCKS) == {4711}
 
 
 def test_search_for_service_child_processes_does_not_descend_into_our_daemon():
-    """A daemon that a script of a service has started; what it started for itself is not the service's."""
     top = "/nowhere"
     marked = subprocess.Popen(
         ["/bin/sleep", "600"], env=action_tags(Path(top), "svc1", "start"), start_new_session=True
@@ -262,7 +250,6 @@ def test_search_for_service_child_processes_does_not_descend_into_our_daemon():
 
 
 def test_stop_action_processes_do_not_count_as_service_processes():
-    """It is killed where it hangs, and is no reason for a reset."""
     stop = subprocess.Popen(
         ["/bin/sleep", "600"], env=action_tags(Path("/nowhere"), "svc1", "stop"), start_new_session=True
     )
@@ -288,7 +275,6 @@ def test_stop_action_processes_do_not_count_as_service_processes():
     ],
 )
 def test_container_is_identified_from_cgroup_path_with_any_cgroup_manager(group):
-    """The engine by itself or by systemd, the first version of control groups or the second."""
     containers = {"5" * 64: "svc1", "7" * 64: "svc2"}
     assert service_of_cgroup(group, containers) == "svc1"
     assert service_of_cgroup(group.replace("5", "8"), containers) == ""
@@ -296,7 +282,6 @@ def test_container_is_identified_from_cgroup_path_with_any_cgroup_manager(group)
 
 
 def test_processes_of_configured_vm_count_as_service_processes(tmp_path, monkeypatch):
-    """Libvirt has started it: it has no mark of ours, and need not have a control group of its own."""
     monkeypatch.setattr(
         processes_module, "machine_processes", lambda it: machine_processes(it, str(tmp_path))
     )
@@ -318,7 +303,6 @@ def test_processes_of_configured_vm_count_as_service_processes(tmp_path, monkeyp
 
 
 def test_containers_of_a_service_are_found_by_ids_saved_at_start(tmp_path):
-    """A file each, named by the container's id; a service without a note has none."""
     notes = container_notes(str(tmp_path), "svc1")
     processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, runtime=str(tmp_path))
     assert dict(processes._recorded_containers(frozenset({"svc1"}))) == {}
@@ -331,7 +315,6 @@ def test_containers_of_a_service_are_found_by_ids_saved_at_start(tmp_path):
 
 
 def test_our_own_processes_do_not_inherit_service_marker_variables():
-    """A daemon that a service's script has started is not the service's."""
     assert without_tags({"A": "1", **action_tags(Path("/"), "svc1", "start")}) == {"A": "1"}
 
 
@@ -380,7 +363,6 @@ CONTAINER = HOST_PID_NS_INODE + 1
 @pytest.mark.parametrize("namespace", [HOST_PID_NS_INODE, CONTAINER])
 @pytest.mark.parametrize("environment", [b"", CONSENT, b"XOPENSVC_HB_RESET=process1\0"])
 def test_reset_never_affects_more_than_this_node(kind, under_root, namespace, environment):
-    """Every combination: the machine only when it is the node, process 1 only when it agrees."""
     fake = FakeMachine(namespace, environment)
     words = resetter(fake, kind, under_root).reset("why")
     machine = namespace == HOST_PID_NS_INODE and not under_root
@@ -397,7 +379,6 @@ def test_reset_never_affects_more_than_this_node(kind, under_root, namespace, en
 
 @pytest.mark.parametrize("fails", ["namespace", "environ", "foreign", "end"])
 def test_reset_is_refused_if_pid_1_may_not_belong_to_this_node(fails):
-    """Whose process 1 it is must be certain before it is ended."""
     fake = FakeMachine(CONTAINER, CONSENT, fails=(fails,))
     words = resetter(fake, ResetKind.PROCESS1, under_root=True).reset("why")
     assert words.startswith("the node is not reset: ")
@@ -405,7 +386,6 @@ def test_reset_is_refused_if_pid_1_may_not_belong_to_this_node(fails):
 
 
 def test_node_reset_triggers_crash_dump_on_request_where_kernel_can_be_reset():
-    """The resource monitor may want a dump; nothing else changes."""
     fake = FakeMachine(HOST_PID_NS_INODE)
     resetter(fake, ResetKind.SYSRQ).reset("app#1 is down", crashes=True)
     assert fake.did[-1] == "write /proc/sysrq-trigger b'c'"
@@ -415,7 +395,6 @@ def test_node_reset_triggers_crash_dump_on_request_where_kernel_can_be_reset():
 
 
 def test_sysrq_reset_logs_its_reason_and_works_even_if_logging_fails():
-    """The log may outlive the node, on a console or by netconsole; the reset does not depend on it."""
     fake = FakeMachine()
     assert resetter(fake, ResetKind.SYSRQ).reset("svc1 is held") == "the node is reset by sysrq"
     assert fake.did == ["write /dev/kmsg b'<2>opensvc-hb: svc1 is held\\n'", "write /proc/sysrq-trigger b'b'"]
@@ -425,7 +404,6 @@ def test_sysrq_reset_logs_its_reason_and_works_even_if_logging_fails():
 
 
 def test_watchdog_device_is_armed_only_while_services_are_guarded():
-    """And disarmed when nothing is, or another one is named."""
     fake = FakeMachine()
     dog = resetter(fake, ResetKind.AUTO, device="/dev/watchdog9")
     assert dog.guard(None, 0.0) is None
@@ -444,7 +422,6 @@ def test_watchdog_device_is_armed_only_while_services_are_guarded():
 
 
 def test_node_is_reset_by_no_longer_feeding_watchdog_device():
-    """With auto sysrq comes on top."""
     fake = FakeMachine()
     dog = resetter(fake, ResetKind.WATCHDOG, device="/dev/watchdog9")
     dog.guard(4.0, 0.0)
@@ -460,7 +437,6 @@ def test_node_is_reset_by_no_longer_feeding_watchdog_device():
 
 
 def test_unavailable_watchdog_is_reported_once():
-    """Not with each renewal of the lease."""
     fake = FakeMachine()
     fake.watchdog.is_taken = True
     dog = resetter(fake, ResetKind.AUTO, device="/dev/watchdog9")
@@ -493,7 +469,6 @@ print(resetter.reset("why"), flush=True)
 
 @pytest.mark.parametrize("agrees", [True, False])
 def test_reset_of_namespace_node_kills_its_pid_1_when_permitted(agrees):
-    """A PID namespace that the test makes; the machine's own is never asked."""
     wrapper = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
     if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("this user may not make a PID namespace")
@@ -570,7 +545,6 @@ def line():
 
 
 def test_service_needing_lease_does_not_start_without_guardian(line):
-    """What is wanted is told to the next one, after what it must know."""
     line.order("svc1")
     assert line.guardian.start_refusal("svc1") == "the guardian does not answer: it is being started again"
     assert line.guardian.start_refusal("other") == ""
@@ -606,7 +580,6 @@ def test_service_list_is_resent_to_guardian_only_when_changed(line):
 
 
 def test_service_guarded_again_after_a_gap_needs_new_confirmation_from_guardian(line):
-    """svc2 was guarded, then was not, and is wanted again: the last order must be confirmed."""
     line.guardian.on_connected(line.connection)
     line.order("svc1", "svc2")
     line.confirmations.put((1, 2))
@@ -633,7 +606,6 @@ def test_confirmation_from_replaced_guardian_does_not_permit_service_start(line)
 
 
 def test_guardian_counts_as_unresponsive_when_its_socket_buffer_is_full(line):
-    """It is given up after a moment, and another one asked for, once."""
     line.guardian.on_connected(line.connection)
     for number in range(1000):
         line.order("svc1", until=200.0 + number)
@@ -642,7 +614,6 @@ def test_guardian_counts_as_unresponsive_when_its_socket_buffer_is_full(line):
 
 
 def test_slow_reading_guardian_loses_no_message(line, monkeypatch):
-    """While it looks for what is held, the end of many instances is many long orders at once."""
     monkeypatch.setattr(client, "CONFIRM_WAIT_S", LIMIT_S)  # a busy machine has its own idea of a little
     line.guardian.clock = lambda: 1000.0 + time.monotonic()  # the orders have run out: no word is waited for
     line.theirs.setblocking(True)
@@ -670,7 +641,6 @@ def test_slow_reading_guardian_loses_no_message(line, monkeypatch):
 
 
 def test_pause_of_daemon_is_not_mistaken_for_unresponsive_guardian(line):
-    """A pause of the daemon is no silence of the guardian."""
     line.guardian.on_connected(line.connection)
     line.order("svc1")
     line.now += 60.0
@@ -731,7 +701,6 @@ def action(service, verb=ActionVerb.START):
 
 
 def test_guardian_is_armed_before_start_and_unguarded_start_is_refused():
-    """A stop needs no guard."""
     hand = Hand(confirmed=("svc1",))
     rest, hands = performer(hand)
     guard = fx.ArmGuardian(10.0, 2.0, (("svc1", "svc1.env"), ("svc2", "svc2.env")))
@@ -745,7 +714,6 @@ def test_guardian_is_armed_before_start_and_unguarded_start_is_refused():
 
 
 def test_daemon_exits_only_after_guardian_received_last_update():
-    """What runs on is guarded by an order that has arrived."""
     hand = Hand()
     _, hands = performer(hand)
     hands.perform([fx.ArmGuardian(10.0, 2.0, ()), fx.Exit("done")])
@@ -754,8 +722,6 @@ def test_daemon_exits_only_after_guardian_received_last_update():
 
 
 def test_event_loop_forwards_guardian_messages_from_inbox():
-    """Another guardian comes with an event for core; new knowledge with none."""
-
     class Taker:
         def __init__(self):
             self.took = []
@@ -787,8 +753,6 @@ def files(links=NET, **policies):
 
 
 def test_mandatory_lease_needs_heartbeat_disk_slot_for_every_node():
-    """The line that is missing is named, with the node it is for."""
-
     def found(links, lease=LeasePolicy.YES, nodes=NODES):
         return [str(error) for error in _missing_slot_errors("monitor", nodes, links, lease)]
 
@@ -802,7 +766,6 @@ def test_mandatory_lease_needs_heartbeat_disk_slot_for_every_node():
 
 
 def test_differing_lease_settings_give_different_config_digests():
-    """Yes and auto are the same where every node has a slot."""
     digests = [compose_config("n1", files(NET + DISK, lease=policy), ()).digest for policy in LeasePolicy]
     assert len(set(digests)) == 2
     assert digests[0] == digests[2]
@@ -832,7 +795,6 @@ def test_guardian_keeps_watching_resources_while_service_file_is_invalid(tmp_pat
 
 
 def test_daemon_reports_why_guardian_is_unreachable(tmp_path):
-    """The daemon goes on, and nothing that needs a guardian starts."""
     keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
     problem = keeper.connect_or_start()
     assert isinstance(problem, str)
@@ -863,7 +825,6 @@ def a_guardian(generation):
 
 
 def test_daemon_logs_failed_search_for_guardian_and_keeps_trying(caplog):
-    """Nobody else looks for a guardian, and without one nothing starts."""
     inbox = queue.Queue()
     found, theirs = a_guardian(1)
     keeper = FailsOnce(found, inbox)
@@ -878,8 +839,6 @@ def test_daemon_logs_failed_search_for_guardian_and_keeps_trying(caplog):
 
 
 def test_daemon_drops_guardian_connection_after_error_in_listener_thread(caplog):
-    """The monitor must not go on with a connection that nobody hears."""
-
     class Inbox(queue.Queue):
         def put(self, item):
             if isinstance(item, GuardianActed):
@@ -907,7 +866,7 @@ def test_daemon_drops_guardian_connection_after_error_in_listener_thread(caplog)
 
 
 def test_listener_pauses_after_failed_accept_and_then_retries(tmp_path):
-    """Its listener stays readable: asked at once, it would fail at once, for ever."""
+    """The listening socket stays readable, so a retry without a pause would spin."""
     now = 100.0
     with selectors.DefaultSelector() as selector, socket.socket(socket.AF_UNIX) as listener:
         with_address(str(tmp_path / "door"), listener.bind)
@@ -1005,7 +964,6 @@ def run_short(what, tmp_path):
 
 @pytest.mark.parametrize("room", ["0", "1", "2"])
 def test_stop_action_that_cannot_be_spawned_fails_with_reason(tmp_path, room):
-    """Without a pipe, or without a handle of its process: nothing of it is left, and it is not lost."""
     assert run_short(room, tmp_path) == "svc1 1 no process: Too many open files False None"
 
 
@@ -1015,12 +973,10 @@ def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
 
 
 def test_log_is_written_even_if_handle_of_log_writer_process_cannot_be_opened(tmp_path):
-    """One at a time, and its lines do not count as lost."""
     assert run_short("log", tmp_path) == "['one', 'two']"
 
 
 def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
-    """A writer takes a processor from the start that the line tells of; an end does not wait for it."""
     now, begun = [10.0], []
 
     def no_process(_child):

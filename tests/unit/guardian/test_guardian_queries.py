@@ -11,7 +11,6 @@ from opensvc_hb.guardian.queries import ChildQuery
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_wait_ends_at_its_deadline_if_the_child_hangs_and_later_takes_the_answer(tmp_path):
-    """The child hangs in an open, as with a disk that does not answer."""
     disk = tmp_path / "disk"
     os.mkfifo(disk)
     with selectors.DefaultSelector() as selector:

@@ -45,7 +45,6 @@ def last_resort(tmp_path, kind=ResetKind.SYSRQ):
 
 
 def test_node_is_reset_when_guardian_hangs(tmp_path):
-    """The guardian does not come back from its look."""
     resort, did = last_resort(tmp_path)
     resort.schedule(boottime())
     wait_for(lambda: did.exists() and "/proc/sysrq-trigger b" in did.read_text(), "the reset")
@@ -54,7 +53,6 @@ def test_node_is_reset_when_guardian_hangs(tmp_path):
 
 
 def test_fallback_reset_timer_is_cancelled_when_guardian_finishes_its_check(tmp_path):
-    """Nothing is held any more: nothing happens, and no process stays."""
     resort, did = last_resort(tmp_path)
     resort.schedule(boottime() + 600.0)
     waits = resort._pid
@@ -78,7 +76,6 @@ def test_lease_renewal_replaces_deadline_of_fallback_reset_timer(tmp_path):
 
 
 def test_no_fallback_reset_process_runs_when_node_reset_is_disabled(tmp_path):
-    """As `reset = none` says."""
     resort, did = last_resort(tmp_path, ResetKind.NONE)
     resort.schedule(boottime())
     assert resort._pid == 0
@@ -86,7 +83,6 @@ def test_no_fallback_reset_process_runs_when_node_reset_is_disabled(tmp_path):
 
 
 def test_fallback_reset_timer_is_armed_from_first_check_until_guardian_is_done():
-    """From its first look until it has found nothing, or has had the node reset: then it has come back."""
     order = GuardOrder(until=100.0, timeout_s=10.0, services=(("web", "web"), ("db", "db")))
     watch, last = apply_order(GuardianMemory(), order), order.at(HUNG_RESET_SHARE)
     assert hung_reset_at(GuardianMemory(), frozenset(), last) is None

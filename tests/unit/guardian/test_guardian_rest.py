@@ -130,7 +130,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
 
 
 def test_guardian_yields_processor_so_killed_processes_can_exit(tmp_path):
-    """The looks for what is left took all of it, and the node was reset for what was as good as dead."""
+    """Otherwise the scans for leftovers use the whole processor, and the node is reset needlessly."""
     processor = OneProcessor()
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB)
 
@@ -170,7 +170,6 @@ def test_guardian_leaves_processor_to_its_own_stop_action(tmp_path, begin_share,
 
 
 def test_guardian_resuming_from_pause_reads_pending_lease_renewal_before_acting(tmp_path):
-    """The deadline has passed while it slept; the renewal waits in its socket."""
     processor = OneProcessor()
 
     def happens(send):
@@ -184,7 +183,6 @@ def test_guardian_resuming_from_pause_reads_pending_lease_renewal_before_acting(
 
 
 def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(tmp_path):
-    """It kills once more in that moment: what it saw before is the reason."""
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left
 
@@ -202,7 +200,6 @@ def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(
 
 
 def test_reason_of_reset_names_process_that_survives_the_last_kill(tmp_path):
-    """A process hangs on a disk. The kill still goes on at the reset, and the console must name the cause."""
     processor = OneProcessor()
     processor.others_s = float("-inf")  # the process never ends
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * LONG_T, LONG_T, WEB)
@@ -222,7 +219,6 @@ def test_reason_of_reset_names_process_that_survives_the_last_kill(tmp_path):
 def test_service_proven_stopped_by_previous_guardian_causes_no_node_reset(
     tmp_path, was_shown_gone, is_renewed
 ):
-    """A slow new daemon guards it until the agent answers. After a renewal the service may run again."""
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left
 

@@ -69,7 +69,6 @@ def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=Non
     ],
 )
 def test_service_state_is_unknown_if_its_start_script_left_no_visible_process(rids, unseen):
-    """An action that was under way (None) is no program of the launcher."""
     assert after_kill(Processes(*rids), LAUNCHER).unknown == unseen
 
 
@@ -100,15 +99,12 @@ def test_containers_count_as_stopped_only_if_engine_was_queried_after_kill(answe
 
 @pytest.mark.parametrize(("started", "own"), [((), (ELSEWHERE, COMMON)), (("db",), (ELSEWHERE,))])
 def test_unit_shared_with_service_in_maintenance_is_not_stopped(started, own):
-    """That service is in maintenance mode, and needs no lease."""
     processes = Processes()
     after_kill(processes, ELSEWHERE, COMMON, others={"db": (COMMON,)}, started=started)
     assert processes.declared == {"web": own}
 
 
 def test_failing_container_engine_leaves_only_its_own_containers_unknown():
-    """The child asks for each declaration in turn."""
-
     def find(declared):
         return {SHOP: [Found("a", False)]}[declared]
 
@@ -126,7 +122,6 @@ WEB_DISK = ServiceDevice("web", DISK.name)
 
 
 def test_device_counts_as_released_only_by_an_answer_from_after_the_end_of_the_service():
-    """No answer is no proof. The device of another service has no part in it."""
     answer = {WEB_DISK: (), ServiceDevice("db", "/dev/sdc"): ("in use",)}
     assert not any(after_kill(Processes(), DISK, uses=answer))
     assert after_kill(Processes(), DISK, uses=answer, asked_at=KILLED_AT - 0.1).unanswered
@@ -139,7 +134,6 @@ def test_device_in_use_is_active_with_its_holder():
 
 
 def test_proof_of_release_lasts_until_the_service_may_have_started_again():
-    """Later answers are about other devices."""
     now = KILLED_AT
     query = SimpleNamespace(begin=list, answer={WEB_DISK: ()}, queried_at=now)
     devices = DeviceProofs(query, lambda: now)
@@ -153,7 +147,6 @@ def test_proof_of_release_lasts_until_the_service_may_have_started_again():
 
 
 def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
-    """The guardian needs no daemon to learn that. The record of another service has no effect."""
     processes = Processes(runtime=str(tmp_path))
     observed.write(processes.runtime, "db", ["su"])
     assert after_kill(processes, ELSEWHERE).unknown == ()
@@ -162,7 +155,6 @@ def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
 
 
 def test_escaped_process_keeps_only_the_service_of_its_unit_active(monkeypatch):
-    """No successful stop excuses it."""
     own = EscapedProcess(read_pid(1), COMMON.name)
     other = EscapedProcess(read_pid(1), "other.service")
     monkeypatch.setattr("opensvc_hb.guardian.service_remains.escaped_from", lambda _units: [own, other])

@@ -70,7 +70,6 @@ def act(site, action):
 
 
 def test_processes_get_service_marker_environment_variables_during_action(site):
-    """By hand or by the daemon: which service, root and resource, and whether it only stops."""
     site.service("svc", BASE + FS + "pre_start = up-trigger\npre_stop = down-trigger\n")
     assert act(site, "start") == 0
     assert act(site, "restart") == 0
@@ -87,7 +86,6 @@ def test_processes_get_service_marker_environment_variables_during_action(site):
 
 
 def test_status_probe_processes_get_no_service_marker_variables(site):
-    """Also one that is asked after an action, in the same process."""
     site.service("svc", BASE + FS + HEARTBEAT + "pre_start = up-trigger\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     assert adapter.start("svc") == 0
@@ -96,7 +94,6 @@ def test_status_probe_processes_get_no_service_marker_variables(site):
 
 
 def test_service_definition_lists_resources_for_guardian_to_watch(site):
-    """Not what is disabled, and not what is up on this node wherever the service runs."""
     folder = site.root.etc / "drivers/resource/disk"
     (folder / "holder.py").write_text(HOLDER)
     text = "[vg#{0}]\ntype = holder\ngroup = VG{0}\n"
@@ -116,7 +113,6 @@ def resource(name, tmp_path, **written):
 
 
 def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
-    """The kernel resolves symbolic links of the parents; they are followed on the root file system only."""
     real, link = tmp_path / "real", tmp_path / "link"
     real.mkdir()
     link.symlink_to(real)
@@ -140,7 +136,6 @@ def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
 
 
 def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path):
-    """No name server is asked for it."""
     ip = resource("ip.host", tmp_path, ipname="192.0.2.7", ipdev="eth0")
     assert ip.holds() == (Holding(HoldingKind.ADDRESS, "192.0.2.7 on eth0"),)
     hosts = tmp_path / "hosts"
@@ -157,7 +152,6 @@ def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path):
 
 
 def test_guardian_watches_backing_file_of_loop_device_and_no_resource_for_app_script(tmp_path):
-    """The one holds its file; the other nothing that its processes do not tell."""
     loop = resource("disk.loop", tmp_path, file="/images/a.img")
     assert loop.holds() == (Holding(HoldingKind.LOOP_FILE, "/images/a.img"),)
     assert resource("app.simple", tmp_path, script="/x").holds() == ()

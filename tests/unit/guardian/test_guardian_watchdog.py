@@ -24,7 +24,6 @@ PATH = "/dev/watchdog9"
     ],
 )
 def test_watchdog_is_set_to_nearest_supported_timeout(fake, timeout_s, waits_s, alarm):
-    """Some refuse short times, others long ones, round up, or have one time alone."""
     said = Watchdog(PATH, fake.device).open(timeout_s, 0.0)
     assert fake.left_s == waits_s
     assert said.alarm == alarm
@@ -47,18 +46,15 @@ def life(fake, dead_at, until, timeout_s=10.0):
 
 @pytest.mark.parametrize("least_s", [1, 3, 5])
 def test_watchdog_resets_node_with_active_resources_just_before_peer_takes_over(least_s):
-    """The lease was renewed last at 20 s, so the other node starts at 30 s."""
     reset_at = life(FakeWatchdog(least_s=least_s), lambda now: min(now, 20.0) + 10.0, 100.0)
     assert 29.4 <= reset_at <= 30.0
 
 
 def test_a_node_is_not_reset_while_its_lease_is_renewed_however_late():
-    """Every 8 s here, with a timeout of 10 s."""
     assert life(FakeWatchdog(), lambda now: now // 8 * 8 + 10.0, 100.0) is None
 
 
 def test_node_whose_services_stopped_in_time_is_not_reset():
-    """Its services had ended at 9.3 s, in time."""
     assert life(FakeWatchdog(), lambda now: 10.0 if now < 9.3 else None, 100.0) is None
 
 
@@ -68,7 +64,6 @@ def test_watchdog_whose_timeout_is_too_long_never_resets_live_node():
 
 
 def test_changed_heartbeat_timeout_reprograms_watchdog_device():
-    """The monitor file was changed while a service runs."""
     fake = FakeWatchdog()
     dog = Watchdog(PATH, fake.device)
     dog.open(10.0, 0.0)
@@ -86,7 +81,6 @@ def test_watchdog_that_cannot_be_disarmed_is_never_opened():
 
 
 def test_watchdog_is_identified_by_device_number(tmp_path):
-    """/dev/watchdog is another name of the first one; an old kernel tells nothing."""
     for place in ("class/watchdog/watchdog0", "dev/char/247:1"):
         (tmp_path / place).mkdir(parents=True)
         (tmp_path / place / "nowayout").write_text("0\n")
@@ -109,7 +103,6 @@ def test_watchdog_is_identified_by_device_number(tmp_path):
     ],
 )
 def test_check_describes_watchdog_without_opening_it(facts, words):
-    """One line, without opening it: that would arm it."""
     (note,) = watchdog_notes(PATH, 10.0, facts)
     assert words in note
     assert watchdog_notes("", 10.0, facts) == ()

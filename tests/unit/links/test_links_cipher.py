@@ -29,7 +29,6 @@ EXAMPLES = {
 
 @pytest.mark.parametrize("example", EXAMPLES.values(), ids=EXAMPLES)
 def test_cipher_matches_standard_test_vectors(example):
-    """Sealed, and opened again; a second time by the same cipher."""
     key, nonce, plain, clear, sealed = example
     made = Cipher(key)
     for _ in range(2):
@@ -38,14 +37,12 @@ def test_cipher_matches_standard_test_vectors(example):
 
 
 def test_key_derivation_matches_rfc_5869():
-    """RFC 5869, test case 3: no salt, no purpose; its first 32 bytes."""
     key = "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d"
     derived = derive_cipher(bytes.fromhex("0b" * 22), b"")
     assert derived.seal(NONCE, PLAIN, CLEAR) == Cipher(bytes.fromhex(key)).seal(NONCE, PLAIN, CLEAR)
 
 
 def test_tampered_message_is_rejected_and_next_valid_one_decrypts():
-    """One bit anywhere: sealed part, tag, clear part, nonce, key; or something is missing."""
     made = Cipher(KEY)
     sealed = made.seal(NONCE, PLAIN, CLEAR)
     changed = [sealed[:place] + bytes([sealed[place] ^ 1]) + sealed[place + 1 :] for place in (0, 40, 64, 79)]

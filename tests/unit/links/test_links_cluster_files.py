@@ -34,7 +34,6 @@ def monitor(tmp_path):
 
 
 def test_nodes_and_monitor_files_of_tutorial_are_parsed(monitor, tmp_path):
-    """The tutorial's nodes and monitor files give its two nodes and six links, in file order."""
     (tmp_path / "nodes").write_text("deb1.opensvc.com\ndeb2.opensvc.com\n")
     assert read_nodes(tmp_path / "nodes") == NODES
     links = monitor(TUTORIAL)
@@ -44,7 +43,6 @@ def test_nodes_and_monitor_files_of_tutorial_are_parsed(monitor, tmp_path):
 
 
 def test_comments_blank_lines_tabs_and_fractions_are_accepted(monitor):
-    """Comments, blank lines, any blanks, upper-case names and fractions of a second are accepted."""
     links = monitor(
         "# ours\n\n  DEB1.opensvc.com\tunicast  eth1 10.0.0.2 5010 0.5 # to deb2\r\n"
         "deb2.opensvc.com unicast eth1 fd00:0::1 5010 3600\n"
@@ -56,7 +54,6 @@ def test_comments_blank_lines_tabs_and_fractions_are_accepted(monitor):
 
 
 def test_port_may_be_decimal_hex_octal_or_udp_service_name(monitor):
-    """A port may be decimal, hexadecimal, octal, or the name of a udp service, as in OpenHA."""
     text = "".join(
         f"{node} unicast eth1 10.0.0.{n} {port} 10\n"
         for n, (node, port) in enumerate(zip(NODES * 2, ("5010", "0x1392", "011622", "ntp")), start=1)
@@ -131,7 +128,6 @@ def test_port_may_be_decimal_hex_octal_or_udp_service_name(monitor):
     ],
 )
 def test_invalid_column_is_reported_with_line_number_and_allowed_values(monitor, tmp_path, line, expected):
-    """Each wrong line gives one error: file, line, column, what is wrong, what is allowed."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(GOOD + line + "\n")
     assert str(caught.value) == f"{tmp_path}/{expected}"
@@ -139,7 +135,6 @@ def test_invalid_column_is_reported_with_line_number_and_allowed_values(monitor,
 
 
 def test_all_errors_of_file_are_reported_together(monitor, tmp_path):
-    """Nobody repairs line by line: several columns of several lines are reported together."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor("deb9 net eth1 10.1.1.1 0 10\n" + GOOD + "deb1.opensvc.com dio relative x 0\n")
     assert [(error.line, error.where) for error in caught.value.errors] == [
@@ -157,7 +152,6 @@ def test_all_errors_of_file_are_reported_together(monitor, tmp_path):
     ("first", "second", "overlap"), [(0, 9, True), (0, 10, False), (25, 16, True), (7, 7, True)]
 )
 def test_disk_slots_closer_than_ten_blocks_are_refused(monitor, first, second, overlap):
-    """Slots on one device are at least 10 blocks apart, whichever type and order the lines have."""
     text = f"{NODES[0]} dio /dev/hb {first} 10\n{NODES[1]} disk /dev/hb {second} 10\n"
     if not overlap:
         assert len(monitor(text)) == 2
@@ -171,7 +165,6 @@ def test_disk_slots_closer_than_ten_blocks_are_refused(monitor, first, second, o
 
 
 def test_slots_on_different_devices_do_not_overlap(monitor):
-    """The same offset on two devices is no overlap."""
     assert len(monitor(f"{NODES[0]} dio /dev/hb0 0 10\n{NODES[1]} dio /dev/hb1 0 10\n")) == 2
 
 
@@ -181,7 +174,6 @@ def etcd_lines(first, second="http://vote:2379 /hb/n2"):
 
 
 def test_etcd_line_is_parsed_into_urls_and_key(monitor):
-    """However a URL is written, the link has one name on every node."""
     first, second = monitor(etcd_lines("HTTPS://Vote1.example.com/,https://[fd00::1]:23790 /hb/n1"))
     assert first.id == "etcd:https://vote1.example.com:2379,https://[fd00::1]:23790:/hb/n1"
     assert (first.type.is_slot, first.type.is_disk, first.port) == (True, False, 0)
@@ -206,14 +198,13 @@ def test_etcd_line_is_parsed_into_urls_and_key(monitor):
     ],
 )
 def test_invalid_etcd_line_is_refused(monitor, first, said):
-    """One clear line, which never shows a password."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(etcd_lines(first))
     assert [str(error).partition("monitor:")[2] for error in caught.value.errors] == [said]
 
 
 def test_ping_link_type_is_refused_with_explanation(monitor):
-    """It answers both nodes: each would take that for leave to start the other's services."""
+    """A ping target answers both nodes, so each would start the other's services."""
     with pytest.raises(ConfigurationErrors, match="2: type: 'ping' is no guard: it answers both nodes"):
         monitor(f"{NODES[0]} net eth1 239.131.50.10 5010 10\n{NODES[1]} ping eth1 192.0.2.1 10\n")
 
@@ -230,7 +221,6 @@ def test_choice_of_disk_slot_for_lease_changes_config_digest():
 
 
 def test_node_without_heartbeat_link_is_refused(monitor, tmp_path):
-    """A node that sends nothing would be dead for all others from the beginning."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(f"{NODES[0]} net eth1 239.131.50.10 5010 10\n")
     assert str(caught.value) == (
@@ -241,12 +231,10 @@ def test_node_without_heartbeat_link_is_refused(monitor, tmp_path):
 
 
 def test_single_node_cluster_needs_no_heartbeat_link(monitor):
-    """A cluster of one node has nobody to talk to."""
     assert monitor("", NODES[:1]) == ()
 
 
 def test_missing_config_file_is_reported_with_its_path(tmp_path):
-    """A file that is not there is said with its path."""
     with pytest.raises(ConfigurationErrors) as caught:
         read_nodes(tmp_path / "nodes")
     said = "does not exist: it holds a node name per line, the same on every node"
@@ -254,7 +242,6 @@ def test_missing_config_file_is_reported_with_its_path(tmp_path):
 
 
 def test_nodes_file_errors_are_reported_together(tmp_path):
-    """A name twice, a strange name and too many columns are three errors with their lines."""
     path = tmp_path / "nodes"
     path.write_bytes(b"deb1\nDEB1\nde b2\nd\xffb3\n")
     with pytest.raises(ConfigurationErrors) as caught:
@@ -271,7 +258,6 @@ def test_nodes_file_errors_are_reported_together(tmp_path):
 
 
 def test_config_digest_covers_settings_nodes_must_agree_on(monitor):
-    """The digest ignores the order of lines and comments, and sees timeouts and primaries."""
     links = monitor(TUTORIAL)
     other_order = monitor("# reordered\n" + "\n".join(reversed(TUTORIAL.splitlines())) + "\n")
     service = {"svc1": Service("svc1", "svc1", NODES)}
@@ -289,7 +275,6 @@ def test_config_digest_covers_settings_nodes_must_agree_on(monitor):
     [(24, 3, 16), (63, 3, 16), (24, 5, 16), (3, 2, 50), (24, 3, 33), (63, 5, 17)],
 )
 def test_more_nodes_than_fit_into_heartbeat_are_refused(monitor, letters, paths, fits):
-    """The documented 16 always fit; the first that is too many is named with its line."""
     nodes = [f"n{number:02d}".ljust(letters, "x") for number in range(64)]
 
     def lines(count):

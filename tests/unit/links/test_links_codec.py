@@ -47,7 +47,6 @@ def seal_one(beat, **changes):
 
 
 def test_heartbeat_without_state_changes_stays_under_300_bytes(record_property):
-    """Two nodes and three links: a steady beat stays under 300 bytes on the wire."""
     datagram = seal_one(make_beat(services=1000))
     record_property("steady_bytes", len(datagram))
     assert len(datagram) < 300
@@ -56,14 +55,12 @@ def test_heartbeat_without_state_changes_stays_under_300_bytes(record_property):
 
 @pytest.mark.parametrize("times", [(0, 0, 0), (0, 1_766_000_000, 0), (1_766_000_000, 1, 1)])
 def test_heartbeat_carries_modification_times_of_service_files(times):
-    """Of those that have changed lately."""
     table = tuple(replace(entry, file_mtime=at) for entry, at in zip(make_table(3), times))
     assert TableDecoder().decode(TableEncoder().encode(table)) == (table, ())
 
 
 @pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (100, 1), (1000, 9)])
 def test_states_of_thousand_services_fit_in_few_datagrams(record_property, services, datagrams_max):
-    """A table is split into datagrams of at most 1,200 bytes; 1,000 services fit a handful."""
     beat = make_beat(services=services)
     datagrams = make_sealer().seal(beat, with_table=True)
     record_property("datagram_bytes", [len(datagram) for datagram in datagrams])
@@ -74,7 +71,6 @@ def test_states_of_thousand_services_fit_in_few_datagrams(record_property, servi
 
 
 def test_first_fragment_counts_as_heartbeat_and_last_one_completes_service_states():
-    """A table in pieces: a steady beat at once, pieces kept, then the beat again with its table."""
     beat = make_beat(services=1000)
     opener = make_opener()
     datagrams = make_sealer().seal(beat, with_table=True)
@@ -88,7 +84,6 @@ def test_first_fragment_counts_as_heartbeat_and_last_one_completes_service_state
 
 
 def test_lost_fragment_loses_service_states_but_not_heartbeat():
-    """A beat whose table lost a piece is a steady beat; the next sending completes the table."""
     sealer, opener = make_sealer(), make_opener()
     first = make_beat(sequence=1, services=1000)
     datagrams = sealer.seal(first, with_table=True)
@@ -102,7 +97,6 @@ def test_lost_fragment_loses_service_states_but_not_heartbeat():
 
 
 def test_service_state_fragments_may_arrive_with_different_heartbeats():
-    """On disk each piece of a table comes with the newest head; the table is complete all the same."""
     sealer, opener = make_sealer(), make_opener()
     start, sequence, opened = 0, 0, []
     while not opened or start:
@@ -117,7 +111,6 @@ def test_service_state_fragments_may_arrive_with_different_heartbeats():
 
 
 def test_fragments_of_two_versions_of_service_states_are_never_mixed():
-    """A table that changed in the middle begins anew."""
     sealer, opener = make_sealer(), make_opener()
     old = make_beat(sequence=1, services=1000)
     opener.open(sealer.seal(old, with_table=True)[0])
@@ -128,14 +121,12 @@ def test_fragments_of_two_versions_of_service_states_are_never_mixed():
 
 
 def test_empty_service_list_is_distinguished_from_omitted_service_list():
-    """No service at all is something else than a steady beat."""
     beat = replace(make_beat(), table=())
     [datagram] = make_sealer().seal(beat, with_table=True)
     assert make_opener().open(datagram) == beat
 
 
 def test_replayed_or_late_heartbeat_is_refused():
-    """On one link (incarnation, sequence) must grow."""
     sealer, opener = make_sealer(), make_opener()
     early, late = (sealer.seal(make_beat(sequence=n), with_table=False)[0] for n in (1, 2))
     assert isinstance(opener.open(late), Beat)
@@ -151,7 +142,6 @@ def test_replayed_or_late_heartbeat_is_refused():
 
 
 def test_heartbeat_with_incarnation_number_below_last_accepted_one_is_refused():
-    """What an earlier daemon of ours accepted is the least this one accepts."""
     opener = make_opener(floors={NODES[0]: 8})
     rejected = opener.open(seal_one(make_beat(incarnation=7)))
     assert rejected == Rejected(
@@ -161,7 +151,6 @@ def test_heartbeat_with_incarnation_number_below_last_accepted_one_is_refused():
 
 
 def test_each_rejection_reason_is_counted_separately():
-    """Junk, strangers, other links, keys and nodes are counted under their own reasons."""
     good = seal_one(make_beat())
     foreign = Keyring(b"x" * 16, KEYRING.keys)
     other_key = Keyring(KEYRING.cluster_id, (ClusterKey(9, b"k" * 32),))
@@ -192,7 +181,6 @@ def test_each_rejection_reason_is_counted_separately():
 
 
 def test_changing_any_byte_of_datagram_fails_authentication():
-    """Whatever single byte of a datagram is changed, it is refused."""
     good = seal_one(make_beat())
     opener = make_opener()
     for position in range(len(good)):
@@ -203,7 +191,6 @@ def test_changing_any_byte_of_datagram_fails_authentication():
 
 
 def test_two_senders_never_share_a_nonce():
-    """Two lives of a daemon seal the same beat with other sessions, so with other keys."""
     one, other = (seal_one(make_beat()) for _ in range(2))
     headers = [read_clear_header(datagram) for datagram in (one, other)]
     assert headers[0].session != headers[1].session
@@ -218,7 +205,7 @@ def test_two_senders_never_share_a_nonce():
 
 
 def test_node_restored_from_snapshot_never_reuses_nonce_for_different_content():
-    """With its memory it has its session and its counter again: so the nonce comes of the content, too."""
+    """A snapshot restores the session and the counter, so the nonce must also depend on the content."""
     snapshot = make_sealer()
     said = [copy.copy(snapshot).seal(make_beat(sequence=7, left=left), False)[0] for left in (False, True)]
     headers = [read_clear_header(datagram) for datagram in said]
@@ -228,7 +215,6 @@ def test_node_restored_from_snapshot_never_reuses_nonce_for_different_content():
 
 
 def test_heartbeat_lists_fingerprints_of_keys_its_node_accepts():
-    """By marks that tell nothing of the keys; to release 0.1.0 they are a node of no name."""
     ring = rotate(KEYRING)
     beat = make_opener().open(seal_one(make_beat(), keyring=ring))
     assert accepted_key_ids(beat.key_fingerprints, ring.fingerprints) == ring.key_ids
@@ -240,7 +226,6 @@ def test_heartbeat_lists_fingerprints_of_keys_its_node_accepts():
 
 
 def test_unencrypted_header_can_be_read_without_key():
-    """Who decodes a capture sees whose beat it is, and of which cluster and link."""
     header = read_clear_header(seal_one(make_beat(), session=b"s" * 16))
     tags = (KEYRING.cluster_tag, header.link_tag)
     assert header == ClearHeader(1, *tags, b"s" * 16, header.counter, NODES[0])
@@ -249,7 +234,6 @@ def test_unencrypted_header_can_be_read_without_key():
 
 
 def test_captured_datagram_is_decrypted_with_only_the_cluster_key():
-    """Who has the cluster's key reads any captured datagram, old or not, without the monitor file."""
     beat = make_beat(services=3)
     [datagram] = make_sealer().seal(beat, with_table=True)
     assert open_captured(datagram, KEYRING) == beat
@@ -262,7 +246,6 @@ def test_captured_datagram_is_decrypted_with_only_the_cluster_key():
 
 
 def test_undecryptable_capture_is_refused_with_reason():
-    """A capture of strangers, of an unknown key, or damaged, is refused with its reason."""
     datagram = seal_one(make_beat())
     cases = [
         (b"OSHB", KEYRING, RejectReason.TOO_SHORT),
@@ -275,7 +258,6 @@ def test_undecryptable_capture_is_refused_with_reason():
 
 
 def test_peer_is_still_heard_after_many_restarts():
-    """A peer that restarts a thousand times is still heard, at every restart."""
     opener = make_opener()
     for incarnation in range(1, 100):
         assert isinstance(opener.open(seal_one(make_beat(incarnation=incarnation))), Beat)
@@ -292,7 +274,6 @@ def crowd(nodes, letters, paths, sequence=1, services=0):
 @pytest.mark.parametrize("services", [0, 1000])
 @pytest.mark.parametrize(("letters", "paths"), [(3, 2), (24, 3), (24, 5), (63, 3)])
 def test_acks_for_sixteen_long_node_names_fit_in_three_heartbeats(letters, paths, services):
-    """In four with a table. On every link the same ones: a peer reads what comes first of a beat."""
     tables = TableEncoder()
     ends = [(Sealer(KEYRING, NODES[0], LINK.id, None, tables), make_opener()) for _link in range(2)]
     named = []
@@ -310,7 +291,6 @@ def test_acks_for_sixteen_long_node_names_fit_in_three_heartbeats(letters, paths
 
 
 def test_new_ack_for_peer_is_sent_first():
-    """It may wait for this acknowledgement."""
     sealer, opener = make_sealer(), make_opener()
     for sequence in range(1, 4):
         opener.open(sealer.seal(crowd(24, 24, 3, sequence), with_table=False)[0])
@@ -324,7 +304,6 @@ def test_new_ack_for_peer_is_sent_first():
 
 
 def test_oversized_heartbeat_raises_error():
-    """A head longer than a datagram is an error of its own, not a datagram that is too long."""
     with pytest.raises(BeatTooLargeError, match="of 1 peers has no room in a beat"):
         make_sealer().seal(crowd(2, 3, 200), with_table=False)
     with pytest.raises(BeatTooLargeError, match="has no room"):
@@ -332,12 +311,10 @@ def test_oversized_heartbeat_raises_error():
 
 
 def test_rejection_reasons_are_strings_in_json():
-    """Counters by reason go into JSON as they are."""
     assert json.loads(json.dumps({RejectReason.TOO_SHORT: 3})) == {"too short": 3}
 
 
 def test_flood_of_junk_datagrams_is_refused_and_valid_heartbeat_still_accepted():
-    """A hundred thousand junk datagrams are refused without an exception, and a beat still counts."""
     opener = make_opener()
     junk = [os.urandom(200) for _ in range(1000)]
     for _ in range(100):

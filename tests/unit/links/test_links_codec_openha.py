@@ -60,7 +60,6 @@ def reader(opener=True, link=LINK, keyring=KEYRING, node=NODES[1]):
 
 
 def test_services_are_announced_in_order_of_services_file():
-    """Names and states as the table has them, in the order that is in force when the beat is made."""
     order = list(ORDER)
     made = OpenHaWriter(LINK, host(), lambda: tuple(order))
     beat = beat_of(db=State.STOPPED, new=State.FROZEN_STOP, web=State.FROZEN_START)
@@ -75,7 +74,7 @@ def test_services_are_announced_in_order_of_services_file():
 
 
 def test_unknown_state_is_never_announced_to_openha():
-    """C starts what its other node does not know: a service not verified yet is told as STARTING."""
+    """OpenHA starts a service whose state on the peer is unknown, so we announce STARTING."""
     beat = beat_of(db=State.UNKNOWN)
     assert dict(decode(writer().packet(beat)).services) == {"web": State.STARTING, "db": State.STARTING}
     unheard = make_beat(table=None)
@@ -83,7 +82,6 @@ def test_unknown_state_is_never_announced_to_openha():
 
 
 def test_network_packet_contains_port_and_address_of_link():
-    """All that C defines, of a multicast line."""
     made = OpenHaWriter(LINK, ready(host()), lambda: ORDER)
     assert made.packet(beat_of(web=State.STARTED, db=State.STOPPED)) == encode(
         OpenHaPacket(
@@ -106,7 +104,6 @@ def ready(machine):
 
 
 def test_openha_disk_packet_sets_its_up_flag_once_node_has_a_service():
-    """As C's is: 0 before, 1 for ever after; it names neither port nor address."""
     order = []
     made = OpenHaWriter(DIO, host(), lambda: tuple(order))
     first = decode(made.packet(beat_of()))
@@ -119,20 +116,17 @@ def test_openha_disk_packet_sets_its_up_flag_once_node_has_a_service():
 
 
 def test_services_beyond_packet_capacity_are_cut_off():
-    """The configuration refuses them; the structure's own bounds hold whatever happens."""
     order = tuple(f"svc{n:03d}" for n in range(130))
     services = decode(writer(order=order).packet(beat_of())).services
     assert [name for name, _ in services] == list(order[:128])
 
 
 def test_packet_has_fixed_size_under_openha_only_protocol():
-    """With `openha` nothing follows the structure, whatever the table's size."""
     [datagram] = OpenHaSealer(writer(), None).seal(make_beat(services=100), True, LIMIT)
     assert len(datagram) == PACKET_BYTES
 
 
 def test_every_native_heartbeat_is_appended_to_an_openha_packet():
-    """A native datagram alone would be laid over the last structure by C: there is none."""
     beat = make_beat(services=120)
     datagrams = sealer().seal(beat, True, LIMIT)
     assert len(datagrams) > 1
@@ -158,7 +152,6 @@ CLAIM = OpenHaBeatReceived(LINK.id, NODES[0], STRUCTURE.services, 1795348080, 11
 
 @pytest.mark.parametrize("opener", [True, False])
 def test_packet_from_expected_node_is_decoded_as_openha_heartbeat(opener):
-    """With every service that it names, in its order; the spelling of the node does not matter."""
     assert reader(opener).read(encode(STRUCTURE)) == (CLAIM,)
     shouted = OpenHaPacket(NODES[0].upper(), STRUCTURE.services, 1795348080, 111)
     assert reader(opener).read(encode(shouted)) == (CLAIM,)
@@ -168,14 +161,12 @@ def test_packet_from_expected_node_is_decoded_as_openha_heartbeat(opener):
     ("node", "reason"), [("deb3", RejectReason.WRONG_SENDER), (NODES[1], RejectReason.OWN_BEAT)]
 )
 def test_packet_from_another_node_is_refused(node, reason):
-    """It speaks for its line's node only, and never for the one that listens."""
     [result] = reader().read(encode(OpenHaPacket(node, (), 1, 1)))
     assert result.reason is reason
     assert "\n" not in result.text
 
 
 def test_native_heartbeat_is_preferred_to_openha_packet_in_same_datagram():
-    """One datagram, one beat: the authentic one."""
     beat = make_beat()
     [datagram] = sealer().seal(beat, False, LIMIT)
     assert reader().read(datagram) == (beat,)
@@ -183,7 +174,6 @@ def test_native_heartbeat_is_preferred_to_openha_packet_in_same_datagram():
 
 
 def test_openha_packet_is_reported_under_native_protocol():
-    """A node that went back to the C program is no junk: the operator has to hear of it."""
     native = NativeReader(Opener(KEYRING, LINK, {}, NODES[1]))
     [result] = native.read(encode(OpenHaPacket(LINK.node, (), 1, 1)))
     assert result.reason is RejectReason.OPENHA
@@ -193,21 +183,18 @@ def test_openha_packet_is_reported_under_native_protocol():
 
 
 def test_native_heartbeat_is_ignored_under_openha_protocol():
-    """Two nodes take each other for the same thing, even if one of them sends both."""
     [datagram] = sealer().seal(beat_of(web=State.STARTED), False, LIMIT)
     [result] = reader(opener=False).read(datagram)
     assert isinstance(result, OpenHaBeatReceived)
 
 
 def test_bare_native_heartbeat_is_read_only_if_protocol_allows_it():
-    """A node that has left the C program behind already is heard, but not where only structures count."""
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), False, LIMIT)
     assert reader().read(datagram) == (make_beat(),)
     assert reader(opener=False).read(datagram)[0].reason is RejectReason.TOO_SHORT
 
 
 def test_node_with_wrong_key_is_still_heard_through_its_openha_packet():
-    """It lives and says so: the beat that cannot be believed is counted, the structure counts."""
     other = Keyring(KEYRING.cluster_id, (ClusterKey(1, b"f" * 32),))
     [datagram] = sealer(keyring=other).seal(beat_of(web=State.STARTED), False, LIMIT)
     rejected, claim = reader().read(datagram)
@@ -216,7 +203,6 @@ def test_node_with_wrong_key_is_still_heard_through_its_openha_packet():
 
 
 def test_openha_packet_in_same_datagram_as_replayed_heartbeat_is_also_rejected():
-    """A datagram heard before is no sign of life, in either format."""
     [datagram] = sealer().seal(make_beat(), False, LIMIT)
     read = reader()
     read.read(datagram)
@@ -225,7 +211,6 @@ def test_openha_packet_in_same_datagram_as_replayed_heartbeat_is_also_rejected()
 
 
 def test_openha_packet_with_trailing_junk_is_refused_as_too_long():
-    """C cuts them off; nobody whom we know sends them."""
     for opener in (True, False):
         [result] = reader(opener).read(encode(STRUCTURE) + b"more")
         assert isinstance(result, Rejected)
@@ -236,7 +221,6 @@ def test_openha_packet_with_trailing_junk_is_refused_as_too_long():
 
 
 def test_default_hostid_is_ip_address_with_halves_swapped(tmp_path):
-    """10.101.0.1 gives 0x650a0100, as in the captures; no address gives 0."""
     absent = tmp_path / "hostid"
     assert hostid("deb1", absent, lambda _name: "10.101.0.1") == 0x650A0100
     assert hostid("deb1", absent, lambda _name: "255.254.253.252") == 0xFEFFFCFD
@@ -248,7 +232,6 @@ def test_default_hostid_is_ip_address_with_halves_swapped(tmp_path):
 
 
 def test_hostid_from_file_overrides_derived_one(tmp_path):
-    """What sethostid wrote is used as it is; a file that is too short is none."""
     path = tmp_path / "hostid"
     path.write_bytes((0xDEADBEEF).to_bytes(4, sys.byteorder))
     assert hostid("deb1", path, lambda _name: "10.101.0.1") == 0xDEADBEEF
@@ -257,7 +240,6 @@ def test_hostid_from_file_overrides_derived_one(tmp_path):
 
 
 def test_openha_packet_carries_node_name_and_wall_clock_time():
-    """A node that is not called like its machine keeps its own name."""
     machine = this_host("node-of-a-test")
     assert machine.name == "node-of-a-test"
     assert machine.hostid == 0

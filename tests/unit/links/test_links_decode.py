@@ -33,7 +33,6 @@ def decoded(tmp_path):
 
 
 def test_decode_shows_lease_stored_in_disk_heartbeat_slot(decoded):
-    """Node, claim and T stand in the JSON and in the text, checked with the key."""
     document = decoded(make_slot(LINK, 5, claimed_node=NODES[1]), KEYRING)
     assert document["kind"] == "slot"
     assert document["opened"]
@@ -56,7 +55,6 @@ def test_decode_shows_lease_stored_in_disk_heartbeat_slot(decoded):
 
 
 def test_decode_lists_every_slot_of_heartbeat_disk(decoded):
-    """The first is the document, the others stand in it, each with its block; a lone slot has no block."""
     disk = make_slot(LINK, 5) + make_slot(LINK, 6) + bytes(SLOT_BYTES)
     document = decoded(disk, KEYRING)
     assert (document["block"], document["sequence"]) == (0, 5)
@@ -65,7 +63,6 @@ def test_decode_lists_every_slot_of_heartbeat_disk(decoded):
 
 
 def test_decode_flags_lease_that_it_cannot_authenticate(decoded):
-    """Without the key, or with another, what stands in clear is shown, and why it is not to be believed."""
     slot = make_slot(LINK, 5)
     assert decoded(slot)["lease"]["problem"] == "not checked, for want of the key"
     assert decoded_text(decoded(slot)).count("(not checked, for want of the key)") == 1
@@ -76,7 +73,6 @@ def test_decode_flags_lease_that_it_cannot_authenticate(decoded):
 
 
 def test_decode_reports_disk_heartbeat_slot_that_has_no_lease(decoded):
-    """A slot of an earlier version is decoded as ever, and its lease is none."""
     slot = make_slot(LINK, 5, lease=bytes(BLOCK_BYTES))
     document = decoded(slot, KEYRING)
     assert document["opened"]
@@ -85,7 +81,6 @@ def test_decode_reports_disk_heartbeat_slot_that_has_no_lease(decoded):
 
 
 def test_decode_shows_no_lease_for_network_heartbeat(decoded):
-    """A captured datagram of a network has none, and a file that is nothing is refused."""
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(1), with_table=False)
     document = decoded(datagram, KEYRING)
     assert (document["kind"], "lease" in document) == ("beat", False)

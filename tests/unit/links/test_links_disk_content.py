@@ -74,7 +74,6 @@ def look(data, offset, *others):
     ],
 )
 def test_disk_with_existing_heartbeat_data_is_written_without_confirmation(data, offset):
-    """Whatever OpenHA or an earlier release has left there, and wherever the lines have been."""
     assert look(data, offset) == ""
 
 
@@ -89,19 +88,17 @@ def test_disk_with_existing_heartbeat_data_is_written_without_confirmation(data,
     ],
 )
 def test_disk_with_non_heartbeat_content_counts_as_foreign_data(data, what, offset):
-    """Also where the place itself is empty: a file system has such holes."""
+    """The slot itself may be empty, because a file system has such holes."""
     assert look(data, offset) == what
 
 
 def test_former_heartbeat_disk_with_new_file_system_counts_as_foreign_data():
-    """A new use leaves some of its slots as they were."""
     data = disk((16, OURS), (0, EXT))
     assert look(data, 16, 32) == ""
     assert look(data, 16, 0) == "an ext file system"
 
 
 def test_disk_heartbeat_of_another_cluster_is_not_overwritten():
-    """It may be alive, and its neighbour would take it for dead."""
     assert "another cluster" in look(disk((0, OTHERS)), 0)
     assert "another cluster" in look(disk((0, OTHERS)), 5)
 
@@ -111,7 +108,6 @@ def test_disk_heartbeat_of_another_cluster_is_not_overwritten():
     [("mkfs.ext4", ["-q", "-F"], "ext"), ("mkfs.xfs", ["-q"], "xfs"), ("mkswap", [], "swap")],
 )
 def test_disk_signatures_written_by_real_tools_are_recognised(tmp_path, program, options, what):
-    """At each offset that people take for the two nodes."""
     if shutil.which(program) is None:
         pytest.fail(f"{program} is missing: system-packages.txt")
     path = tmp_path / "disk"

@@ -34,7 +34,6 @@ def beats(documents, count, with_table=False, most=16):
 
 @pytest.mark.parametrize(("with_table", "most"), [(False, 16), (True, 16), (False, 1)])
 def test_multi_fragment_document_for_peer_arrives_despite_packet_loss(sent, with_table, most):
-    """That holds on a network, while a silent third node makes each beat carry the table, and on a disk."""
     received = Documents()
     opener = Opener(KEYRING, LINK, {}, NODES[1], documents=[received])
     for at, datagrams in enumerate(beats(sent, 80, with_table, most)):
@@ -47,7 +46,6 @@ def test_multi_fragment_document_for_peer_arrives_despite_packet_loss(sent, with
 
 
 def test_changed_service_states_are_sent_before_bulk_document_which_is_repeated_rarely(sent):
-    """The document follows twice, and then seldom."""
     counts = [len(each) for each in beats(sent, REPEAT_BEATS + 8, with_table=True)]
     assert counts[0] == 1
     assert min(counts[1:5]) > 1
@@ -56,7 +54,6 @@ def test_changed_service_states_are_sent_before_bulk_document_which_is_repeated_
 
 
 def test_document_arriving_late_on_slow_link_does_not_replace_newer_version(sent):
-    """All links fill one store."""
     received, old = Documents(), list(beats(sent, 8))
     sent.publish("new")
     for datagrams in (list(beats(sent, 3)), old):
@@ -66,7 +63,6 @@ def test_document_arriving_late_on_slow_link_does_not_replace_newer_version(sent
 
 
 def test_document_is_delivered_only_to_subscriber_of_its_topic(sent):
-    """Each topic has its own versions."""
     journal, received = Documents(topic=JOURNAL_TOPIC), [Documents(), Documents(topic=JOURNAL_TOPIC)]
     journal.publish("lines")
     sealer = Sealer(KEYRING, NODES[0], LINK.id, documents=[sent, journal])
@@ -76,7 +72,6 @@ def test_document_is_delivered_only_to_subscriber_of_its_topic(sent):
 
 
 def test_oversized_document_is_not_published(sent):
-    """The former document stays."""
     before = sent.own
     assert not sent.publish(random.Random(2).randbytes(COMPRESSED_MAX_BYTES).hex())
     assert sent.own == before
@@ -95,7 +90,6 @@ for result in map(opener.open, datagrams):
 
 @pytest.mark.patient
 def test_older_release_ignores_document_fragments_and_still_gets_service_states(sent, released_source):
-    """Its own code opens the datagrams."""
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
     given = pickle.dumps((render(KEYRING), SimpleNamespace(id=LINK.id, node=LINK.node), datagrams))
     argv = [sys.executable, "-B", "-E", "-c", OLDER]  # -E: no variable may hide the working directory

@@ -49,7 +49,6 @@ def disk_end():
 
 
 def test_node_checking_for_its_duplicate_reads_own_disk_heartbeat_and_writes_nothing(disk_end):
-    """What is there tells of a promise; what comes there, of another machine."""
     disk, inbox, links = disk_end
     links.send_name_query(make_name_query(make_config(NODES[0], [DISK])))
     (works,) = take_until(inbox, lambda event: isinstance(event, OwnLinkListening))
@@ -62,7 +61,6 @@ def test_node_checking_for_its_duplicate_reads_own_disk_heartbeat_and_writes_not
 
 
 def test_own_first_heartbeat_is_not_taken_for_duplicate_node(disk_end):
-    """From then on it does not look."""
     _, inbox, links = disk_end
     links.send_name_query(make_name_query(make_config(NODES[0], [DISK])))
     take_until(inbox, lambda event: isinstance(event, OwnLinkListening))
@@ -73,7 +71,6 @@ def test_own_first_heartbeat_is_not_taken_for_duplicate_node(disk_end):
 
 
 def test_write_by_another_machine_to_own_disk_heartbeat_is_reported_before_overwriting(disk_end):
-    """An older content is a write of our own that was under way for long, or a neighbour's page."""
     disk, inbox, links = disk_end
     links.send(make_beat(7), with_table=False)
     take_until(inbox, lambda event: isinstance(event, SlotWritten))
@@ -105,7 +102,6 @@ def network_listener(inbox, sessions):
 
 
 def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
-    """A switch may send a beat of ours back; another daemon's has another session."""
     ours, theirs = bytes(16), bytes([1] * 16)
     inbox = queue.SimpleQueue()
     link, listener = network_listener(inbox, frozenset({ours}))
@@ -124,7 +120,6 @@ def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
 
 
 def test_duplicate_check_probe_does_not_count_as_heartbeat():
-    """It renews nothing, whatever was heard before."""
     link = make_link()
     said = make_name_query(make_config(NODES[0], [link]))
     (datagram,) = Sealer(KEYRING, NODES[0], link.id).seal(said, with_table=False)
@@ -163,7 +158,6 @@ def packet_of(group, port, protocol=17, options=b"", fragment=0):
 
 
 def test_packet_filter_passes_only_datagrams_of_its_link():
-    """Whatever else the interface brings does not even wake the thread."""
     program = udp_port_filter("239.131.50.10", 5010)
     assert passes(program, packet_of("239.131.50.10", 5010))
     assert passes(program, packet_of("239.131.50.10", 5010, options=bytes(8)))
@@ -175,7 +169,6 @@ def test_packet_filter_passes_only_datagrams_of_its_link():
 
 
 def test_packet_filter_handles_ipv6():
-    """With its fixed header."""
     program = udp_port_filter("ff02::131:50", 5010)
     group = bytes.fromhex("ff020000000000000000000001310050")
     head = struct.pack("!IHBB", 6 << 28, 8, 17, 6) + bytes(16)

@@ -137,7 +137,6 @@ def relay():
 
 
 def test_heartbeat_written_to_etcd_by_one_node_is_read_by_other(ends):
-    """From nothing, over a beat, to the next one; and no more is kept than was said."""
     link = line()
     writer, reader = ends(link, LinkRole.SENDER), ends(link)
     assert reader.read() == bytes(SLOT_BYTES)
@@ -151,7 +150,6 @@ def test_heartbeat_written_to_etcd_by_one_node_is_read_by_other(ends):
 
 @pytest.mark.parametrize("value", [b"somebody's", b"x" * (SLOT_BYTES + 1)])
 def test_foreign_content_in_our_etcd_key_is_replaced_and_reported(ends, value):
-    """It is replaced, as on a disk, and that is said."""
     link = line()
     etcd_bed.shared().put(link.address, value)
     writer = ends(link, LinkRole.SENDER)
@@ -162,7 +160,6 @@ def test_foreign_content_in_our_etcd_key_is_replaced_and_reported(ends, value):
 
 
 def test_delayed_write_overwrites_nothing_newer(ends):
-    """It replaces what was there when we looked, and nothing newer."""
     link = line()
     late, quick = ends(link, LinkRole.SENDER), ends(link, LinkRole.SENDER)
     newer = make_slot(link, 2)
@@ -173,7 +170,6 @@ def test_delayed_write_overwrites_nothing_newer(ends):
 
 
 def test_etcd_write_whose_answer_was_lost_is_written_once(ends, relay):
-    """It is asked for again, and found to be there."""
     link = line(relay.url)
     writer, content = ends(link, LinkRole.SENDER), make_slot(link)
     relay.loses_answer = True
@@ -183,7 +179,6 @@ def test_etcd_write_whose_answer_was_lost_is_written_once(ends, relay):
 
 
 def test_etcd_server_that_hangs_is_given_up_in_time(ends, relay):
-    """With one line; and it is used again when it answers."""
     link = line(relay.url, timeout_s=2.0)
     reader = ends(link)
     etcd_bed.shared().wait(reader.read)
@@ -197,7 +192,6 @@ def test_etcd_server_that_hangs_is_given_up_in_time(ends, relay):
 
 
 def test_etcd_write_access_can_be_tested_without_changing_heartbeat_key(ends):
-    """It is the same slot as before, also for who looks for changes."""
     link = line()
     writer, content = ends(link, LinkRole.SENDER), make_slot(link)
     writer.check_writable()
@@ -220,7 +214,6 @@ def test_two_unrelated_etcd_clusters_are_refused(ends, etcd_of):
 
 
 def test_recreated_etcd_with_fewer_revisions_is_not_trusted(ends, etcd_of):
-    """Its address, name and number are those of the old one; its history is shorter."""
     old = etcd_of("old")
     link = line(old.ready().url)
     reader = ends(link)
@@ -234,7 +227,6 @@ def test_recreated_etcd_with_fewer_revisions_is_not_trusted(ends, etcd_of):
 
 
 def test_reopening_link_does_not_make_replaced_etcd_trusted(ends, etcd_of):
-    """Neither after a lost connection, nor after a reload; a timeout later it is."""
     clock = HandClock()
     old = etcd_of("old")
     link = line(old.ready().url, timeout_s=100.0)
@@ -262,7 +254,6 @@ def test_reopening_link_does_not_make_replaced_etcd_trusted(ends, etcd_of):
 
 
 def test_replaced_etcd_with_equally_many_revisions_is_detected_by_age_of_our_key(ends, etcd_of):
-    """Two may have one name, and the younger one more revisions by now: our key there is younger, too."""
     clock = HandClock()
     etcd = etcd_of().ready()
     link = line(etcd.url)
@@ -282,7 +273,6 @@ def test_replaced_etcd_with_equally_many_revisions_is_detected_by_age_of_our_key
 
 
 def test_deleted_key_is_not_mistaken_for_replaced_etcd(ends):
-    """Somebody tidies up behind a dead node: the one that is left must not lose its lease for that."""
     ours, theirs = line(), line(node=NODES[1])
     make = etcd_carriers(NO_ACCESS, EtcdIdentities(), make_config(NODES[0], [ours, theirs]))[LinkType.ETCD]
     last_word = make_slot(theirs)
@@ -307,7 +297,6 @@ def _delete(address):
 
 
 def test_replaced_etcd_gives_no_lease_until_peer_writes_there(ends, etcd_of, tmp_path):
-    """It may still read the old one, and take over where it sees no write."""
     clock = HandClock()
     old, new = etcd_of("old").ready(), etcd_of("new").ready()
     with contextlib.ExitStack() as closed:
@@ -358,7 +347,6 @@ def _written(writer, content):
 
 
 def test_link_that_notices_etcd_replacement_late_does_not_restart_distrust_period():
-    """The next daemon would end what runs here if the other node is dead by then."""
     place = Endpoint()
     writer, ear = EtcdIdentity(place), EtcdIdentity(place)
     for memory, cluster in ((writer, "old"), (ear, "old"), (writer, "new")):
@@ -372,7 +360,7 @@ def test_link_that_notices_etcd_replacement_late_does_not_restart_distrust_perio
 
 
 def test_unchanged_peer_heartbeat_in_copied_etcd_does_not_prove_peer_is_silent(ends, etcd_of):
-    """It was there when the copy was made: the other node may live, and write to the original."""
+    """The other node may be alive, and write to the original etcd."""
     clock = HandClock()
     etcd = etcd_of()
     link, memory = line(etcd.ready().url), EtcdIdentity(clock=clock)
@@ -403,7 +391,6 @@ def test_unchanged_peer_heartbeat_in_copied_etcd_does_not_prove_peer_is_silent(e
 
 
 def test_etcd_survives_loss_of_one_member_but_not_two_of_three(ends, etcd_of):
-    """The next one is asked at once; the last one alone answers nothing from its memory."""
     ports = {name: (free_port(), free_port()) for name in ("a", "b", "c")}
     cluster = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
     members = [etcd_of(name, ports=each, cluster=cluster) for name, each in ports.items()]
@@ -421,7 +408,6 @@ def test_etcd_survives_loss_of_one_member_but_not_two_of_three(ends, etcd_of):
 
 
 def test_replacing_one_etcd_member_causes_no_failure(ends, etcd_of, nobody):
-    """For a while there are fewer members than URLs; what was made anew by mistake is passed over."""
     ports = {name: (free_port(), free_port()) for name in ("a", "b")}
     cluster = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
     pair = [etcd_of(name, ports=each, cluster=cluster) for name, each in ports.items()]
@@ -439,7 +425,6 @@ def test_replacing_one_etcd_member_causes_no_failure(ends, etcd_of, nobody):
 
 
 def test_full_etcd_database_is_reported(ends, etcd_of):
-    """Reads go on, writes do not."""
     etcd = etcd_of(options=("--quota-backend-bytes", "200000")).ready()
     link = line(etcd.url)
 
@@ -482,7 +467,6 @@ def guarded(etcd, password="secret"):
 
 
 def test_etcd_user_has_own_keys_and_logs_in_again_after_restart(ends, etcd_of, tmp_path):
-    """A token that etcd has forgotten is had anew; nothing that is shown holds the password."""
     etcd = guarded(etcd_of().ready())
     (tmp_path / "password").write_text("secret\n")
     access = Access(user="opensvc", password_file=str(tmp_path / "password"))
@@ -504,7 +488,6 @@ def test_etcd_user_has_own_keys_and_logs_in_again_after_restart(ends, etcd_of, t
 
 
 def test_configured_etcd_user_works_when_authentication_is_disabled(ends, tmp_path):
-    """So that one can be set up before etcd asks for it; a program may print the password."""
     script = tmp_path / "password"
     script.write_text("#!/bin/sh\necho secret\n")
     script.chmod(0o700)
@@ -517,7 +500,6 @@ def test_configured_etcd_user_works_when_authentication_is_disabled(ends, tmp_pa
 
 
 def test_check_reports_nodes_that_never_wrote_to_etcd(ends):
-    """Nothing while both have; each node that has not, by name."""
     first, second = line(), line(node=NODES[1])
     new = check_etcd([first, second], NODES[0], NO_ACCESS, ())
     assert (obstacles_in(new), "has no heartbeat of this node yet" in notes_in(new)[-1]) == ([], True)
@@ -530,7 +512,6 @@ def test_check_reports_nodes_that_never_wrote_to_etcd(ends):
 
 
 def test_check_reports_etcd_servers_that_are_unreachable_or_of_another_etcd_cluster(etcd_of, nobody):
-    """What the daemon will not use is found before it is needed."""
     urls = [etcd_of(name).ready().url for name in ("one", "two")]
     link = line(",".join(urls))
     said = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
@@ -543,7 +524,6 @@ def test_check_reports_etcd_servers_that_are_unreachable_or_of_another_etcd_clus
 
 
 def test_check_warns_about_etcd_running_on_a_cluster_node():
-    """When that node dies, so does the vote."""
     links = [line("http://192.0.2.1:2379"), make_link(type=LinkType.UNICAST, address="192.0.2.2")]
 
     def notes(*hosts):
@@ -557,7 +537,6 @@ def test_check_warns_about_etcd_running_on_a_cluster_node():
 
 
 def test_check_warns_about_etcd_without_compaction(monkeypatch):
-    """Each beat stays in the database for ever, unless somebody has it compacted."""
     monkeypatch.setattr("opensvc_hb.links.etcd.check.HISTORY_MAX_S", 1.0)
     link = line()
     for value in (b"1", b"2", b"3"):
@@ -567,7 +546,6 @@ def test_check_warns_about_etcd_without_compaction(monkeypatch):
 
 
 def test_etcd_modules_are_not_loaded_without_etcd_link():
-    """A daemon without such a line loads neither HTTP nor TLS."""
     code = (
         "import sys, opensvc_hb.daemon.main; print([m for m in ('http.client', 'ssl') if m in sys.modules])"
     )
@@ -578,7 +556,6 @@ def test_etcd_modules_are_not_loaded_without_etcd_link():
 
 
 def test_etcd_errors_are_not_mistaken_for_missing_device(ends, nobody):
-    """A link that fails is tried again; nobody takes it for a missing device."""
     with pytest.raises(OSError, match="Connection refused") as failed:
         ends(line(nobody, timeout_s=0.2)).read()
     assert failed.value.errno not in (errno.ENODEV, None)

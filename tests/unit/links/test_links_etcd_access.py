@@ -43,7 +43,6 @@ def settings_of(folder, text, **words):
     ],
 )
 def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
-    """With file, line, section and keyword; no password is ever shown."""
     files = {"junk": tmp_path / "junk", "open": tmp_path / "open"}
     files["junk"].write_text("secret\n")
     files["junk"].chmod(0o600)
@@ -57,7 +56,6 @@ def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
 
 
 def test_missing_etcd_credentials_file_does_not_block_daemon_start(tmp_path):
-    """The link is DOWN until it is there, and that is said."""
     settings = settings_of(tmp_path, "ca = /no/such/file", allows_late=True)
     assert settings.etcd == Access(ca="/no/such/file")
     assert tuple(finding.line for finding in settings.late) == (
@@ -67,14 +65,12 @@ def test_missing_etcd_credentials_file_does_not_block_daemon_start(tmp_path):
 
 @pytest.mark.parametrize("text", ["secret", "secret\n", "secret\r\n", "\ufeffsecret\r\n", "secret\n\n"])
 def test_line_endings_and_byte_order_mark_are_stripped_from_etcd_password(tmp_path, text):
-    """Whatever an editor leaves around it."""
     path = tmp_path / "password"
     path.write_bytes(text.encode())
     assert Access(user="hb", password_file=str(path)).password() == "secret"
 
 
 def test_missing_etcd_password_is_reported(tmp_path):
-    """It would be refused there, and the user be suspected."""
     path = tmp_path / "password"
     path.write_text("\n")
     with pytest.raises(AccessError, match=f"{path} is empty"):
@@ -96,7 +92,6 @@ def secured(tmp_path):
 
 @pytest.mark.patient
 def test_etcd_is_reached_by_tls_with_client_certificate(secured, tmp_path):
-    """As hb.conf says it; whoever has none, another authority or no TLS at all is told so."""
     etcd, authority = secured
     certificate, key = authority.sign("")
     access = settings_of(tmp_path, f"ca = {authority.path}\ncertificate = {certificate}\nkey = {key}").etcd

@@ -66,6 +66,5 @@ def test_authority_without_key_usage_is_accepted(folder, authority):
     ],
 )
 def test_wrong_certificate_is_still_refused(folder, authority, server_name, host, reason):
-    """Another authority, another name, or a signer that is no authority."""
     with pytest.raises(ssl.SSLCertVerificationError, match=reason):
         shake_hands(folder, authority, server_name, host)

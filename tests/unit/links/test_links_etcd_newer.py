@@ -78,7 +78,6 @@ def ask(urls, access):
 
 
 def test_etcd_member_list_is_requested_with_authentication(member, user):
-    """With several URLs; etcd 3.4.43, 3.5.29, 3.6.10 and later tell it nobody else."""
     urls = [member(), member()]
     assert ask(urls, user) == urls[0]
     with pytest.raises(OSError, match=r"it wants a user: name one in \[etcd\]"):
@@ -89,7 +88,6 @@ def test_etcd_member_list_is_requested_with_authentication(member, user):
 
 
 def test_forbidden_member_list_request_is_not_fatal(member, user):
-    """So it is in one release of each line. What else is forbidden is said."""
     urls = [member(list=FORBIDDEN), member(list=FORBIDDEN)]
     assert ask(urls, user) == urls[0]
     with pytest.raises(OSError, match="may not use this key"):
@@ -98,13 +96,11 @@ def test_forbidden_member_list_request_is_not_fatal(member, user):
 
 @pytest.mark.parametrize("error", [LEARNER, STARTING], ids=["learner", "starting"])
 def test_etcd_member_that_is_not_ready_yet_is_skipped(member, user, error):
-    """Another one can; from etcd 3.6 on its code is that of a final word."""
     urls = [member(range=error), member()]
     assert ask(urls, user) == urls[1]
 
 
 def test_slow_etcd_login_is_waited_for_and_not_repeated(member, user):
-    """As on a busy machine: a new connection would begin it again, each time."""
     logins = []
 
     def login():

@@ -80,7 +80,6 @@ def structure():
 
 
 def test_heartbeat_of_our_cluster_always_passes_socket_filter(line):
-    """Of this line and of another, alone and behind a structure: what is wrong with it is told by name."""
     link, heard = line
     ours = [
         sealed(link),
@@ -92,7 +91,6 @@ def test_heartbeat_of_our_cluster_always_passes_socket_filter(line):
 
 
 def test_junk_datagrams_are_dropped_by_kernel_filter(line):
-    """Too short, nobody's, of another version, of another cluster's other lines."""
     link, heard = line
     beat = sealed(link)
     junk = [
@@ -108,7 +106,6 @@ def test_junk_datagrams_are_dropped_by_kernel_filter(line):
 
 
 def test_wrong_key_and_openha_datagrams_pass_socket_filter_until_they_have_been_reported(line):
-    """Another key on this very line, and a node that runs OpenHA."""
     link, heard = line
     namesake = sealed(link, OTHERS)
     both = [namesake, structure()]
@@ -119,7 +116,6 @@ def test_wrong_key_and_openha_datagrams_pass_socket_filter_until_they_have_been_
 
 
 def test_openha_packet_passes_filter_if_protocol_allows_it(line):
-    """`protocol = both` and `openha`: it has no mark by which the kernel could tell it."""
     _, heard = line
     told = [structure(), bytes(PACKET_BYTES)]
     assert heard([b"junk", *told], ALL, CarrierFormat(accepts_openha=True)) == told
@@ -143,7 +139,6 @@ def flooded(gate, now, reason=RejectReason.BAD_MAGIC, count=FLOOD_THRESHOLD, **t
 
 
 def test_flood_turns_socket_filter_on_for_quarter_of_timeout():
-    """What was refused meanwhile is counted."""
     kernel = Kernel()
     gate = FloodGate(kernel, EVERY_S)
     flooded(gate, 10.0, count=FLOOD_THRESHOLD - 1)
@@ -158,7 +153,6 @@ def test_flood_turns_socket_filter_on_for_quarter_of_timeout():
 
 
 def test_occasional_stray_datagrams_do_not_turn_socket_filter_on():
-    """However many come in the end, all are read; so are replays, which the kernel cannot tell."""
     kernel = Kernel()
     gate = FloodGate(kernel, EVERY_S)
     for second in range(20):
@@ -177,12 +171,10 @@ def test_occasional_stray_datagrams_do_not_turn_socket_filter_on():
     ],
 )
 def test_only_recently_reported_foreign_datagrams_are_filtered(told, strangers):
-    """So that junk cannot hide another key, or a node that runs OpenHA."""
     kernel = Kernel()
     flooded(FloodGate(kernel, EVERY_S), 10.0, **told)
     assert kernel.asked == [strangers]
 
 
 def test_link_id_used_by_socket_filter_fits_in_four_bytes():
-    """As the filter compares it."""
     assert 0 <= link_tag("x") < 1 << 32

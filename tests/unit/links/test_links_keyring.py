@@ -18,7 +18,6 @@ GOOD = f"version 1\ncluster {'ab' * 16}\nkey 3 {'cd' * 32}\n"
 
 
 def test_generated_key_file_reads_back(tmp_path):
-    """What was written, mode 0600, in a directory made for it, reads back equal."""
     path = tmp_path / "etc/opensvc/hb/key"
     keyring = keys.generate()
     keys.write(path, keyring)
@@ -29,7 +28,6 @@ def test_generated_key_file_reads_back(tmp_path):
 
 
 def test_existing_key_file_is_overwritten_only_on_request(tmp_path):
-    """A second keygen is refused, and the first file stays; replacing is asked for in words."""
     path = tmp_path / "key"
     first, second = keys.generate(), keys.generate()
     keys.write(path, first)
@@ -42,14 +40,12 @@ def test_existing_key_file_is_overwritten_only_on_request(tmp_path):
 
 
 def test_unwritable_key_file_gives_error_with_reason(tmp_path):
-    """A path through a file is an error that names it."""
     (tmp_path / "file").write_text("")
     with pytest.raises(WriteError, match="file/key: cannot be written"):
         keys.write(tmp_path / "file/key", keys.generate())
 
 
 def test_key_secrets_do_not_appear_in_repr():
-    """A keyring in a log or a traceback shows no key."""
     keyring = keys.generate()
     assert keyring.sealing_key.secret.hex() not in repr(keyring)
     assert repr(keyring.sealing_key.secret) not in repr(keyring)
@@ -57,7 +53,6 @@ def test_key_secrets_do_not_appear_in_repr():
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644])
 def test_key_file_readable_by_others_is_refused(tmp_path, mode):
-    """Any access for group or others is refused with the command that repairs it."""
     path = tmp_path / "key"
     path.write_text(GOOD)
     path.chmod(mode)
@@ -68,7 +63,6 @@ def test_key_file_readable_by_others_is_refused(tmp_path, mode):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 def test_key_file_of_another_user_is_refused(tmp_path):
-    """A key file of another user could be changed by him."""
     path = tmp_path / "key"
     path.write_text(GOOD)
     path.chmod(0o600)
@@ -78,7 +72,6 @@ def test_key_file_of_another_user_is_refused(tmp_path):
 
 
 def test_missing_key_error_suggests_keygen_command(tmp_path):
-    """Without a key nothing starts; the error says how to get one."""
     with pytest.raises(ConfigurationError, match="does not exist: run `hbmgr keygen` on one node, then copy"):
         keys.read(tmp_path / "key")
     with pytest.raises(ConfigurationError, match="is not a regular file"):
@@ -86,7 +79,6 @@ def test_missing_key_error_suggests_keygen_command(tmp_path):
 
 
 def test_comments_and_case_do_not_matter_in_a_key_file():
-    """Comments, blank lines and upper-case digits are accepted."""
     assert keys.parse("# ours\n\n" + GOOD.replace("ab", "AB"), "key") == keys.parse(GOOD, "key")
 
 
@@ -106,14 +98,12 @@ def test_comments_and_case_do_not_matter_in_a_key_file():
     ],
 )
 def test_invalid_key_file_is_reported_with_line_number(text, expected):
-    """Each mistake has its line; no secret is repeated."""
     with pytest.raises(ConfigurationError) as caught:
         keys.parse(text, "key")
     assert str(caught.value) == expected
 
 
 def test_non_ascii_key_file_is_refused(tmp_path):
-    """Bytes beyond ASCII are no key file."""
     path = tmp_path / "key"
     path.write_bytes(b"\xff\x00")
     path.chmod(0o600)
@@ -122,7 +112,6 @@ def test_non_ascii_key_file_is_refused(tmp_path):
 
 
 def test_nodes_keep_hearing_each_other_through_all_three_key_rotation_steps():
-    """At each step of a rotation a node that has it and a node that has not open each other's beats."""
     steps = [keys.generate()]
     for _ in range(3):
         steps.append(keys.rotate(steps[-1]))

@@ -20,7 +20,6 @@ NEXT_KEY = ClusterKey(2, b"n" * 32)
 
 @pytest.mark.parametrize("claims", ["", NODES[1], "n" * 127])
 def test_lease_block_survives_encode_and_decode(claims):
-    """A block fills 512 bytes, and gives back the lease, with a claim or without."""
     block = make_lease(5, write_count=2**64 - 1, longest_timeout_s=0.3, claimed_node=claims)
     data = SEAL.encode(block, DATAGRAM)
     assert len(data) == BLOCK_BYTES
@@ -31,7 +30,6 @@ def test_lease_block_survives_encode_and_decode(claims):
 
 
 def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_names():
-    """A cluster has at most 64 nodes."""
     name = "n" * 127
     tags = frozenset(range(2**16 - 63, 2**16))
     block = make_lease(5, node=name, claimed_node=name, dead_node_tags=tags, heeds_waivers=True)
@@ -41,7 +39,6 @@ def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_na
 
 
 def test_every_flipped_bit_of_a_lease_block_is_refused():
-    """Whichever of the 4,096 bits is wrong, also in the unused part, the block says nothing."""
     data = SEAL.encode(make_lease(5, claimed_node=NODES[1]), DATAGRAM)
     for bit in range(BLOCK_BYTES * 8):
         changed = bytearray(data)
@@ -52,14 +49,12 @@ def test_every_flipped_bit_of_a_lease_block_is_refused():
 
 
 def test_lease_block_paired_with_heartbeat_from_another_disk_write_is_refused():
-    """A block is whole only beside the datagram that it was written with."""
     data = SEAL.encode(make_lease(5), DATAGRAM)
     for other in (b"", DATAGRAM + b"\0", DATAGRAM[:-1], b"another"):
         assert SEAL.decode(data, other) == NoLease("its lease is of another write, or not authentic")
 
 
 def test_each_reason_for_refusing_lease_block_has_own_message():
-    """Another version, cluster, node, link or key, and an older version of ours, are different things."""
     block = make_lease(5)
     good = SEAL.encode(block, DATAGRAM)
     foreign = Keyring(b"x" * 16, KEYRING.keys)
@@ -87,7 +82,6 @@ def test_each_reason_for_refusing_lease_block_has_own_message():
 
 
 def test_lease_with_invalid_timeout_is_refused():
-    """A timeout that is infinite, negative or no number comes from a defect, and is not used."""
     for seconds in (float("inf"), float("nan"), -1.0):
         data = SEAL.encode(make_lease(5, longest_timeout_s=seconds), DATAGRAM)
         assert SEAL.decode(data, DATAGRAM) == NoLease(
@@ -96,7 +90,6 @@ def test_lease_with_invalid_timeout_is_refused():
 
 
 def test_lease_stays_valid_through_key_rotation():
-    """At each step of a rotation every node believes the leases of nodes one step behind or ahead."""
     [old] = KEYRING.keys
     steps = [KEYRING] + [Keyring(KEYRING.cluster_id, ids) for ids in ((old, NEXT_KEY), (NEXT_KEY, old))]
     steps.append(Keyring(KEYRING.cluster_id, (NEXT_KEY,)))
@@ -107,7 +100,6 @@ def test_lease_stays_valid_through_key_rotation():
 
 
 def test_lease_signature_is_bound_to_link_and_cluster():
-    """The same lease beside the same datagram has another seal on another link, and in another cluster."""
     block = make_lease(5)
     seals = {
         LeaseSeal(keyring, NODES[0], tag).encode(block, DATAGRAM)[-16:]

@@ -40,21 +40,18 @@ def slot(device="/dev/hb", offset=0, **changes):
 
 
 def test_error_about_unknown_interface_lists_existing_interfaces():
-    """A mistyped interface is named with the ones to choose from."""
     assert check(make_link(device="eht1", line=7))[0] == [
         "etc/monitor:7: interface: 'eht1' does not exist on deb1.opensvc.com (have eth0, eth9, lo)"
     ]
 
 
 def test_interface_without_an_address_is_refused():
-    """Multicast from an interface without an address of its family would leave with a wrong one."""
     assert check(make_link(device="eth9"))[0] == [
         "etc/monitor:1: interface: eth9 has no IPv4 address on deb1.opensvc.com"
     ]
 
 
 def test_unicast_sender_does_not_need_interface_of_receiver():
-    """A unicast line's interface is the receiver's: only there it must exist."""
     link = make_link(type=LinkType.UNICAST, device="ens5", address="10.0.0.2")
     assert check(link) == ([], [])
     errors, _ = check(link, node=NODES[1])
@@ -64,7 +61,6 @@ def test_unicast_sender_does_not_need_interface_of_receiver():
 
 
 def test_unicast_address_missing_on_receiver_gives_note():
-    """A listener whose address is not (yet) on its interface is worth a note, not a refusal."""
     link = make_link(type=LinkType.UNICAST, device="eth0", address="10.0.0.7")
     assert check(link, node=NODES[1]) == (
         [],
@@ -91,7 +87,6 @@ def test_unicast_address_missing_on_receiver_gives_note():
     ],
 )
 def test_device_that_cannot_hold_heartbeat_slot_is_refused(facts, offset, expected):
-    """Missing, too small, or used by somebody else: refused with the reason."""
     assert check(slot(offset=offset), devices={"/dev/hb": facts})[0] == [f"etc/monitor:1: {expected}"]
 
 
@@ -136,7 +131,6 @@ def test_slots_sharing_one_4k_sector_are_refused(sector_bytes, offsets, advice):
 
 
 def test_image_file_is_accepted_with_note():
-    """An image file in place of a device is a note."""
     assert check(slot(), devices={"/dev/hb": a_disk(is_image=True)}) == (
         [],
         ["etc/monitor:1: device: /dev/hb is an image file"],
@@ -144,7 +138,6 @@ def test_image_file_is_accepted_with_note():
 
 
 def test_slot_overlap_is_detected_across_different_names_of_one_device():
-    """Two names of one device whose slots overlap are refused here, as the file alone cannot know."""
     devices = {"/dev/hb": a_disk(), "/dev/disk/by-id/hb": a_disk()}
     errors, _ = check(slot(), slot("/dev/disk/by-id/hb", 5, line=2), devices=devices)
     assert errors == [
@@ -155,7 +148,6 @@ def test_slot_overlap_is_detected_across_different_names_of_one_device():
 
 
 def test_buffered_disk_slots_sharing_one_page_cache_page_give_note():
-    """Buffered slots that share a page are worth a note; dio slots at the same places are not."""
     links = [slot(offset=0), slot(offset=10, line=2)]
     buffered = [make_link(**{**vars(link), "type": LinkType.DISK}) for link in links]
     _, notes = check(*buffered, devices={"/dev/hb": a_disk()})
@@ -167,7 +159,6 @@ def test_buffered_disk_slots_sharing_one_page_cache_page_give_note():
 
 
 def test_device_probe_distinguishes_image_file_directory_and_character_device(tmp_path):
-    """The real look tells image files, directories, character devices and missing paths apart."""
     image = tmp_path / "image"
     image.write_bytes(bytes(8192))
     (tmp_path / "other-name").symlink_to(image)
@@ -180,7 +171,6 @@ def test_device_probe_distinguishes_image_file_directory_and_character_device(tm
 
 
 def test_unstable_device_name_gives_note_suggesting_persistent_name(tmp_path):
-    """The kernel names disks as they appear; a WWN says the same on both nodes."""
     devices = {"/dev/sdb": a_disk(stable_name="/dev/disk/by-id/wwn-0x5"), "/dev/hb": a_disk()}
     assert check(slot("/dev/sdb", line=3), slot(offset=16), devices=devices) == (
         [],
@@ -204,7 +194,6 @@ def test_unstable_device_name_gives_note_suggesting_persistent_name(tmp_path):
 
 
 def test_link_check_inspects_real_machine_when_no_fake_is_given():
-    """The check looks at the real machine when it is given none."""
     links = [make_link(device="lo"), make_link(device="no-such-if", line=2)]
     errors, notes = check_machine(links, NODES[0])
     assert [(error.line, error.where) for error in errors] == [(2, "interface")]
@@ -213,7 +202,6 @@ def test_link_check_inspects_real_machine_when_no_fake_is_given():
 
 
 def test_missing_device_gives_note_and_unusable_device_gives_error():
-    """A card without its address, a card or disk that is not there yet; a folder is no disk, ever."""
     lines = [
         make_link(device="eth9", line=1),
         make_link(device="eth5", line=2),
@@ -234,7 +222,6 @@ def test_missing_device_gives_note_and_unusable_device_gives_error():
 
 
 def test_late_appearing_disk_is_validated_before_first_write(tmp_path):
-    """Under its name there may be another disk by now, or the other line's: the first check saw none."""
     disk, again = tmp_path / "disk", tmp_path / "again"
     links = [slot(str(disk), 0, line=1), slot(str(again), 5, line=2)]
     said = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
@@ -247,7 +234,6 @@ def test_late_appearing_disk_is_validated_before_first_write(tmp_path):
 
 
 def test_unicast_link_to_third_node_needs_no_local_interface():
-    """That node has other names for its interfaces. Each sender needs a line to this node."""
     ways = [(NODES[0], "eth0", "10.0.0.2"), ("n2", "ens3", "10.0.0.3"), ("n3", "eth0", "10.0.0.1")]
     lines = [make_link(node=node, type=LinkType.UNICAST, device=dev, address=to) for node, dev, to in ways]
     to_here = make_link(node="n2", type=LinkType.UNICAST, device="eth0", address="10.0.0.1", port=5011)

@@ -25,13 +25,11 @@ def slot(offset, line=1, device="/dev/hb", kind=LinkType.DIO, node=NODES[0]):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 def test_monitor_file_within_openha_limits_is_accepted(protocol):
-    """Two networks and slots far apart, as the C program's own documents have them."""
     lines = [make_link(), make_link(type=LinkType.UNICAST, address="10.101.0.2"), slot(0), slot(40)]
     assert check(*lines, protocol=protocol) == ([], [])
 
 
 def test_openha_limits_do_not_apply_to_native_clusters():
-    """Fractions of a second, IPv6 and close slots are theirs."""
     lines = [make_link(timeout_s=0.5, address="ff15::1"), slot(0), slot(10)]
     assert check(*lines, protocol=Protocol.NATIVE) == ([], [])
     assert check_services([f"svc{n}" for n in range(500)], Protocol.NATIVE, "etc/hb.conf") == ()
@@ -39,7 +37,6 @@ def test_openha_limits_do_not_apply_to_native_clusters():
 
 @pytest.mark.parametrize("timeout_s", [0.5, 1.0, 2.5])
 def test_openha_timeouts_must_be_whole_seconds(timeout_s):
-    """C reads a whole number, and its listeners refuse less than two."""
     assert check(make_link(timeout_s=timeout_s, line=3))[0] == [
         f"etc/monitor:3: timeout: {timeout_s:g} is not allowed with protocol = openha in hb.conf: "
         "the C program counts whole seconds, 2 or more"
@@ -48,7 +45,6 @@ def test_openha_timeouts_must_be_whole_seconds(timeout_s):
 
 
 def test_openha_addresses_must_be_ipv4():
-    """The structure has 15 characters for an address, and C no other family."""
     assert check(make_link(address="ff15::1", line=2), protocol=Protocol.BOTH)[0] == [
         "etc/monitor:2: address: ff15::1 is not an IPv4 address: "
         "the C program, with protocol = both in hb.conf, knows no other"
@@ -56,7 +52,6 @@ def test_openha_addresses_must_be_ipv4():
 
 
 def test_etcd_link_is_refused_under_openha_only_protocol():
-    """With both formats it carries the native one."""
     line = make_link(type=LinkType.ETCD, device="http://vote:2379", address="/hb", port=0, line=2)
     assert check(line) == (
         [
@@ -70,7 +65,6 @@ def test_etcd_link_is_refused_under_openha_only_protocol():
 
 @pytest.mark.parametrize(("first", "second"), [(0, 18), (23, 5), (0, 10)])
 def test_openha_heartbeat_disk_slots_must_be_nineteen_blocks_apart(first, second):
-    """As C's monitor asks, which would exit without a word."""
     errors, _ = check(slot(first, line=3), slot(second, line=4))
     assert errors == [
         f"etc/monitor:4: offset: {second} overlaps the slot of line 3 at {first}: with protocol = openha in "
@@ -81,13 +75,11 @@ def test_openha_heartbeat_disk_slots_must_be_nineteen_blocks_apart(first, second
 
 @pytest.mark.parametrize(("first", "second"), [(0, 19), (24, 5), (0, 20)])
 def test_heartbeat_disk_slots_exactly_nineteen_blocks_apart_are_accepted(first, second):
-    """The nearest that C accepts; on another device they are never too near."""
     assert check(slot(first), slot(second)) == ([], [])
     assert check(slot(0), slot(5, device="/dev/other")) == ([], [])
 
 
 def test_sending_both_heartbeat_formats_needs_ten_more_blocks_per_disk_slot():
-    """Where the next slot is nearer than 29 blocks the structure stands alone, which is said."""
     close, far = [slot(0), slot(28, line=2)], [slot(0), slot(29, line=2)]
     assert not has_native_slot(close[0], close)
     assert has_native_slot(close[1], close)
@@ -122,7 +114,6 @@ def test_more_than_sixteen_peer_links_are_refused_under_openha_protocol():
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 def test_too_many_services_or_too_long_names_for_openha_are_refused(protocol):
-    """The 129th would be written over the states, a long name into the next one."""
     names = [f"svc{n:03d}" for n in range(128)]
     assert check_services([*names[1:], "s" * 63], protocol, "etc/hb.conf") == ()
     errors = check_services([*names, "s" * 64], protocol, "etc/hb.conf")
@@ -148,7 +139,6 @@ def on_machine(links, protocol, size_bytes=1 << 20, identities=None):
 
 
 def test_device_too_small_for_openha_slots_is_refused():
-    """19 blocks for the structure, 29 for both formats."""
     assert on_machine([slot(1)], Protocol.OPENHA, 20 * 512) == []
     assert on_machine([slot(2)], Protocol.OPENHA, 20 * 512) == [
         "etc/monitor:1: offset: 2 lies behind the end of /dev/hb: offsets 0 to 1 fit"
@@ -159,7 +149,6 @@ def test_device_too_small_for_openha_slots_is_refused():
 
 
 def test_overlapping_disk_slots_are_detected_across_two_names_of_one_device():
-    """What the monitor file cannot know the machine does: here a native slot would lie on a structure."""
     same = {"/dev/hb": "block 8:0", "/dev/other": "block 8:0"}
     lines = [slot(0), slot(19, line=2, device="/dev/other")]
     assert on_machine(lines, Protocol.OPENHA, identities=same) == []

@@ -40,7 +40,6 @@ def captured(name):
 
 
 def test_every_captured_packet_has_expected_values_and_checksum():
-    """No capture is left out of the table of what they hold, and none was changed."""
     names = {path.name for path in CAPTURES.glob("*.bin")} - {"dio-disk-first-64-blocks.bin"}
     assert names == set(EXPECTED)
     for name, says in EXPECTED.items():
@@ -49,7 +48,6 @@ def test_every_captured_packet_has_expected_values_and_checksum():
 
 @pytest.mark.parametrize("name", sorted(EXPECTED))
 def test_captured_packet_decodes_to_expected_fields(name):
-    """Every field of every capture."""
     says = EXPECTED[name]
     found = decode(captured(name)[1])
     assert isinstance(found, OpenHaPacket)
@@ -61,7 +59,6 @@ def test_captured_packet_decodes_to_expected_fields(name):
 
 @pytest.mark.parametrize("name", sorted(EXPECTED))
 def test_decoded_capture_encodes_to_same_bytes(name):
-    """In every byte that C defines, the states of places without a service included."""
     data, structure = captured(name)
     again = encode(decode(structure))
     differing = [at for at in range(PACKET_BYTES) if again[at] != structure[at]]
@@ -72,7 +69,6 @@ def test_decoded_capture_encodes_to_same_bytes(name):
 
 
 def test_heartbeats_of_both_nodes_are_decoded_from_captured_openha_disk():
-    """The slots of two nodes, at their blocks; behind them nothing was ever written."""
     data = (CAPTURES / "dio-disk-first-64-blocks.bin").read_bytes()
     nodes = [decode(data[at * 512 : at * 512 + PACKET_BYTES]).node for at in (0, 40)]
     assert nodes == ["deb1.opensvc.com", "deb2.opensvc.com"]
@@ -81,7 +77,6 @@ def test_heartbeats_of_both_nodes_are_decoded_from_captured_openha_disk():
 
 
 def test_packet_field_offsets_match_openha():
-    """The offsets of the structure, packed here by hand."""
     data = encode(replace(PLAIN, address="239.131.50.10", hostid=0x650A0100))
     assert len(data) == 9384
     assert data[:3] == b"n1\0"
@@ -95,13 +90,11 @@ def test_packet_field_offsets_match_openha():
 
 
 def test_service_in_maintenance_is_encoded_as_openha_start_ready_state():
-    """OpenHA has no word of its own for it."""
     data = encode(replace(PLAIN, services=(("web", State.FROZEN_START),)))
     assert decode(data).services == (("web", State.START_READY),)
 
 
 def test_packet_timestamp_wraps_at_32_bits():
-    """Past the year 2106 the clock begins anew, as C's does."""
     assert decode(encode(replace(PLAIN, elapsed=(1 << 32) + 5))).elapsed == 5
 
 
@@ -133,20 +126,17 @@ GOOD = encode(PLAIN)
     ],
 )
 def test_malformed_packet_is_refused_even_though_openha_would_accept_it(data, reason):
-    """Short, long, unterminated, no text, no such state: refused with one line."""
     found = decode(data)
     assert found.reason is reason
     assert "\n" not in found.text
 
 
 def test_states_of_unused_service_entries_are_ignored():
-    """What lies behind the first empty name means nothing."""
     data = put(GOOD, 8348 + 2 * 4, struct.pack("<i", 4711))
     assert decode(put(data, 156 + 3 * 64, b"later\0")).services == PLAIN.services
 
 
 def test_appended_native_heartbeat_is_recognised_only_after_complete_openha_packet():
-    """What follows a structure and begins like a native beat is one; other bytes are too many."""
     assert split(GOOD + b"OSHB...") == (GOOD, b"OSHB...")
     assert native_part(GOOD + b"OSHB...") == b"OSHB..."
     assert native_part(b"OSHB...") == b"OSHB..."

@@ -34,20 +34,17 @@ def beat(elapsed, state=State.STARTED):
 
 
 def test_heartbeat_disk_slot_content_at_first_read_is_no_sign_of_life(watch):
-    """A stale slot is not taken for a node that lives; the first change of its clock is a beat."""
     assert watch.on_read(slot(1000), 0.0) is None
     assert watch.on_read(slot(1000), 0.25) is None
     assert watch.on_read(slot(1001, State.STOPPED), 0.5) == beat(1001, State.STOPPED)
 
 
 def test_disk_slot_timestamp_going_backwards_still_counts_as_heartbeat(watch):
-    """Only that it is another time counts, not which."""
     watch.on_read(slot(1000), 0.0)
     assert watch.on_read(slot(900), 0.5) == beat(900)
 
 
 def test_unwritten_disk_slot_is_not_a_heartbeat(watch):
-    """Zeros are no structure, and what is written there first is a beat: nobody wrote it before we looked."""
     assert watch.on_read(bytes(SLOT_BYTES), 0.0) is None
     assert watch.note == NEVER_WRITTEN_NOTE
     assert watch.on_read(slot(1000), 0.5) == beat(1000)
@@ -61,7 +58,6 @@ def test_disk_slot_with_zero_timestamp_is_not_a_heartbeat(watch):
 
 
 def test_heartbeat_disk_slot_content_after_failed_read_is_no_sign_of_life(watch):
-    """Nobody knows when it was written."""
     watch.on_read(slot(1000), 0.0)
     watch.on_read_failed()
     assert watch.on_read(slot(1500), 5.0) is None
@@ -69,14 +65,12 @@ def test_heartbeat_disk_slot_content_after_failed_read_is_no_sign_of_life(watch)
 
 
 def test_heartbeat_disk_slot_content_after_long_pause_is_no_sign_of_life(watch):
-    """After a pause as long as the timeout, a changed slot may be as old as that."""
     watch.on_read(slot(1000), 0.0)
     assert watch.on_read(slot(1010), 10.5) is None
     assert watch.on_read(slot(1011), 11.0) == beat(1011)
 
 
 def test_invalid_heartbeat_disk_slot_content_is_reported_once_per_change(watch):
-    """Foreign content and another node's structure are refused when they appear, and stay noted."""
     watch.on_read(slot(1000), 0.0)
     refused = watch.on_read(b"A" * SLOT_BYTES, 0.25)
     assert refused.reason is RejectReason.UNTERMINATED

@@ -197,7 +197,6 @@ def beat(sequence=1, web=State.STARTED, db=State.FROZEN_STOP, **changes):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_our_packet_is_byte_identical_to_that_of_openha(nodes, c_listener, kind):
-    """With `openha` a datagram is a structure and no byte more, equal to the C program's in every byte."""
     link = network_line(kind)
     heard = c_listener(link)
     node = nodes(NODES[0], Protocol.OPENHA, link)
@@ -223,7 +222,6 @@ def test_multicast_ttl_equals_that_of_openha(nodes, c_listener):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_openha_can_read_packet_at_start_of_combined_datagram(nodes, c_listener, kind):
-    """The C program cuts a datagram to its size, and what it keeps is a structure."""
     link = network_line(kind)
     heard = c_listener(link)
     nodes(NODES[0], Protocol.BOTH, link).links.send(beat(), with_table=True)
@@ -234,7 +232,6 @@ def test_openha_can_read_packet_at_start_of_combined_datagram(nodes, c_listener,
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_openha_heartbeat_is_received_with_its_states(nodes, kind, protocol):
-    """Node, states in their order, unknown services too, clock and process."""
     link = network_line(kind)
     node = nodes(NODES[1], protocol, link)
     node.drain(1)
@@ -247,7 +244,6 @@ def test_openha_heartbeat_is_received_with_its_states(nodes, kind, protocol):
 
 
 def test_openha_heartbeat_is_sign_of_life_under_native_protocol(nodes):
-    """Its node runs services: none of them may start here. Another cluster's nodes have other names."""
     link = network_line(LinkType.UNICAST)
     node = nodes(NODES[1], Protocol.NATIVE, link)
     node.drain(1)
@@ -258,7 +254,6 @@ def test_openha_heartbeat_is_sign_of_life_under_native_protocol(nodes):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 def test_bad_packets_are_counted_by_reason(nodes, protocol):
-    """What the C program takes without a look: none of it is heard, all of it is counted."""
     link = network_line(LinkType.UNICAST)
     node = nodes(NODES[1], protocol, link)
     node.drain(1)
@@ -295,7 +290,6 @@ def test_bad_packets_are_counted_by_reason(nodes, protocol):
 @pytest.mark.parametrize("kind", NETWORKS)
 @pytest.mark.parametrize("listening", [Protocol.BOTH, Protocol.NATIVE])
 def test_two_of_our_nodes_use_native_heartbeats_when_both_formats_are_sent(nodes, kind, listening):
-    """The native beat is heard, with a table in as many datagrams as it needs; the structure is not."""
     link = network_line(kind)
     listener = nodes(NODES[1], listening, link)
     listener.drain(1)
@@ -310,7 +304,6 @@ def test_two_of_our_nodes_use_native_heartbeats_when_both_formats_are_sent(nodes
 
 
 def test_openha_protocol_ignores_native_heartbeats(nodes):
-    """A node that is told to speak the C program's language takes the other for one that does."""
     link = network_line(LinkType.UNICAST)
     listener = nodes(NODES[1], Protocol.OPENHA, link)
     listener.drain(1)
@@ -320,7 +313,6 @@ def test_openha_protocol_ignores_native_heartbeats(nodes):
 
 
 def test_service_order_in_packet_follows_configuration(nodes, c_listener):
-    """A reload that orders the services otherwise is seen in the next structure."""
     link = network_line(LinkType.UNICAST)
     heard = c_listener(link)
     node = nodes(NODES[0], Protocol.OPENHA, link)
@@ -330,7 +322,6 @@ def test_service_order_in_packet_follows_configuration(nodes, c_listener):
 
 
 def test_busy_source_port_gives_note_and_heartbeat_is_still_sent(nodes, c_listener):
-    """No receiver asks from which port a structure comes: the beat leaves from another one."""
     link = network_line(LinkType.NET)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("0.0.0.0", link.port))  # and not for sharing
@@ -363,7 +354,6 @@ def get(image, offset, blocks=19):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_slot_is_written_in_same_layout_as_openha(nodes, image, kind):
-    """19 blocks at the offset, with neither port nor address, zeros behind; no other block changes."""
     image.write_bytes(b"n" * (1 << 20))
     put(image, 40, c_structure(NODES[0], [("web", 0)], 1795348000).ljust(19 * BLOCK, b"n"))
     node = nodes(NODES[0], Protocol.OPENHA, disk_line(kind, image, offset=40))
@@ -379,7 +369,6 @@ def test_disk_slot_is_written_in_same_layout_as_openha(nodes, image, kind):
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", DISKS)
 def test_openha_node_is_alive_while_its_heartbeat_disk_slot_timestamp_advances(nodes, image, kind, protocol):
-    """What stands there first is no beat, nor is a clock that stands; each new time is one."""
     link = disk_line(kind, image, offset=19)
     put(image, 19, c_structure(NODES[0], [("web", 2)], 1000))
     node = nodes(NODES[1], protocol, link)
@@ -397,7 +386,6 @@ def test_openha_node_is_alive_while_its_heartbeat_disk_slot_timestamp_advances(n
 
 
 def test_etcd_carries_only_native_heartbeats(nodes):
-    """The C program leaves such lines out, so no structure is of use there."""
     values = {"type": LinkType.ETCD, "device": etcd_bed.shared().url, "address": f"/{uuid.uuid4()}"}
     link = make_link(**values, port=0)
     listener = nodes(NODES[1], Protocol.BOTH, link)
@@ -409,7 +397,6 @@ def test_etcd_carries_only_native_heartbeats(nodes):
 
 
 def test_unwritten_heartbeat_disk_slot_is_no_sign_of_life(nodes, image):
-    """A node that never ran does not live, and the link says why it hears nothing."""
     node = nodes(NODES[1], Protocol.OPENHA, disk_line(LinkType.DIO, image))
     assert [type(event) for event in [*node.drain(1), *node.drain(2)]] == [LinkDrained, LinkDrained]
     assert node.counters.note == "never written"
@@ -418,7 +405,6 @@ def test_unwritten_heartbeat_disk_slot_is_no_sign_of_life(nodes, image):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_carries_both_formats_if_there_is_room(nodes, image, kind):
-    """The native slot lies behind the structure's 19 blocks: C reads the one, ours the other."""
     lines = [disk_line(kind, image, 0), disk_line(kind, image, 29, NODES[1])]
     listener = nodes(NODES[1], Protocol.BOTH, lines[0])
     listener.drain(1)
@@ -435,7 +421,6 @@ def test_disk_carries_both_formats_if_there_is_room(nodes, image, kind):
 
 
 def test_node_finds_its_previous_incarnation_number_in_native_heartbeat_after_openha_packet(nodes, image):
-    """A node whose store is lost finds what it wrote natively behind its structure: nothing goes below."""
     lines = [disk_line(LinkType.DIO, image, 0), disk_line(LinkType.DIO, image, 29, NODES[1])]
     before = nodes(NODES[0], Protocol.BOTH, *lines)
     before.links.send(beat(sequence=5, incarnation=9), with_table=True)
@@ -448,7 +433,6 @@ def test_node_finds_its_previous_incarnation_number_in_native_heartbeat_after_op
 
 
 def test_disk_carries_only_openha_packet_if_slots_are_close(nodes, image):
-    """Nineteen blocks apart there is no room for a native slot, and none is written or looked for."""
     lines = [disk_line(LinkType.DIO, image, 0), disk_line(LinkType.DIO, image, 19, NODES[1])]
     put(image, 19, c_structure(NODES[1], [("web", 0)], 1795348000))
     before = get(image, 19, 1)
@@ -462,7 +446,6 @@ def test_disk_carries_only_openha_packet_if_slots_are_close(nodes, image):
 
 
 def test_write_fails_if_disk_ends_inside_slot(nodes, image):
-    """A slot is written whole or not at all."""
     image.write_bytes(bytes(10 * BLOCK))
     node = nodes(NODES[0], Protocol.OPENHA, disk_line(LinkType.DIO, image))
     node.links.send(beat(), with_table=True)

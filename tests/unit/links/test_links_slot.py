@@ -24,7 +24,6 @@ LEASE = b"lease block".ljust(BLOCK_BYTES, b"\0")
 
 @pytest.mark.parametrize("length", [0, 1, 300, SLOT_DATA_BYTES])
 def test_disk_heartbeat_slot_survives_encode_and_decode(length):
-    """A slot is always 10 blocks of 512 bytes, and gives back what was put in."""
     slot = encode_slot(b"d" * length, TAG, LEASE)
     assert len(slot) == SLOT_BYTES == 5120
     assert decode_slot(slot, TAG) == SlotBeat(b"d" * length, TAG, LEASE)
@@ -32,7 +31,6 @@ def test_disk_heartbeat_slot_survives_encode_and_decode(length):
 
 
 def test_blank_disk_foreign_data_and_heartbeat_of_other_cluster_are_distinguished():
-    """Zeros, other content, and another cluster's slot are three different things."""
     assert decode_slot(bytes(SLOT_BYTES), TAG) is SlotProblem.NEVER_WRITTEN
     assert decode_slot(b"\x7fELF".ljust(SLOT_BYTES, b"\0"), TAG) is SlotProblem.FOREIGN_CONTENT
     assert decode_slot(bytes(SLOT_BYTES - 1) + b"x", TAG) is SlotProblem.FOREIGN_CONTENT
@@ -42,7 +40,6 @@ def test_blank_disk_foreign_data_and_heartbeat_of_other_cluster_are_distinguishe
 
 @pytest.mark.parametrize("blocks_new", range(1, 10))
 def test_partly_written_heartbeat_disk_slot_is_detected_as_torn(blocks_new):
-    """A slot of which some blocks are of the write before is torn, never a beat."""
     old, new = encode_slot(b"old" * 1300, TAG, LEASE), encode_slot(b"new" * 1300, TAG, LEASE)
     cut = blocks_new * BLOCK_BYTES
     mixed = new[:cut] + old[cut:]
@@ -54,7 +51,6 @@ def test_partly_written_heartbeat_disk_slot_is_detected_as_torn(blocks_new):
 
 @pytest.mark.parametrize("lease", [bytes(BLOCK_BYTES), b"L" * BLOCK_BYTES])
 def test_disk_slot_decodes_as_heartbeat_whatever_its_lease_block_holds(lease):
-    """Block 1 comes back as it was written, and no content of it makes a slot torn."""
     slot = encode_slot(b"beat", TAG, LEASE)
     start, end = LEASE_BLOCK_INDEX * BLOCK_BYTES, DATA_BLOCK_INDEX * BLOCK_BYTES
     assert slot[start:end] == LEASE
@@ -62,14 +58,12 @@ def test_disk_slot_decodes_as_heartbeat_whatever_its_lease_block_holds(lease):
 
 
 def test_disk_heartbeat_in_another_format_version_is_reported():
-    """A newer format is neither torn nor foreign."""
     slot = bytearray(encode_slot(b"beat", TAG, LEASE))
     slot[8] = 2
     assert decode_slot(bytes(slot), TAG) is SlotProblem.VERSION
 
 
 def test_states_of_thousand_services_need_only_few_disk_writes():
-    """A table of a thousand services is spread over two or three writes."""
     link = make_link()
     datagrams = Sealer(KEYRING, link.node, link.id).seal(make_beat(services=1000), True, SLOT_DATA_BYTES)
     assert 2 <= len(datagrams) <= 3

@@ -67,7 +67,6 @@ class LateBufferedDisk(DiskCarrier, NoDirectTransfer):
 
 @pytest.mark.parametrize("kind", [BufferedDisk, LateBufferedDisk])
 def test_disk_link_falls_back_from_direct_io_with_note(image, kind):
-    """Where the kernel refuses direct I/O, a disk link works through the cache, which is a note."""
     link = make_link(type=LinkType.DISK, device=str(image), address="10", port=0)
     ends = [kind(link, KEYRING.cluster_tag) for _ in range(2)]
     for end, role in zip(ends, (LinkRole.SENDER, LinkRole.LISTENER)):
@@ -102,7 +101,6 @@ class LongSectors(DiskFile):
 
 @pytest.mark.parametrize("offset", [0, 3, 16])
 def test_slot_has_same_bytes_on_4k_and_512_byte_sector_disks(image, offset):
-    """A node that sees short sectors reads it, and nothing beside it changes."""
     link = make_link(type=LinkType.DIO, device=str(image), address=str(offset), port=0)
     ends = [DioCarrier(link, KEYRING.cluster_tag, make_file=kind) for kind in (LongSectors, DiskFile)]
     for end, role in zip(ends, (LinkRole.SENDER, LinkRole.LISTENER)):
@@ -118,7 +116,6 @@ def test_slot_has_same_bytes_on_4k_and_512_byte_sector_disks(image, offset):
 
 
 def test_slot_sharing_a_4k_sector_is_not_written(image):
-    """A disk that comes later than the check of the monitor file, with longer sectors, is refused as well."""
     links = [make_link(type=LinkType.DIO, device=str(image), address=start, port=0) for start in ("0", "10")]
     shape = carrier_format(links[1], Protocol.NATIVE, links)
     end = DioCarrier(links[1], KEYRING.cluster_tag, shape, LongSectors)
@@ -129,7 +126,6 @@ def test_slot_sharing_a_4k_sector_is_not_written(image):
 
 @pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
 def test_heartbeat_written_to_file_is_read_back_bypassing_page_cache(image, kind):
-    """On a real file the beat is where other nodes read it before it is told to be."""
     link = make_link(type=kind, device=str(image), address="0", port=0)
     inbox = queue.SimpleQueue()
     links = Links(make_config(NODES[0], [link]), KEYRING, {}, inbox.put, boot_clock, CARRIERS)
@@ -150,7 +146,6 @@ def test_heartbeat_written_to_file_is_read_back_bypassing_page_cache(image, kind
 
 @pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
 def test_node_without_stored_state_finds_its_last_incarnation_number_on_heartbeat_disk(image, kind):
-    """A daemon's first beat of a new life meets what the life before it wrote, on a real file."""
     link = make_link(type=kind, device=str(image), address="0", port=0)
     for beat, event_type in ((make_beat(900), SlotWritten), (make_beat(1), SlotFound)):
         inbox = queue.SimpleQueue()

@@ -105,7 +105,6 @@ def ends():
 
 
 def test_each_disk_heartbeat_write_is_read_back_and_reported(ends):
-    """The event names the beat, and a time from before the write."""
     end = ends(NODES[0])
     for sequence in (1, 2, 3):
         before = boot_clock()
@@ -117,10 +116,6 @@ def test_each_disk_heartbeat_write_is_read_back_and_reported(ends):
 
 
 def test_hung_write_is_timestamped_with_its_start_time(ends):
-    """However long the disk holds a write, its time is from before it, and a later one has its own.
-
-    That one is from before its beat was offered on any link, however long it waited for the disk.
-    """
     end = ends(NODES[0])
     end.disk.let_go.clear()
     end.send(make_beat(1))
@@ -133,7 +128,6 @@ def test_hung_write_is_timestamped_with_its_start_time(ends):
 
 
 def test_disk_that_reappears_empty_is_treated_as_different_disk(ends):
-    """Its name leads elsewhere: no write there proves to other nodes that this one lives."""
     end = ends(NODES[0], timeout_s=0.2)
     sequences = itertools.count(1)
 
@@ -154,7 +148,6 @@ def test_disk_that_reappears_empty_is_treated_as_different_disk(ends):
 
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_disk_write_counts_as_failed_if_read_back_does_not_show_it(ends, is_lost):
-    """A carrier that says it wrote, and did not, or that another node overwrote, renews nothing."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
     end.written(1)
@@ -169,7 +162,6 @@ def test_disk_write_counts_as_failed_if_read_back_does_not_show_it(ends, is_lost
 
 
 def test_failed_read_back_counts_as_failed_write(ends):
-    """A slot that cannot be read renews nothing, although it was written; the next write may."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
     end.written(1)
@@ -191,7 +183,6 @@ def test_failed_read_back_counts_as_failed_write(ends):
 
 
 def test_lease_block_matches_heartbeat_written_with_it(ends):
-    """Node, life, sequence, T and claim are the beat's; the write number grows with each write."""
     end = ends(NODES[0])
     end.send(make_beat(1))
     end.written(1)
@@ -205,7 +196,6 @@ def test_lease_block_matches_heartbeat_written_with_it(ends):
 
 
 def test_disk_write_counter_keeps_growing_across_reload(ends):
-    """The next sender of the same life numbers its writes above those of the one before."""
     before, after = ends(NODES[0]), ends(NODES[0])
     for end in (before, after):
         end.send(make_beat(1))
@@ -220,7 +210,6 @@ def own_link(**changes):
 
 @pytest.mark.parametrize("incarnation", [7, 9])
 def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends, incarnation):
-    """The lives of a node whose store is lost are told by its slot, as long as no beat is above them."""
     content = make_slot(own_link(), 5, incarnation=incarnation)
     end = ends(NODES[0], content=content)
     for sequence in (1, 2):
@@ -241,7 +230,6 @@ def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends,
 
 @pytest.mark.parametrize("is_gone", [True, False])
 def test_disk_slot_of_removed_link_is_cleared(ends, is_gone):
-    """A node that still looks there must not take us for dead; a restart leaves all as it is."""
     end = ends(NODES[0])
     end.send(make_beat(1))
     end.written(1)
@@ -269,7 +257,6 @@ def contents_of_no_life():
 
 @pytest.mark.parametrize("content", [pytest.param(c, id=name) for name, c in contents_of_no_life()])
 def test_own_disk_slot_holding_no_newer_heartbeat_is_overwritten(ends, content):
-    """Only what is authentically ours, and later, keeps a beat from being written."""
     end = ends(NODES[0], content=content)
     end.send(make_beat(1))
     assert isinstance(end.written(1), SlotWritten)
@@ -277,7 +264,6 @@ def test_own_disk_slot_holding_no_newer_heartbeat_is_overwritten(ends, content):
 
 
 def test_heartbeat_disk_slot_is_reread_before_writing_after_a_failure(ends):
-    """What came there meanwhile, by a write that hung, is told and not lost."""
     end = ends(NODES[0], timeout_s=0.2)
     end.send(make_beat(1))
     end.written(1)
@@ -295,7 +281,6 @@ def test_heartbeat_disk_slot_is_reread_before_writing_after_a_failure(ends):
 
 
 def test_hung_heartbeat_disk_blocks_no_other_thread(ends):
-    """The read before the first write is the link's own thread's affair, as every other."""
     end = ends(NODES[0], content=make_slot(own_link(), 5, incarnation=9))
     end.disk.let_go.clear()
     end.send(make_beat(1))
@@ -307,7 +292,6 @@ def test_hung_heartbeat_disk_blocks_no_other_thread(ends):
 
 
 def test_lease_acquisition_is_written_to_disk_without_waiting_for_transfer_of_service_states(ends):
-    """A beat offered while a long table is on its way is in the very next write, with its claim."""
     end = ends(NODES[0], clock=HandClock())
     beat = make_beat(1, services=1000)
     end.send(beat, with_table=True)
@@ -339,7 +323,6 @@ def write_to_the_end(end, clock):
 
 
 def test_service_state_fragment_stays_on_disk_long_enough_to_be_read(ends):
-    """A beat offered too early repeats the piece that stands; the table is still complete in the end."""
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
     beat = make_beat(1, services=1000)
@@ -355,7 +338,6 @@ def test_service_state_fragment_stays_on_disk_long_enough_to_be_read(ends):
 
 
 def test_service_states_requested_again_during_transfer_are_written_again(ends):
-    """Who missed the first piece gets it after the last one, with the next beat."""
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
     end.send(make_beat(1, services=1000), with_table=True)
@@ -374,7 +356,6 @@ def test_service_states_requested_again_during_transfer_are_written_again(ends):
 
 
 def test_service_states_that_fit_one_fragment_are_written_only_once(ends):
-    """Nothing is written without a beat when the table has no more pieces; no reader counts a replay."""
     clock = HandClock()
     one, many = ends(NODES[0], clock=clock), ends(NODES[0], clock=clock)
     one.send(make_beat(1, services=3), with_table=True)
@@ -395,7 +376,6 @@ def test_service_states_that_fit_one_fragment_are_written_only_once(ends):
 
 
 def test_query_for_peer_disk_heartbeat_is_answered_by_read_started_after_the_query(ends):
-    """Each question has a read of its own, however recently the slot was read."""
     content = make_slot(make_link(type=LinkType.DIO, device="/made/up", address="0", port=0))
     begun_at = boot_clock()
     end = ends(NODES[1], content=content)
@@ -413,7 +393,6 @@ def test_query_for_peer_disk_heartbeat_is_answered_by_read_started_after_the_que
 
 
 def test_rereading_unchanged_disk_heartbeat_keeps_time_since_which_it_is_unchanged(ends):
-    """A slot that stands still has one first sight over many reads, and none of them is a beat."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
     first = end.view(1)
@@ -428,7 +407,6 @@ def test_rereading_unchanged_disk_heartbeat_keeps_time_since_which_it_is_unchang
 
 
 def test_restart_grace_period_found_in_first_disk_read_is_reported(ends):
-    """It is no beat, but the node's services may run on; where it comes as a beat that says it."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 5, restarting_for_s=60.0))
     told = take_until(end.inbox, lambda event: isinstance(event, PromiseFound))
@@ -439,7 +417,6 @@ def test_restart_grace_period_found_in_first_disk_read_is_reported(ends):
 
 @pytest.mark.parametrize("protocol", [Protocol.NATIVE, Protocol.BOTH])
 def test_disk_heartbeat_is_read_once_after_each_network_heartbeat_and_not_in_between(protocol):
-    """What a network announces is read at once, and the slot is then left alone for a beat's time."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     structure = bytes(STRUCTURE_SLOT_BYTES) if protocol is Protocol.BOTH else b""
     disk = MemoryDisk(structure + make_slot(link))
@@ -474,7 +451,6 @@ def test_disk_heartbeat_is_read_once_after_each_network_heartbeat_and_not_in_bet
 
 
 def test_failed_disk_read_restarts_measurement_of_peer_silence(ends):
-    """While the path fails the answer has no view; what stands there afterwards is a first sight."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
     first = end.view(1)
@@ -491,7 +467,6 @@ def test_failed_disk_read_restarts_measurement_of_peer_silence(ends):
 
 
 def test_torn_disk_heartbeat_never_proves_peer_silence(ends):
-    """A write that was cut is no beat, and nobody can say since when the slot is unchanged."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     torn = make_slot(link, 2)[:1024] + make_slot(link, 1)[1024:]
     end = ends(NODES[1], content=torn)
@@ -502,7 +477,6 @@ def test_torn_disk_heartbeat_never_proves_peer_silence(ends):
 
 
 def test_hung_disk_read_is_reported_with_its_original_start_time(ends):
-    """A question asked before a hang is answered after it, by a read begun before and seen after it."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link))
     end.view(1)
@@ -524,7 +498,6 @@ def test_hung_disk_read_is_reported_with_its_original_start_time(ends):
 
 
 def test_disk_heartbeat_with_lower_sequence_number_is_reported_and_refused(ends):
-    """An older write that comes back is counted as a replay, and its view has the reason."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 5))
     end.view(0)
@@ -536,7 +509,6 @@ def test_disk_heartbeat_with_lower_sequence_number_is_reported_and_refused(ends)
 
 
 def test_peer_restarting_with_sequence_number_lower_than_first_read_from_disk_is_heard(ends):
-    """Its store is lost, its slot was torn, and we never heard it: its second write is a beat."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 900))
     end.view(1)
@@ -551,7 +523,6 @@ def test_peer_restarting_with_sequence_number_lower_than_first_read_from_disk_is
 
 
 def test_disk_heartbeat_from_before_peer_restart_is_not_a_valid_lease(ends):
-    """What was accepted from a node before this daemon began counts for its slot, too."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link), floors={NODES[0]: 8})
     assert end.view(1).problem == "of an older life: incarnation 7, while 8 was heard"

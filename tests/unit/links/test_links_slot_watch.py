@@ -30,7 +30,6 @@ def without_lease(slot):
 
 
 def test_unchanging_disk_heartbeat_counts_as_silence_since_first_read():
-    """The count begins after the read that first showed the content, also when that is the first read."""
     watch = make_watch()
     for at in (10.0, 11.0, 12.0):
         view = see(watch, SLOTS[1], at)
@@ -43,7 +42,6 @@ def test_unchanging_disk_heartbeat_counts_as_silence_since_first_read():
 
 
 def test_first_disk_read_is_only_a_baseline_and_each_later_change_is_one_heartbeat():
-    """A baseline, then each change, and nothing for what was there before."""
     watch = make_watch()
     reads = [SLOTS[1], SLOTS[1], SLOTS[2], SLOTS[2]]
     arrivals = [watch.on_read(content, 1.0, 1.0) for content in reads]
@@ -52,7 +50,6 @@ def test_first_disk_read_is_only_a_baseline_and_each_later_change_is_one_heartbe
 
 
 def test_change_in_any_block_of_heartbeat_disk_slot_is_detected():
-    """A change of any block, of the unused ones too, is a change."""
     for block in range(SLOT_BYTES // BLOCK_BYTES):
         watch = make_watch()
         first = see(watch, SLOTS[1], 1.0)
@@ -91,7 +88,6 @@ def test_change_in_any_block_of_heartbeat_disk_slot_is_detected():
     ],
 )
 def test_disk_heartbeat_without_lease_block_never_proves_peer_silence(content, problem):
-    """However long it stands there, nobody can say that its node was silent meanwhile."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     for at in (2.0, 3.0, 4.0):
@@ -104,13 +100,11 @@ def test_disk_heartbeat_without_lease_block_never_proves_peer_silence(content, p
 
 
 def test_heartbeat_disk_slot_of_another_cluster_is_reported():
-    """Its tag tells it apart before any key is tried."""
     other = SlotWatch(make_seal(LINK), b"another!", 0)
     assert see(other, SLOTS[1], 1.0).problem == "of another cluster"
 
 
 def test_disk_heartbeat_without_lease_block_still_counts_as_heartbeat():
-    """An earlier version's slot is a beat like any other."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     arrival = watch.on_read(without_lease(SLOTS[2]), 2.0, 2.5)
@@ -118,7 +112,6 @@ def test_disk_heartbeat_without_lease_block_still_counts_as_heartbeat():
 
 
 def test_outdated_disk_heartbeat_never_proves_peer_silence():
-    """A lower sequence, write or incarnation (a restored disk, a stale cache) counts for nothing."""
     watch = make_watch()
     see(watch, SLOTS[1], 0.0)
     see(watch, SLOTS[3], 1.0)
@@ -134,7 +127,6 @@ def test_outdated_disk_heartbeat_never_proves_peer_silence():
 
 
 def test_disk_heartbeat_with_sequence_number_below_first_read_becomes_new_baseline():
-    """A node whose store is lost and whose slot was torn begins low: what it says next is a beat."""
     watch = make_watch()
     first, low, next_one, lower = SLOTS[5], make_slot(LINK, 2, incarnation=6), SLOTS[1], SLOTS[4]
     arrivals = []
@@ -148,7 +140,6 @@ def test_disk_heartbeat_with_sequence_number_below_first_read_becomes_new_baseli
 
 
 def test_first_disk_read_with_outdated_incarnation_number_is_refused():
-    """What core accepted in an earlier life of this daemon is refused, whatever is seen first."""
     watch = make_watch(floor=7)
     see(watch, SLOTS[5], 1.0)
     arrival = watch.on_read(make_slot(LINK, 9, incarnation=6), 2.0, 2.5)
@@ -157,14 +148,12 @@ def test_first_disk_read_with_outdated_incarnation_number_is_refused():
 
 
 def test_different_content_with_same_sequence_and_write_number_is_refused():
-    """Other content with the same incarnation, sequence and write number comes from a second writer."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     assert see(watch, make_slot(LINK, 1), 2.0).problem.startswith("older than what was read")
 
 
 def test_same_heartbeat_rewritten_with_higher_write_number_counts_as_valid_change():
-    """The next piece of a table comes with the same sequence: its write number is above."""
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
     datagram = decode_slot(SLOTS[1], None).datagram
@@ -176,7 +165,6 @@ def test_same_heartbeat_rewritten_with_higher_write_number_counts_as_valid_chang
 
 
 def test_disk_heartbeat_from_before_peer_restart_is_not_a_valid_lease():
-    """The slot of a life that ended before this daemon began cannot be the node's present word."""
     watch = make_watch(floor=8)
     for at in (1.0, 2.0):
         view = see(watch, SLOTS[1], at)
@@ -186,7 +174,6 @@ def test_disk_heartbeat_from_before_peer_restart_is_not_a_valid_lease():
 
 
 def test_failed_disk_read_restarts_measurement_of_peer_silence():
-    """There is no view while the slot cannot be read; the same content counts anew after that."""
     watch = make_watch()
     assert watch.view is None
     see(watch, SLOTS[1], 1.0)
@@ -198,7 +185,6 @@ def test_failed_disk_read_restarts_measurement_of_peer_silence():
 
 
 def test_test_helper_builds_valid_disk_heartbeat():
-    """The tests' own slots are what they say."""
     slot = decode_slot(SLOTS[1], KEYRING.cluster_tag)
     assert isinstance(slot, SlotBeat)
     assert make_seal(LINK).decode(slot.lease, slot.datagram) == make_lease(1)

@@ -137,7 +137,6 @@ def is_beat(sequence):
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_heartbeat_arrives_unchanged_on_every_link_type(cluster, image, kind):
-    """Steady beats and beats with a table arrive on every type of link, and are counted."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -163,7 +162,6 @@ def test_heartbeat_arrives_unchanged_on_every_link_type(cluster, image, kind):
     ids=["just now", "no age of a beat that is read", "the clock was set"],
 )
 def test_datagram_age_comes_from_kernel_timestamp_unless_implausible(passed_s, age_s):
-    """It stamps by the wall clock, which people set: an age that cannot be is none."""
     stamp = struct.pack("@ll", 1_795_347_855, 250_000_000)
     told = [(socket.SOL_SOCKET, datagram.SO_TIMESTAMPNS, stamp)]
     assert datagram.datagram_age_s(told, 1_795_347_855.25 + passed_s) == pytest.approx(age_s, abs=1e-6)
@@ -172,7 +170,6 @@ def test_datagram_age_comes_from_kernel_timestamp_unless_implausible(passed_s, a
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_kernel_timestamps_datagram_before_it_is_read(kind, monkeypatch):
-    """The kernel of this machine does say it."""
     monkeypatch.setattr(datagram, "BACKDATE_MAX_S", 3600.0)
     link = real_link(kind, None)
     listener, sender = (CARRIERS[kind](link, b"") for _ in range(2))
@@ -187,10 +184,6 @@ def test_kernel_timestamps_datagram_before_it_is_read(kind, monkeypatch):
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_states_of_thousand_services_arrive_on_every_link_type(cluster, image, kind):
-    """A long table comes in several datagrams, or several writes of a slot.
-
-    A reader that is late misses a piece: the table goes with each beat until it is known, as core has it.
-    """
     link = real_link(kind, image, timeout_s=0.4)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -214,7 +207,6 @@ def test_states_of_thousand_services_arrive_on_every_link_type(cluster, image, k
 def test_link_pauses_after_sending_service_states_and_then_sends_only_newest_heartbeat(
     cluster, image, kind, monkeypatch
 ):
-    """What is offered during the rest goes out together: a peer has not twenty tables to read, but two."""
     monkeypatch.setattr(sender, "TABLE_PAUSE_S", 3600.0)
     monkeypatch.setattr(sender, "TABLE_PAUSE_MAX_S", 3600.0)  # until the end, which ends the rest, too
     link = real_link(kind, image)
@@ -232,7 +224,6 @@ def test_link_pauses_after_sending_service_states_and_then_sends_only_newest_hea
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_listeners_deliver_all_received_heartbeats_before_answering_flush_request(cluster, image, kind):
-    """What had arrived before the question comes before the answer, on every type of link."""
     link = real_link(kind, image, timeout_s=3600.0)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -262,7 +253,6 @@ def drain_inbox(inbox):
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, image, kind):
-    """Another cluster on the same group, address or slot is no beat, and is told."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -287,7 +277,6 @@ def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, ima
 
 @pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
 def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
-    """The peer lives, as it seems: core is told that, and once only of what comes in one go."""
     link = replace(real_link(LinkType.UNICAST, image), timeout_s=3600.0)  # the period is a share of this
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -304,7 +293,6 @@ def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_link_threads_have_descriptive_names_and_end_on_close(cluster, image, kind):
-    """A thread's name tells its type, end and path; closing ends it at once."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -317,7 +305,6 @@ def test_link_threads_have_descriptive_names_and_end_on_close(cluster, image, ki
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_shutdown_heartbeat_is_sent_before_link_closes(cluster, image, kind):
-    """A beat offered right before the end leaves: it may say that this node goes."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -332,7 +319,6 @@ def test_shutdown_heartbeat_is_sent_before_link_closes(cluster, image, kind):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
-    """Junk, an OpenHA structure and a replay are counted by reason; the next beat counts as ever."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -359,7 +345,6 @@ def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_flood_does_not_keep_listener_from_answering_flush_request(cluster, image, kind):
-    """A question is answered while junk keeps coming without a pause."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -386,7 +371,6 @@ def test_flood_does_not_keep_listener_from_answering_flush_request(cluster, imag
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_flood_is_filtered_by_kernel_and_key_mismatch_is_still_reported(cluster, image, kind):
-    """That beats arrive which our key does not open is told again and again, since it holds a takeover."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -420,7 +404,6 @@ def test_flood_is_filtered_by_kernel_and_key_mismatch_is_still_reported(cluster,
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_flush_request_to_idle_listener_is_answered_without_waking_its_thread(kind, image, cluster):
-    """Whoever asks sees that nothing has arrived; what it has read still comes first."""
     link = real_link(kind, image, timeout_s=10.0)
     taken, is_read, may_go_on = [], threading.Event(), threading.Event()
 
@@ -459,7 +442,6 @@ def test_flush_request_to_idle_listener_is_answered_without_waking_its_thread(ki
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_socket_being_closed_reports_no_file_descriptor(kind, image):
-    """The event loop asks for it in any moment, also in that in which its network fails."""
     carrier = CARRIERS[kind](real_link(kind, image), b"\0" * 8)
     ends = threading.Event()
 
@@ -482,7 +464,6 @@ def test_socket_being_closed_reports_no_file_descriptor(kind, image):
 
 
 def test_interface_that_is_missing_is_reported_once():
-    """A missing interface is one event per end of a link, however often it is tried."""
     link = make_link(device="no-such-if", timeout_s=0.2)
     inbox = queue.SimpleQueue()
     links = Links(make_config(NODES[1], [link]), KEYRING, {}, but_works(inbox.put), boot_clock)
@@ -499,7 +480,6 @@ def test_interface_that_is_missing_is_reported_once():
 
 
 def test_port_in_use_by_another_program_is_reported_as_not_listening():
-    """Beats may arrive there: core is told that nobody listens, and when somebody does."""
     link = real_link(LinkType.UNICAST, None, timeout_s=0.2)
     inbox = queue.SimpleQueue()
     links = Links(make_config(NODES[1], [link]), KEYRING, {}, inbox.put, boot_clock)
@@ -515,7 +495,7 @@ def test_port_in_use_by_another_program_is_reported_as_not_listening():
 
 
 def test_unicast_port_is_bound_exclusively(cluster):
-    """The kernel gives what is sent to a shared port to the socket that came last, whoever's it is."""
+    """The kernel delivers the datagrams of a shared port to the socket that was bound last."""
     link = real_link(LinkType.UNICAST, None)
     cluster.start(NODES[1], [link])
     cluster.drain(NODES[1])
@@ -530,7 +510,6 @@ def test_unicast_port_is_bound_exclusively(cluster):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_slot_content_at_first_read_is_not_a_heartbeat(cluster, image, kind):
-    """What a dead node left in its slot is never taken for a beat, nor what is below it, nor a replay."""
     link = real_link(kind, image, timeout_s=0.2)
     slots = [make_slot(link, sequence) for sequence in (1, 2, 3)]
     write_slot(image, slots[1])
@@ -559,7 +538,6 @@ def write_slot(image, content, position=0):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_link_status_notes_unwritten_foreign_or_torn_disk_heartbeat(cluster, image, kind):
-    """Never written, foreign, torn: each is a note on the link, none of them a beat."""
     link = real_link(kind, image, timeout_s=0.2)
     cluster.start(NODES[1], [link])
     wait_for(lambda: cluster.counters(NODES[1]).note == "never written", "an empty slot to be noted")
@@ -575,7 +553,6 @@ def test_link_status_notes_unwritten_foreign_or_torn_disk_heartbeat(cluster, ima
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_sender_writes_nothing_to_disk_holding_other_data(cluster, image, kind):
-    """The name of a disk may lead to another one since the last boot."""
     data = b"LABELONE".ljust(image.stat().st_size, b"\0")
     write_slot(image, data)
     cluster.start(NODES[0], [real_link(kind, image)])
@@ -588,7 +565,6 @@ def test_sender_writes_nothing_to_disk_holding_other_data(cluster, image, kind):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_that_comes_back_is_used_again(cluster, image, kind):
-    """A missing device is reported once on each side; when it is there, beats flow without a restart."""
     away = image.with_suffix(".away")
     image.rename(away)
     link = real_link(kind, image, timeout_s=0.4)
@@ -616,7 +592,6 @@ def test_disk_that_comes_back_is_used_again(cluster, image, kind):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_too_small_device_is_reported(cluster, image, kind):
-    """A slot behind the end of the device fails with its numbers, on both ends."""
     os.truncate(image, 4096)
     link = real_link(kind, image)
     for node in NODES:
@@ -629,7 +604,6 @@ def test_too_small_device_is_reported(cluster, image, kind):
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_nodes_writing_adjacent_disk_slots_do_not_corrupt_each_other(cluster, image, kind):
-    """The tutorial's offsets, 0 and 10: both nodes write in turn, and hear every beat of the other."""
     lines = [real_link(kind, image, node, 0.2, offset) for node, offset in zip(NODES, (0, 10))]
     for node in NODES:
         cluster.start(node, lines)
@@ -664,7 +638,6 @@ def close_soon(links):
 
 
 def test_hung_disk_delays_no_other_link(cluster, image, hanging):
-    """While a disk hangs, sending does not block, the network's beats flow, and closing gives up on it."""
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
     cluster.start(NODES[1], [net])
@@ -680,7 +653,6 @@ def test_hung_disk_delays_no_other_link(cluster, image, hanging):
 
 
 def test_disk_resuming_from_hang_gets_newest_heartbeat(cluster, image, hanging):
-    """After a hang the newest beat is written, not those of the past; a wanted table is not forgotten."""
     carriers, disk = hanging
     dio = real_link(LinkType.DIO, image)
     cluster.start(NODES[0], [dio], carriers=carriers)
@@ -697,7 +669,6 @@ def test_disk_resuming_from_hang_gets_newest_heartbeat(cluster, image, hanging):
 
 
 def test_hung_listener_does_not_delay_other_listeners(cluster, image, hanging):
-    """A listener that hangs gives no answer; the others answer at once."""
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
     cluster.start(NODES[1], [net, dio], carriers=carriers)
@@ -717,7 +688,6 @@ def failing_links(cluster, node, image):
 
 
 def test_link_failure_is_reported_once_per_reason(cluster, image):
-    """The same reason is one event, another reason another, and after a recovery the first one again."""
     disk = failing_links(cluster, NODES[1], image)
     inbox = cluster.inbox[NODES[1]]
     for failure in (OSError(5, "first"), OSError(5, "second")):
@@ -735,7 +705,6 @@ def test_link_failure_is_reported_once_per_reason(cluster, image):
 
 
 def test_exception_in_link_thread_is_reported_and_survived(cluster, image, caplog):
-    """An exception that nobody foresaw is logged with its traceback, told, and the thread goes on."""
     disk = failing_links(cluster, NODES[1], image)
     disk.failure = ZeroDivisionError("a defect")
     [failed] = take_until(cluster.inbox[NODES[1]], lambda event: isinstance(event, LinkFailed))
@@ -747,7 +716,6 @@ def test_exception_in_link_thread_is_reported_and_survived(cluster, image, caplo
 
 
 def test_initial_disk_slot_content_is_remembered_but_not_counted_as_heartbeat(cluster):
-    """What a slot held at first is neither an event nor a received beat, and its repetition is a replay."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=0.2)
     disk = MemoryDisk(make_slot(link, sequence=2))
     cluster.start(NODES[1], [link], carriers={LinkType.DIO: disk.carrier})
@@ -769,7 +737,6 @@ class LazySlot(MemorySlot):
 
 
 def test_network_heartbeat_triggers_read_of_disk_heartbeat_of_its_sender(cluster):
-    """What a node writes beside its beats is seen then, not at the listener's own next look."""
     network = real_link(LinkType.UNICAST, None)
     slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
     disk = MemoryDisk(make_slot(slot, sequence=1))
@@ -797,10 +764,7 @@ class LateSlot(LazySlot):
 
 
 def test_disk_is_polled_repeatedly_when_expected_heartbeat_write_is_late(cluster):
-    """A slow disk's write is found by the third look, not by the listener's own next one.
-
-    A clock that hardly moves keeps the few milliseconds for which it is looked for from running out.
-    """
+    """The clock hardly moves, so that the few milliseconds of polling cannot run out."""
     network = real_link(LinkType.UNICAST, None)
     slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
     disk = MemoryDisk(make_slot(slot, sequence=1))
@@ -822,10 +786,7 @@ def test_disk_is_polled_repeatedly_when_expected_heartbeat_write_is_late(cluster
 
 
 def test_disk_heartbeat_is_still_read_when_reader_thread_stalled_past_its_wait_time(cluster):
-    """The time that a write is given can be over before the wait for it begins: then nothing is waited for.
-
-    A clock that moves on by 3 ms at every look stands for a machine on which every step takes long.
-    """
+    """A clock that advances by 3 ms at each reading stands for a very slow machine."""
     network = real_link(LinkType.UNICAST, None)
     slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
     disk = MemoryDisk(make_slot(slot, sequence=1))
@@ -845,8 +806,6 @@ def test_disk_heartbeat_is_still_read_when_reader_thread_stalled_past_its_wait_t
 
 
 def test_multicast_group_is_rejoined_periodically():
-    """Once in a minute of looks: switches forget members. What the kernel refuses is an error in words."""
-
     class Counting(CARRIERS[LinkType.NET]):
         joins = 0
 
@@ -871,7 +830,6 @@ def test_multicast_group_is_rejoined_periodically():
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_holding_foreign_data_is_not_written(kind, image):
-    """It came late, and is another's: the link is DOWN with the reason, until that is over."""
     link, said, events = real_link(kind, image), ["it is mounted on /srv"], queue.SimpleQueue()
     links = Links(
         make_config(NODES[0], [link]), KEYRING, {}, events.put, boot_clock, veto=lambda _link: said[0]

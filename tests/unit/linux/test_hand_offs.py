@@ -55,7 +55,6 @@ def alarms(belongings, *of_service):
     ],
 )
 def test_script_that_starts_processes_through_external_process_manager_is_reported(tmp_path, text, line):
-    """The pattern declares nothing, but the guardian no longer counts on seeing everything."""
     belongings = of_script(tmp_path, text)
     assert line in alarms(belongings)
     assert belongings.holdings == ()
@@ -79,7 +78,6 @@ def test_script_that_starts_processes_through_external_process_manager_is_report
     ],
 )
 def test_script_that_only_queries_or_mentions_a_process_manager_is_not_reported(tmp_path, text):
-    """Neither is `su` in a start script, whose tag survives the login."""
     assert alarms(of_script(tmp_path, text)) == ""
 
 
@@ -95,7 +93,6 @@ def test_script_that_only_queries_or_mentions_a_process_manager_is_not_reported(
     ],
 )
 def test_declaring_container_or_unit_clears_alarm_about_untracked_processes(tmp_path, text, declared, other):
-    """The declaration of something else does not."""
     belongings = of_script(tmp_path, text, **declared)
     assert alarms(belongings, *filter(None, [other])) == ""
     assert " docker:db  into" in alarms(of_script(tmp_path, f"{text}\ndocker start db", **declared))
@@ -119,7 +116,6 @@ def test_declaring_container_or_unit_clears_alarm_about_untracked_processes(tmp_
     ],
 )
 def test_unit_that_starts_processes_through_external_process_manager_is_reported(tmp_path, text, line):
-    """So is a script that the unit calls."""
     script = tmp_path / "up.sh"
     script.write_text("#!/usr/bin/env bash\ndocker start web\n")
     systemd = FakeSystemd(tmp_path, {"app.service": {"text": text.replace("{script}", str(script))}})
@@ -136,14 +132,12 @@ def test_unit_that_starts_processes_through_external_process_manager_is_reported
     ],
 )
 def test_non_shell_script_is_scanned_only_in_lines_that_run_commands(tmp_path, text, line):
-    """Its other lines are no shell."""
     belongings = of_script(tmp_path, "")
     (tmp_path / "web").write_text(f"#!/usr/bin/python3\n{text}\n")
     assert line in alarms(belongings) if line else alarms(belongings) == ""
 
 
 def test_container_or_unit_can_be_declared_in_script_comment_when_service_has_no_config_section(tmp_path):
-    """An installed agent would refuse our keywords, and a service of OpenHA has no file."""
     text = "docker start web\ntmux new -d work"
     found = alarms(of_script(tmp_path, text, has_section=False))
     lines = ("# opensvc-hb: containers = docker:web", "# opensvc-hb: untracked = tmux")
@@ -153,7 +147,6 @@ def test_container_or_unit_can_be_declared_in_script_comment_when_service_has_no
 
 
 def test_check_reports_untracked_processes_with_file_line_and_remedy(tmp_path):
-    """With the line written the error is gone, and the guardian still needs a stop that succeeds."""
     site, script = Site(tmp_path), tmp_path / "web"
     script.write_text("#!/bin/sh\ntmux new -d work\n")
     script.chmod(0o755)

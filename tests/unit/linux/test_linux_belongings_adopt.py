@@ -23,7 +23,6 @@ def permitted(runtime):
 
 
 def test_dependency_unit_of_already_running_application_is_allowed_to_restart(app, tmp_path):
-    """Its own `Restart=` must go on working."""
     app.adopt("app")
     assert permitted(tmp_path) == list(UNITS)
 
@@ -38,7 +37,6 @@ def test_service_stop_during_systemd_query_leaves_dependency_unit_unable_to_rest
 def test_service_stop_racing_with_adoption_of_running_unit_leaves_it_unable_to_restart(
     app, tmp_path, monkeypatch
 ):
-    """The permit is taken back at once."""
     permit = unit_groups.permit
     monkeypatch.setattr(unit_groups, "permit", lambda *it: unit_groups.withdraw(it[0], UNITS) or permit(*it))
     app.adopt("app")

@@ -64,7 +64,6 @@ CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
     ids=["drop by drop", "without an end", "as long as it says"],
 )
 def test_etcd_reply_has_total_size_and_time_limit(kind, part, said):
-    """The cause is named, and no memory is taken for what it announces."""
     listener = socket.create_server(("127.0.0.1", 0))
     with answering(listener, kind, part):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
@@ -82,7 +81,6 @@ def test_etcd_reply_has_total_size_and_time_limit(kind, part, said):
     ids=["drop by drop", "without an end"],
 )
 def test_docker_reply_has_total_size_and_time_limit(part, said, clock):
-    """One that is late may be running all its containers, and one that answers nonsense, too."""
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         path = str(folder / "docker.sock")
         listener.bind(path)
@@ -114,7 +112,6 @@ def answering_with(listener, size_bytes):
 
 @pytest.mark.parametrize("excess", [0, 1])
 def test_etcd_reply_may_have_4_mib(excess, monkeypatch):
-    """One byte more is no answer. The time is over with the pause before a second try."""
     pauses = []
     monkeypatch.setattr("opensvc_hb.links.etcd.client.time", SimpleNamespace(sleep=pauses.append))
     outcome = pytest.raises(OSError, match="more than 4 MiB") if excess else contextlib.nullcontext()
@@ -127,7 +124,6 @@ def test_etcd_reply_may_have_4_mib(excess, monkeypatch):
 
 @pytest.mark.parametrize("excess", [0, 1])
 def test_docker_reply_may_have_16_mib(excess):
-    """One byte more is no answer."""
     outcome = pytest.raises(ActionError, match="more than 16 MiB") if excess else contextlib.nullcontext()
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(folder / "docker.sock"))

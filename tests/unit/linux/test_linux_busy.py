@@ -56,7 +56,6 @@ def obstacles(top, files):
     ],
 )
 def test_swap_or_loop_device_blocking_unmount_is_reported_with_remedy(tmp_path, files, remedy):
-    """Swap space, loop devices, a volume of the group that is mounted elsewhere, a mount that hides ours."""
     (found,) = obstacles(tmp_path, files)
     assert found.endswith(remedy)
 
@@ -73,13 +72,11 @@ def test_swap_or_loop_device_blocking_unmount_is_reported_with_remedy(tmp_path, 
     ],
 )
 def test_unrelated_mounts_and_those_that_stop_releases_do_not_block_unmount(tmp_path, files):
-    """Similar names of others, nested mounts with their loop devices, a second mount of our device."""
     assert obstacles(tmp_path, files) == []
 
 
 @pytest.mark.parametrize(("shell", "command", "found"), [("/sys/block", "/", "/sys"), ("/", "/sys", "")])
 def test_only_parent_process_of_command_is_treated_as_user_shell_blocking_unmount(shell, command, found):
-    """The command itself can leave the directory."""
     code = (
         f"import os; from opensvc_hb.linux.tracking.busy import *; os.chdir({command!r}); "
         "print(shell_in([Holding(HoldingKind.MOUNT_POINT, '/sys')]))"
@@ -94,7 +91,6 @@ def test_only_parent_process_of_command_is_treated_as_user_shell_blocking_unmoun
 def test_user_shell_in_mount_point_is_not_killed_without_warning(
     tmp_path, monkeypatch, capsys, by_daemon, is_terminal
 ):
-    """Only a person may let the daemon go on; any other caller is refused."""
     waited = []
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(before_stop, "shell_in", lambda _holdings: "/srv/web")

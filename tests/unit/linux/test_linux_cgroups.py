@@ -30,7 +30,6 @@ def answers(*texts):
 
 
 def test_worker_enters_cgroup_of_service_and_leaves_it_again(tree):
-    """The runner asks systemd once, for a scope that is left to it; a worker asks nobody."""
     asked = []
     own = answers("0::/system.slice/opensvc-hb.service\n", f"1:pids:/\n0::/{SCOPE}\n")
     found = setup_service_groups(lambda *words, **options: asked.append((words, options)) or "", tree, own)
@@ -49,7 +48,6 @@ def test_worker_enters_cgroup_of_service_and_leaves_it_again(tree):
 
 
 def test_cgroup_error_is_logged_in_one_line_and_action_continues(tree):
-    """A group that cannot be had, and one that cannot be left."""
     home = tree / SCOPE
     found = ServiceGroups(home, PID)
     assert found.enter("a@b.c") == ""
@@ -59,7 +57,6 @@ def test_cgroup_error_is_logged_in_one_line_and_action_continues(tree):
 
 
 def test_cgroup_removed_concurrently_is_recreated(tree):
-    """A service that was just stopped is started by another worker."""
     made = []
 
     def make(group):
@@ -73,7 +70,6 @@ def test_cgroup_removed_concurrently_is_recreated(tree):
 
 
 def test_worker_that_cannot_enter_service_cgroup_leaves_previous_one(tree):
-    """What it starts would end with the service that it acted for before."""
     found = ServiceGroups(tree / SCOPE, PID)
     assert found.enter("a@b.c") == ""
     assert found.enter("other").startswith("no control group for other: ")
@@ -86,19 +82,16 @@ def test_worker_that_cannot_enter_service_cgroup_leaves_previous_one(tree):
     ids=["version 1", "not mounted there", "none"],
 )
 def test_without_cgroup_v2_each_action_requests_its_own_systemd_scope(tree, own):
-    """As with a kernel or a system of older days; the runner stays where it is."""
     found = setup_service_groups(lambda *_words, **_options: pytest.fail("not asked"), tree, lambda: own)
     assert isinstance(found, ScopePerAction)
     assert not found.can_leave
 
 
 def test_each_action_requests_own_scope_if_runner_scope_is_refused(tree):
-    """The bus does not answer while the runner begins: it may later."""
     own = answers("0::/system.slice/opensvc-hb.service\n")
     assert isinstance(setup_service_groups(lambda *_words, **_options: "no bus", tree, own), ScopePerAction)
 
 
 def test_no_cgroups_are_set_up_without_systemd(tree, monkeypatch):
-    """Nor is anything looked at."""
     monkeypatch.setattr(cgroups, "under_systemd", lambda: False)
     assert setup_service_groups(own=lambda: pytest.fail("not read"), tree=tree) is None

@@ -17,7 +17,6 @@ open(sys.argv[2], "w").write(text)
 
 
 def test_detached_helper_process_is_not_counted_as_part_of_service_that_spawned_it(tmp_path, monkeypatch):
-    """Its marks are a stop action's of nobody, on the node of the action; it holds none of our files."""
     for name, value in action_tags(Path("/srv/n1"), "web", "start").items():
         monkeypatch.setenv(name, value)
     told = tmp_path / "told"

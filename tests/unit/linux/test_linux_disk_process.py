@@ -32,7 +32,6 @@ def disks(started):
 
 
 def test_file_accessed_through_disk_io_helper_process_behaves_like_local_file(disks, started, tmp_path):
-    """Bytes, the end of the file and errors are as they are here; one process serves all files."""
     path = tmp_path / "disk"
     path.write_bytes(bytes(4096))
     files = [disks.file() for _ in range(2)]
@@ -53,7 +52,6 @@ def test_file_accessed_through_disk_io_helper_process_behaves_like_local_file(di
 
 
 def test_dead_disk_io_helper_process_gives_one_error_and_is_replaced(disks, started, tmp_path):
-    """The next file that is opened has another one."""
     file = disks.file()
     file.open(str(tmp_path), os.O_RDONLY)
     os.kill(started[0].pid, signal.SIGKILL)
@@ -67,7 +65,6 @@ def test_dead_disk_io_helper_process_gives_one_error_and_is_replaced(disks, star
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root's memory is locked")
 def test_disk_io_helper_process_is_never_paged_out(disks, started, tmp_path):
-    """Its slot proves that the node lives, also on a machine that swaps."""
     file = disks.file()
     file.open(str(tmp_path), os.O_RDONLY)
     file.close()

@@ -64,7 +64,6 @@ def server():
 
 
 def test_an_idle_server_is_reported_first_then_hangs_and_one_accept_ends_that(server):
-    """The alarm comes before the restart."""
     server.serve_one()
     server.connect()
     assert server.verdict(STALL_POLLS + 1) == []
@@ -110,7 +109,6 @@ def test_a_server_that_never_accepted_is_starting_until_its_start_timeout(server
 
 
 def test_a_server_at_its_limit_hangs_only_once_it_neglects_its_connections(server):
-    """Idle connections may fill a limit, too."""
     client = server.connect()
     connection = server.accept()
     server.connect()
@@ -128,7 +126,6 @@ def test_a_scan_of_a_port_that_never_accepts_restarts_nothing(server, sent, verd
 
 
 def test_a_server_that_was_restarted_by_hand_is_found_by_the_address_of_its_clients(server):
-    """Its process has no tag of the service."""
     server.service = server.service._replace(processes=[], addresses=["127.0.0.1"])
     server.connect()
     server.verdict(STALL_POLLS + 1)
@@ -136,7 +133,6 @@ def test_a_server_that_was_restarted_by_hand_is_found_by_the_address_of_its_clie
 
 
 def test_a_port_of_no_service_is_not_reported(server):
-    """The node's own servers are not the cluster's concern."""
     server.service = server.service._replace(processes=[])
     server.connect()
     assert server.verdict() == []
@@ -152,7 +148,6 @@ def test_a_port_of_no_service_is_not_reported(server):
     ],
 )
 def test_work_and_a_stalled_disk_spare_a_server_but_its_timers_do_not(change, reason):
-    """A thread counts only if two polls in a row find it active."""
     history = PortHistory([])
     history.note_accept()
     idle = Activity(read_pid(os.getpid()), False, False, {}, frozenset(), frozenset(), {})
@@ -163,7 +158,6 @@ def test_work_and_a_stalled_disk_spare_a_server_but_its_timers_do_not(change, re
 
 
 def test_a_recorded_hang_ends_with_its_process_and_expires(tmp_path):
-    """The next process must not be restarted for it."""
     hang = Hang(read_pid(os.getpid()), 80, boottime())
     replaced = hang._replace(server=hang.server._replace(started_ticks=0))
     write_hangs(str(tmp_path), "web", [hang, replaced, hang._replace(seen_at=boottime() - VALID_S)])

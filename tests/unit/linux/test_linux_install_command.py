@@ -30,7 +30,6 @@ CLIENT = ("docker-cli", "docker-ce-cli")
     ],
 )
 def test_install_command_follows_os_release(monkeypatch, path, os_release, names, expected):
-    """Either file may describe the system."""
     monkeypatch.setattr(package_manager, "text_of", lambda name: os_release if name == path else "")
     assert package_manager.install_command(*names) == expected
 

@@ -58,7 +58,6 @@ def launched(path, *arguments, environment=None):
 
 @pytest.mark.usefixtures("place")
 def test_program_gets_only_given_environment_and_descriptors(tmp_path):
-    """In /, its own environment, three descriptors, no input, our session."""
     path = tmp_path / "ask"
     path.write_text(ASK.format(python=sys.executable))
     path.chmod(0o755)
@@ -70,7 +69,6 @@ def test_program_gets_only_given_environment_and_descriptors(tmp_path):
 
 
 def test_program_inherits_environment_set_by_drivers(monkeypatch):
-    """Also what is no text; what is added comes before that."""
     monkeypatch.setenv("WORD", "ours")
     monkeypatch.setenv("OTHER", "kept")
     monkeypatch.setitem(os.environb, b"RAW", b"\xff")
@@ -94,7 +92,6 @@ def test_launched_program_has_default_signal_handlers(tmp_path):
 
 @pytest.mark.usefixtures("place")
 def test_exec_failure_is_reported_by_errno(tmp_path):
-    """No such file, no right to execute it, no #! line."""
     path = tmp_path / "program"
     for prepare, number in (
         (lambda: None, errno.ENOENT),
@@ -108,12 +105,10 @@ def test_exec_failure_is_reported_by_errno(tmp_path):
 
 @pytest.mark.usefixtures("place")
 def test_unwanted_output_is_discarded():
-    """The program can write, and succeeds."""
     assert exit_code(launch(["/bin/sh", "-c", "echo a; echo b >&2"], None, {})) == 0
 
 
 def test_program_output_is_captured_even_when_parent_has_closed_standard_streams(tmp_path):
-    """Its output file may then have the number of a stream."""
     path = tmp_path / "out"
     code = (
         "import os\nfrom opensvc_hb.linux.tracking.launching import *\n"
@@ -127,7 +122,6 @@ def test_program_output_is_captured_even_when_parent_has_closed_standard_streams
 
 
 def test_launch_works_from_inaccessible_working_directory(tmp_path):
-    """As in a shell that he was given by root, in root's home."""
     code = (
         "import os, subprocess\nfrom opensvc_hb.linux.tracking.launching import *\nos.chmod('.', 0)\n"
         "if os.getuid() == 0: os.setgid(65534); os.setuid(65534)\n"

@@ -61,7 +61,6 @@ def earlier_lock(root, svcname):
 
 
 def test_only_owner_may_open_lock_file(tmp_path):
-    """New or old: a file of 0644 could be locked by every user."""
     old = tmp_path / "old.lock"
     old.touch(0o644)
     old.chmod(0o644)
@@ -73,7 +72,6 @@ def test_only_owner_may_open_lock_file(tmp_path):
 
 
 def test_service_lock_works_with_read_only_var_directory(tmp_path):
-    """That disk may be full, or read-only: a stop and a start need the lock all the same."""
     root = Root(tmp_path)
     with service_lock(root, "web", 0.0, "start"):
         assert mode_of(root.run / "lock/web") == 0o600
@@ -94,7 +92,6 @@ def test_action_waits_for_lock_held_by_earlier_release(tmp_path, holding):
 
 
 def test_status_probe_waits_for_lock_held_by_earlier_release(tmp_path, holding):
-    """A new daemon must not find that nothing runs here while the old one's runner starts it."""
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))
     code = (
@@ -111,7 +108,6 @@ def test_status_probe_waits_for_lock_held_by_earlier_release(tmp_path, holding):
 
 
 def test_user_who_cannot_open_daemon_lock_file_still_sees_that_it_is_held(tmp_path, holding):
-    """A member of control_group waits for a daemon that starts: the kernel lists the lock."""
     path = tmp_path / "hb.lock"
     path.touch()
     assert not client._is_in_proc_locks(str(path))
@@ -120,7 +116,6 @@ def test_user_who_cannot_open_daemon_lock_file_still_sees_that_it_is_held(tmp_pa
 
 
 def test_process_that_only_tests_lock_is_not_its_holder(tmp_path):
-    """Two that ask at the same moment do not wait for each other."""
     descriptor, other = open_lock(tmp_path / "lock"), open_lock(tmp_path / "lock")
     assert not is_held_by_ours(descriptor)
     assert try_lock(other)
@@ -130,7 +125,6 @@ def test_process_that_only_tests_lock_is_not_its_holder(tmp_path):
 
 
 def test_daemon_lock_is_exclusive_and_other_users_cannot_block_it(tmp_path):
-    """What a user has held since the file was open to him is left to him, and a new file is in its place."""
     path = tmp_path / "hb.lock"
     taken = lock_singleton(path)
     assert taken is not None
@@ -158,7 +152,6 @@ def test_daemon_lock_is_exclusive_and_other_users_cannot_block_it(tmp_path):
 
 
 def test_service_lock_is_retaken_at_once_only_if_nobody_held_it_in_between(tmp_path):
-    """Else whoever wants it has to find out anew what is true, and to wait where somebody has it."""
     root = Root(tmp_path)
     assert lock_snapshot(root, "web") is None
     held = lock_if_unused(root, "web", "start", None)
@@ -176,7 +169,6 @@ def test_service_lock_is_retaken_at_once_only_if_nobody_held_it_in_between(tmp_p
 
 
 def test_lock_held_by_release_0_1_0_is_respected(tmp_path):
-    """A process of that release may have it."""
     root = Root(tmp_path)
     root.legacy_locks.mkdir(parents=True)
     (root.legacy_locks / "web").touch()

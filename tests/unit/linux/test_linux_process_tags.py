@@ -41,7 +41,6 @@ def start(tmp_path):
 
 @as_root
 def test_process_with_cleared_environment_is_still_attributed_to_service(start, tmp_path):
-    """Also which resource began it, and whether a stop did, which is no part of what runs."""
     pid, ending = start("web", rid="app#2"), start("web", "stop")
     marks = TagReader(str(tmp_path))
     assert marks.reload()
@@ -54,7 +53,6 @@ def test_process_with_cleared_environment_is_still_attributed_to_service(start, 
 
 @as_root
 def test_two_resources_never_get_same_timer_slack_value_as_process_tag(start, tmp_path, monkeypatch):
-    """Whoever comes second where two would have the same draws again."""
     drawn = [bytes(4), bytes(16), bytes(4), bytes([1] * 4), bytes(16)]
     monkeypatch.setattr(process_tags.os, "urandom", lambda _count: drawn.pop(0))
     web, db = start("web"), start("db")
@@ -65,7 +63,6 @@ def test_two_resources_never_get_same_timer_slack_value_as_process_tag(start, tm
 
 @as_root
 def test_other_users_cannot_forge_service_marker_of_process(tmp_path):
-    """Its stop would fail for ever, or end what is another user's."""
     runtime = tmp_path / "run/opensvc"
     word = process_tags.set_tag(str(runtime), "web", "start", "app#1")
     process_tags.stop_tagging()

@@ -21,7 +21,6 @@ def test_streams_have_the_values_of_subprocess(name):
 
 
 def test_long_input_reaches_the_program():
-    """The program need not read it."""
     text = "x" * 300_000
     assert Program(["cat"], input_text=text).run(NO_TIME_LIMIT).stdout == text
     assert Program(["true"], input_text=text).run(300).status == 0
@@ -29,7 +28,6 @@ def test_long_input_reaches_the_program():
 
 @pytest.mark.parametrize("argv", [["yes"], ["head", "-c", str((1 << 20) + 1), "/dev/zero"]])
 def test_too_much_output_is_an_error(argv):
-    """Also if it is one byte too much: a caller must not parse an answer that lacks its middle."""
     with pytest.raises(TooLongError, match="answers with more than 1 MiB"):
         Program(argv, output_bytes_max=1 << 20).run(300)
 
@@ -54,7 +52,6 @@ def test_time_limit_also_kills_what_the_program_has_started(script, has_own_sess
 
 
 def test_detached_program_has_its_own_session_and_holds_no_folder():
-    """So neither a closed terminal ends it, nor does it keep a file system busy."""
     with start_detached(["sleep", "60"]) as process:
         try:
             assert os.getsid(process.pid) == process.pid

@@ -14,12 +14,10 @@ SERVICE = Service("hb1", "svc1", ("n1", "n2"), monitoring=MONITORING, fences=(("
 
 @pytest.mark.parametrize("record", [SERVICE, Holding(HoldingKind.ADDRESS, "192.0.2.1")])
 def test_dataclass_survives_json_round_trip(record):
-    """Records within records, named tuples, enums."""
     assert read_record(type(record), json.loads(json.dumps(record, default=to_json_value))) == record
 
 
 def test_unknown_json_fields_are_ignored_and_missing_ones_get_defaults():
-    """What is new there is nothing here, and what it lacks has its default."""
     said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], "colour": "red"}
     assert read_record(Service, said) == Service("hb1", "svc1", ("n1",))
 
@@ -39,7 +37,6 @@ def test_unknown_json_fields_are_ignored_and_missing_ones_get_defaults():
     ],
 )
 def test_value_of_wrong_type_is_refused(changes, why):
-    """With its place, in one line."""
     said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], **changes}
     with pytest.raises(ValueError, match=r"\S") as refused:
         read_record(Service, said)

@@ -11,7 +11,6 @@ from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
 
 
 def test_a_connection_is_queued_and_has_no_inode_until_it_is_accepted() -> None:
-    """Its cookie stays the same."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with socket.create_connection(("127.0.0.1", port)) as client:

@@ -37,7 +37,6 @@ def interface(name, is_up=True, has_carrier=True):
     ("unplugged", "is_linked"), [((), True), (("eth0",), True), (("eth0", "eth1"), False)]
 )
 def test_link_needs_one_real_port_with_a_cable(tmp_path, unplugged, is_linked):
-    """A running guest is no way out of the machine."""
     make_sys_net(tmp_path, unplugged)
     for name in ("br0.100", "br0", "bond0"):
         assert has_uplink(interface(name), tmp_path) is is_linked
@@ -54,7 +53,6 @@ def test_only_a_bridge_without_uplink_needs_no_carrier(tmp_path):
 
 
 def test_change_of_a_port_concerns_all_interfaces_above_it(tmp_path):
-    """Guests come and go, and do not change whether clients reach the bridge."""
     make_sys_net(tmp_path)
     assert with_upper_interfaces({"eth0"}, tmp_path) == {"eth0", "bond0", "br0", "br0.100"}
     assert with_upper_interfaces({"vnet7", "gone0"}, tmp_path) == {"vnet7", "gone0"}

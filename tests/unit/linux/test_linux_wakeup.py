@@ -16,7 +16,6 @@ ROUNDS = 10_000
 
 
 def test_repeated_wakeups_wake_waiting_thread_once():
-    """Who looks for what it rang for finds all of it."""
     bell = Wakeup()
     assert not bell.wait(0.0)
     bell.notify()
@@ -26,7 +25,6 @@ def test_repeated_wakeups_wake_waiting_thread_once():
 
 
 def test_queue_returns_items_in_order_then_is_empty():
-    """As from any queue."""
     items = TimedQueue()
     items.put(1)
     items.put(2)
@@ -38,7 +36,6 @@ def test_queue_returns_items_in_order_then_is_empty():
 
 
 def test_blocked_consumer_wakes_when_item_is_queued():
-    """Also where it waits for ever."""
     items, taken = TimedQueue(), []
     thread = threading.Thread(target=lambda: taken.extend([items.get(), items.get(timeout=LIMIT_S)]))
     thread.start()
@@ -49,7 +46,6 @@ def test_blocked_consumer_wakes_when_item_is_queued():
 
 
 def test_signal_handler_can_queue_item_while_its_thread_waits():
-    """The daemon is told to end so."""
     items = TimedQueue()
     before = signal.signal(signal.SIGUSR1, lambda *_: items.put("told"))
     try:
@@ -60,7 +56,7 @@ def test_signal_handler_can_queue_item_while_its_thread_waits():
 
 
 def test_wait_never_exceeds_its_timeout():
-    """The time may be over before the thread begins to wait: `queue.SimpleQueue` sleeps on then."""
+    """If the time is over before the thread begins to wait, `queue.SimpleQueue` sleeps on."""
     items = TimedQueue()
 
     def wait_for_moments():

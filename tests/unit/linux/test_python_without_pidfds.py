@@ -9,7 +9,6 @@ from opensvc_hb.errors import ExitCode
 
 
 def test_daemon_refuses_python_without_pidfds_in_one_line(tmp_path, monkeypatch):
-    """Nothing is written, and systemd does not retry after this exit code."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     hbmgr = "runpy.run_module('opensvc_hb.cli.hbmgr', run_name='__main__')"
     program = f"import os, runpy; del os.pidfd_open; {hbmgr}"

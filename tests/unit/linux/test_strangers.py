@@ -54,7 +54,6 @@ def spawn(monkeypatch):
 
 
 def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tmp_path, spawn, monkeypatch):
-    """A shell that stands there is no finding, and neither is a process of another service."""
     monkeypatch.setattr(strangers, "read_mounts", lambda: [mount("8:1", tmp_path)])
     holding = Holding(HoldingKind.MOUNT_POINT, str(tmp_path))
     runtime = str(Root(tmp_path).run)
@@ -99,7 +98,6 @@ def test_backup_that_only_reads_is_no_stranger_but_a_daemon_that_works_there_is(
 
 
 def test_listener_on_address_of_service_is_reported(tmp_path, spawn):
-    """The listener on another address is not."""
     for address in ("127.0.75.1", "127.0.75.2"):
         with socket.create_server((address, 0)) as server:
             listener = spawn(pass_fds=[server.fileno()])
@@ -108,7 +106,6 @@ def test_listener_on_address_of_service_is_reported(tmp_path, spawn):
 
 
 def test_descendant_of_unit_is_found_outside_its_control_group(tmp_path, spawn, monkeypatch):
-    """The descendant of another unit is not, and neither is the process of a user who has logged in."""
     if os.geteuid() != 0:
         pytest.skip("only root can read the timer slack of another process")
     unit = f"web{os.getpid()}.service"
@@ -144,7 +141,6 @@ def test_descendant_of_unit_is_found_outside_its_control_group(tmp_path, spawn, 
     ],
 )
 def test_control_group_names_the_unit_or_container_of_a_process(cgroups, place):
-    """A user's own names are not believed."""
     assert place_of(cgroups) == place
 
 
@@ -156,7 +152,6 @@ def test_container_that_sees_the_whole_node_does_not_use_each_file_system():
 
 
 def test_line_for_a_container_keeps_the_declared_ones_and_is_a_comment_for_an_installed_agent():
-    """Untracked work of another kind does not hide the container."""
     stranger = Stranger(read_pid(1), Place("", "docker", ID), "uses /srv")
     lines = declared(containers=container_list("db"), untracked=("tmux",), has_section=False)
     assert not lines.settles(stranger, "docker:backup")

@@ -18,7 +18,6 @@ from documented import PAGES, commands
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_every_command_and_option_shown_in_documentation_exists(page, capsys):
-    """Whoever is woken copies it."""
     parser = make_parser()
     wrong = []
     for typed in dict.fromkeys(commands(page)):

@@ -24,7 +24,6 @@ MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES
 
 
 def test_every_link_to_a_heading_points_to_existing_heading():
-    """A heading that is renamed or moved takes its links along."""
     anchors = {page: sections(page).keys() for page in ALL_PAGES}
     wrong = [
         f"{page.name}: {target}#{anchor}"
@@ -91,13 +90,11 @@ def test_page_of_limits_follows_the_code():
 
 
 def test_time_line_shows_the_deadlines_of_the_default_timeout():
-    """The picture is written by hand."""
     shown = re.findall(r">([\d.]+) s<", (TOP / "docs/takeover.svg").read_text(encoding="utf-8"))
     assert shown == [f"{share * TIMEOUT_S:g}" for share in (0, END_SHARE, KILL_SHARE, RESET_SHARE, 1)]
 
 
 def test_only_pages_about_upgrades_and_measurements_name_a_release():
-    """All other pages describe today's product."""
     release = re.compile(r"(?<![\d.])0\.\d\.0(?!\.\d)")
     naming = {page.name for page in PAGES if release.search(page.read_text(encoding="utf-8"))}
     assert naming <= {"upgrade.md", "compatibility.md", "performance.md"}
@@ -128,5 +125,4 @@ def manual_defaults():
 
 
 def test_defaults_in_manual_page_match_those_of_argument_parser():
-    """hbmgr(1) states each default, and no other value."""
     assert manual_defaults() == parser_defaults()

@@ -69,7 +69,6 @@ def run_pytest(folder, *options):
 
 @pytest.mark.patient
 def test_failed_tests_keep_reports_and_files_in_a_folder_that_the_next_run_leaves(tmp_path):
-    """This also holds if a fixture fails, if a process of pytest dies, or if saving fails."""
     first = run_pytest(tmp_path, "-p", "xdist.plugin", "-n", "1")
     second = run_pytest(tmp_path, "-k", "test_fails")
     assert first != second

@@ -19,7 +19,6 @@ for name in sys.argv[1:]:
 
 
 def test_every_module_can_be_imported():
-    """In one process, and without a warning: those of names and syntax that a later Python drops, too."""
     found = [module.name for module in pkgutil.walk_packages(opensvc_hb.__path__, "opensvc_hb.")]
     names = [name for name in found if not name.startswith(FOR_AGENTS) and not name.endswith("__main__")]
     assert len(names) > 300

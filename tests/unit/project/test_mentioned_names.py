@@ -152,7 +152,6 @@ def test_prose_mentions_only_names_that_exist():
 )
 @pytest.mark.parametrize("form", ["# See `{}`, `{}`.", '"""See `{}`, `{}`."""'])
 def test_name_that_only_prose_has_is_found(form, right, wrong):
-    """Neither a comment nor a test makes a name of the product exist."""
     files = {
         "opensvc_hb/core/lease.py": "class Lease:\n    def renew(self): ...",
         "opensvc_hb/core/peer.py": f"{form.format(right, wrong)}\nbeat = '# `a_text`'",

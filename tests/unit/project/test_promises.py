@@ -36,7 +36,7 @@ def told_by(tree, package):
 
 
 def test_every_public_interface_of_past_releases_is_still_present():
-    """A line that today's tree does not print is a script, a file or a driver of a user that breaks."""
+    """A missing line breaks a user's script, file or driver."""
     today = set(told_by(released.TOP, TODAY).splitlines())
     promised = PROMISES.read_text(encoding="utf-8").splitlines()
     assert len(promised) > 2000
@@ -46,7 +46,7 @@ def test_every_public_interface_of_past_releases_is_still_present():
 @pytest.mark.nightly
 @pytest.mark.usefixtures("released_source")  # git's history has them all, or none
 def test_list_of_public_interfaces_matches_output_of_past_releases(tmp_path, golden):
-    """The list was not written by anybody: `pytest --rewrite` has the releases print it again."""
+    """`pytest --rewrite` makes the releases print the list again."""
     told = set()
     for commit in released.RELEASES:
         source = released.unpack(tmp_path / commit, commit)
@@ -64,7 +64,6 @@ def test_version_differs_from_that_of_each_past_release(source_of, commit):
 
 @pytest.mark.patient
 def test_custom_driver_written_for_past_release_still_works(tmp_path):
-    """Found by its path in the site's folder, it starts, tells its status, and stops."""
     etc = tmp_path / "etc/opensvc"
     (etc / "drivers/resource/app").mkdir(parents=True)
     shutil.copy(HERE.parent / "data/released/queue.py", etc / "drivers/resource/app")

@@ -43,7 +43,6 @@ def answer(files, tmp_path, monkeypatch, capsys):
 
 
 def test_disk_slot_written_by_past_release_is_read_unchanged(files, answer):
-    """The beat in it is opened with the release's key, table of services included, and so is the lease."""
     told = answer("decode", str(files / "slot.bin"))
     promised = json.loads((files / "slot.json").read_text())
     assert promised["opened"]
@@ -61,7 +60,6 @@ def _within(told, promised):
 
 
 def test_journal_written_by_past_release_is_shown_unchanged(files, answer):
-    """Every entry, as it was written, and what it tells programs."""
     written = [json.loads(line) for line in (files / "hb.journal").read_text().splitlines()]
     shown = answer("events", "--last", "0")
     assert shown[0]["facts"] == {"after": "booted", "life": 1}
@@ -72,7 +70,6 @@ def test_journal_written_by_past_release_is_shown_unchanged(files, answer):
 
 
 def test_state_file_written_by_past_release_is_read_unchanged(files, tmp_path):
-    """Nothing is damaged, and what was frozen is frozen for the same reason."""
     shutil.copy(files / "hb.store", tmp_path)
     with closing(Store.open(tmp_path / "hb.store", 1)) as store:
         web = store.read().instances["web"]

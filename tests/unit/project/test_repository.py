@@ -94,7 +94,6 @@ def _within(name, packages):
 
 
 def test_core_package_imports_no_io_clock_or_thread_modules():
-    """The core stays pure: no clock, no thread, no socket, no file, no random number, no log."""
     data_modules = (
         "__future__ bisect collections dataclasses enum functools hashlib heapq itertools math struct zlib"
         " graphlib"
@@ -110,7 +109,6 @@ def test_core_package_imports_no_io_clock_or_thread_modules():
 
 
 def test_modules_have_no_import_cycle():
-    """Each can be read, and tested, after those that it imports; types count as well."""
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
     modules = {".".join(path.relative_to(TOP).with_suffix("").parts): path for path in sources}
     graph = {
@@ -121,7 +119,6 @@ def test_modules_have_no_import_cycle():
 
 
 def test_drivers_import_only_the_resource_interface_of_our_package():
-    """A driver sees what the agent lends it, what its neighbours share, and Linux."""
     rooms = "agent.resource client errors drivers linux"
     allowed = [f"opensvc_hb.{name}" for name in rooms.split()]
     wrong = [
@@ -134,7 +131,6 @@ def test_drivers_import_only_the_resource_interface_of_our_package():
 
 
 def test_the_socket_client_imports_the_standard_library_only():
-    """Everyone may import the client, so it brings nobody along."""
     wrong = [
         name
         for name in _imports(TOP / "opensvc_hb/client.py")
@@ -186,7 +182,7 @@ WHERE_PEOPLE_READ_IT = {
 
 
 def test_wall_clock_is_not_used_for_decisions():
-    """The wall clock jumps, so what it says is for people only."""
+    """The wall clock can jump, so it is only shown to people."""
     wrong = []
     for path in _sources("opensvc_hb", "drivers"):
         for node in _nodes(path):
@@ -199,7 +195,6 @@ def test_wall_clock_is_not_used_for_decisions():
 
 
 def test_no_command_is_run_through_a_shell():
-    """No command line of ours is ever parsed by a shell."""
     wrong = []
     for path in _sources("opensvc_hb", "drivers"):
         for node in _nodes(path):
@@ -250,7 +245,6 @@ def test_programs_are_started_in_one_way():
 
 
 def test_no_file_refers_to_a_path_outside_the_repository():
-    """Somebody who has this repository, and nothing else, can follow every reference in it."""
     outside = re.compile(r"(?<![\w.])/(?:work|home/\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b")
     wrong = [
         f"{_name(path)}:{number}: {line.strip()[:80]}"
@@ -263,7 +257,6 @@ def test_no_file_refers_to_a_path_outside_the_repository():
 
 
 def test_no_file_cites_sections_of_external_documents():
-    """The number of a section tells a reader nothing: the fact stands in place."""
     section = re.compile(r"(?<![\w.%-])[A-F]\.\d{1,2}(?!\w)|\bof the design\b|\bSource: ours\b")
     wrong = [
         f"{_name(path)}:{number}: {line.strip()[:80]}"
@@ -276,7 +269,6 @@ def test_no_file_cites_sections_of_external_documents():
 
 
 def test_code_contains_no_todo_markers():
-    """A promise to finish later is no part of a release."""
     mark = re.compile(r"#.*\b(?:TO" + r"DO|FIX" + r"ME|X" + r"XX)\b")
     wrong = [
         f"{_name(path)}: {mark.search(text).group()}" for path, text in _text_files() if mark.search(text)
@@ -285,7 +277,6 @@ def test_code_contains_no_todo_markers():
 
 
 def test_relative_links_in_documentation_point_to_existing_files():
-    """Every relative link of a Markdown file names a file that exists."""
     wrong = [
         f"{_name(path)}: {target}"
         for path, text in _text_files()
@@ -297,7 +288,6 @@ def test_relative_links_in_documentation_point_to_existing_files():
 
 
 def test_files_mentioned_in_architecture_document_exist():
-    """Whoever follows the reading order finds each file where it says."""
     text = (TOP / "ARCHITECTURE.md").read_text(encoding="utf-8")
     rooms = "core|links|daemon|runner|guardian|agent|linux|cli|drivers"
     named = set(re.findall(rf"`((?:{rooms})/[\w/]+\.py)`", text))
@@ -309,7 +299,6 @@ def test_files_mentioned_in_architecture_document_exist():
 
 
 def test_documented_exit_codes_match_code():
-    """docs/exit-codes.md lists each code with its name, no more and no less."""
     from opensvc_hb.errors import ExitCode
 
     text = (TOP / "docs/exit-codes.md").read_text(encoding="utf-8")
@@ -318,7 +307,6 @@ def test_documented_exit_codes_match_code():
 
 
 def test_the_manual_page_has_every_exit_code():
-    """The same table stands at the end of hbmgr(1)."""
     from opensvc_hb.errors import ExitCode
 
     section = (TOP / "docs/man/hbmgr.1").read_text(encoding="utf-8").partition(".SH EXIT STATUS")[2]
@@ -327,7 +315,6 @@ def test_the_manual_page_has_every_exit_code():
 
 
 def test_rules_documentation_matches_decision_table():
-    """docs/rules.md follows the decision table; `make docs` draws it anew."""
     drawn = subprocess.run(
         [sys.executable, str(DRAW_RULES)], capture_output=True, text=True, check=True
     ).stdout
@@ -335,7 +322,6 @@ def test_rules_documentation_matches_decision_table():
 
 
 def test_version_number_is_the_same_in_all_packaging_files():
-    """The package, its changelog, Debian's, the RPM's and each manual page tell the same version."""
     from opensvc_hb import __version__
 
     newest = re.search(r"^## (\d\S*)", (TOP / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
@@ -347,7 +333,6 @@ def test_version_number_is_the_same_in_all_packaging_files():
 
 
 def test_make_without_python_says_what_to_install(tmp_path):
-    """PYTHON is empty if no interpreter was found."""
     argv = ["make", "-C", str(TOP), "-o", "setup", "venv", f"VENV={tmp_path}", "PYTHON="]
     result = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert result.returncode != 0
@@ -356,7 +341,6 @@ def test_make_without_python_says_what_to_install(tmp_path):
 
 
 def test_make_help_lists_documented_targets():
-    """`make help`, and a bare `make`, show each target that the documents name."""
     shown = subprocess.run(
         ["make", "-C", str(TOP), "--no-print-directory"], capture_output=True, text=True, check=True
     )
@@ -368,7 +352,6 @@ def test_make_help_lists_documented_targets():
 
 
 def test_every_option_of_hb_conf_is_documented_with_its_default():
-    """The shipped hb.conf and its manual page show each keyword, and none that does not exist."""
     from opensvc_hb.daemon.configuration.settings import OPTIONS
 
     options = [(option.name, option.default) for option in OPTIONS]
@@ -381,7 +364,6 @@ def test_every_option_of_hb_conf_is_documented_with_its_default():
 
 
 def test_shipped_config_equals_defaults_also_when_its_commented_settings_are_enabled(tmp_path):
-    """Installing it changes nothing, and lifting the comments gives the defaults again."""
     from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 
     shipped = (TOP / "conf.d/hb.conf").read_text(encoding="utf-8")
@@ -391,7 +373,6 @@ def test_shipped_config_equals_defaults_also_when_its_commented_settings_are_ena
 
 
 def test_systemd_unit_does_not_restart_daemon_on_config_error_exit_code():
-    """systemd does not start a daemon again that refused its configuration."""
     from opensvc_hb.errors import ExitCode
 
     unit = (TOP / "conf.d/systemd/opensvc-hb.service").read_text(encoding="utf-8")
@@ -408,7 +389,6 @@ HOMELY = re.compile(
 
 
 def test_user_facing_text_uses_standard_terms():
-    """In documents, and in what the program says; names in docstrings are the code's own business."""
     pages = [*TOP.glob("*.md"), *TOP.glob("docs/*.md"), *TOP.glob("docs/man/*")]
     wrong = [
         f"{page.name}:{number}: {found[0]}"
@@ -438,14 +418,12 @@ MODULES_MAX = 25
 
 
 def test_no_folder_has_more_than_25_modules():
-    """A reader can survey a folder of that size."""
     modules = [path for path in _sources("opensvc_hb", "drivers", "tests") if path.name != "__init__.py"]
     counts = collections.Counter(_name(path.parent) for path in modules)
     assert {folder: count for folder, count in counts.items() if count > MODULES_MAX} == {}
 
 
 def test_packages_have_no_import_cycle():
-    """In each package, the sub-packages and the modules beside them can be read in some order."""
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
     graph = collections.defaultdict(set)
     for path in sources:
@@ -458,7 +436,6 @@ def test_packages_have_no_import_cycle():
 
 
 def test_every_package_has_a_docstring():
-    """Its `__init__.py` has a docstring."""
     folders = {path.parent for path in _sources("opensvc_hb") if "legacy" not in path.parts}
     silent = [folder for folder in folders if not ast.get_docstring(_nodes(folder / "__init__.py")[0])]
     assert silent == []

@@ -40,7 +40,6 @@ def selection(command):
 
 
 def test_every_test_belongs_to_exactly_one_stage():
-    """This holds for each file, whether its tests have the mark nightly or not."""
     stages = [stage for stage in read_stages(TOP).values() if not stage.repeats]
     selections = {stage.name: selection(stage.run) for stage in stages}
     wrong = []
@@ -53,7 +52,6 @@ def test_every_test_belongs_to_exactly_one_stage():
 
 
 def test_make_test_runs_every_stage_that_leaves_out_nightly_tests():
-    """A test without the mark nightly runs for each change, unless it needs virtual machines."""
     [named] = re.findall(r"(?m)^EACH_CHANGE := (.*)$", (TOP / "Makefile").read_text())
     stages = read_stages(TOP).values()
     short = {stage.name for stage in stages if "-m 'not nightly'" in stage.run}
@@ -110,7 +108,6 @@ def cells(done, stage):
 
 
 def test_stage_that_has_passed_for_this_tree_runs_again_only_on_request(project):
-    """A new commit with the same files is the same tree."""
     first = project.create(ONE_AND_TWO)
     done = project.run("two")
     assert (done.returncode, cells(done, "one"), cells(done, "two")) == (0, ["to do"], ["passed", first])
@@ -137,7 +134,6 @@ def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project)
 
 
 def test_worktrees_of_a_repository_share_their_results(project):
-    """Several worktrees can fill one table."""
     project.create(ONE_AND_TWO)
     project.run("one")
     other = Project(project.top.parent / "other")
@@ -148,7 +144,6 @@ def test_worktrees_of_a_repository_share_their_results(project):
 
 
 def test_failed_stage_keeps_its_output_and_a_later_pass_does_not_hide_the_failure(project):
-    """The stages after a failed one still run."""
     project.create("[one]\nrun = echo the reason; test -e ../ran\n[two]\nrun = echo two >>../ran\n")
     done = project.run()
     outcome, _commit, note = cells(done, "one")
@@ -158,7 +153,6 @@ def test_failed_stage_keeps_its_output_and_a_later_pass_does_not_hide_the_failur
 
 
 def test_stage_that_cannot_run_here_is_not_run_with_the_reason(project):
-    """The exit status is not 0."""
     commit = project.create("[one]\nneeds = echo it needs root; false\nrun = echo one >>../ran\n")
     done = project.run()
     assert (done.returncode, cells(done, "one")) == (3, ["not run", commit, "it needs root"])
@@ -167,7 +161,6 @@ def test_stage_that_cannot_run_here_is_not_run_with_the_reason(project):
 
 @pytest.mark.patient
 def test_stage_with_skipped_tests_is_not_green(project):
-    """The summary is the one that pytest prints with the settings of this repository."""
     tests = "import pytest\ndef test_runs(): pass\ndef test_skips(): pytest.skip('no IPv6 here')\n"
     (project.top.parent / "test_some.py").write_text(tests)
     project.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
@@ -183,7 +176,6 @@ def test_stage_with_skipped_tests_is_not_green(project):
     "summary", ["== 5 passed, 2 skipped, 1 deselected in 61.00s (0:01:01) ==", "5 passed, 2 skipped in 1.00s"]
 )
 def test_skipped_tests_are_noticed_without_their_reasons(summary):
-    """A stage may give pytest options that hide the reasons."""
     assert judge(0, f"...\n{summary}\n", Path())[0] is Outcome.INCOMPLETE
 
 
@@ -200,7 +192,6 @@ def test_stage_during_which_a_file_changed_counts_for_no_tree(project):
 
 
 def test_unknown_stage_is_refused_before_any_stage_runs(project):
-    """One line names the stages."""
     project.create(ONE_AND_TWO)
     done = project.run("one", "tow")
     assert (done.returncode, done.stderr) == (2, "tests/stages.ini has no stage tow. Choose from: one two\n")
@@ -209,7 +200,6 @@ def test_unknown_stage_is_refused_before_any_stage_runs(project):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project, number):
-    """The interrupted stage has neither passed nor failed."""
     waits_once = "test -e ../pid || sh -c 'echo $$ >../new; mv ../new ../pid; exec sleep 600'"
     project.create(f"[one]\nrun = echo one >>../ran\n[two]\nrun = {waits_once} && echo two >>../ran\n")
     pid_file = project.top.parent / "pid"
@@ -231,7 +221,6 @@ def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project
 
 
 def test_stages_run_side_by_side_on_request(project):
-    """The first stage ends only after the second has begun."""
     project.create("[one]\nrun = until test -e ../ran; do sleep 0.05; done\n[two]\nrun = touch ../ran\n")
     assert project.run("--at-once", "2").returncode == 0
 
@@ -261,6 +250,5 @@ def test_damaged_line_of_the_record_costs_no_other_result(tmp_path):
 
 
 def test_table_points_out_a_stage_that_took_too_long(tmp_path):
-    """Such a stage must be divided."""
     result = Result("one", Outcome.PASSED, 2465.0, "digest", "commit", "")
     assert row("one", result, Record(tmp_path))[2:] == ["41:05", "commit", "took more than 40 minutes"]

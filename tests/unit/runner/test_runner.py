@@ -44,7 +44,6 @@ def output_of(caplog, svcname):
 
 
 def test_start_result_contains_exit_status_and_service_availability(world, caplog):
-    """A start is answered with its exit status and avail; its output is logged under the service's name."""
     caplog.set_level(logging.INFO)
     world.service(
         "svc1",
@@ -71,7 +70,6 @@ def test_start_result_contains_exit_status_and_service_availability(world, caplo
 
 @pytest.mark.parametrize(("status", "detail"), [(0, ""), (3, "exit status 3: ")])
 def test_first_error_logged_by_agent_is_reported_as_failure_reason(world, status, detail):
-    """Who is told that an action failed is told why, also where the exit status alone looks well."""
     world.service(
         "svc1",
         "def stop():\n"
@@ -92,7 +90,6 @@ def test_first_error_logged_by_agent_is_reported_as_failure_reason(world, status
     ],
 )
 def test_ignored_error_of_optional_resource_is_not_given_as_reason_of_failed_start(world, before):
-    """An optional resource, or a trigger that does not count: who repairs that has repaired nothing."""
     lines = (
         *before,
         "INFO    SVC1.APP#2   spawn: /srv/launcher start",
@@ -110,7 +107,6 @@ def test_ignored_error_of_optional_resource_is_not_given_as_reason_of_failed_sta
 
 @pytest.mark.parametrize("verb", list(ActionVerb)[:-5])
 def test_every_action_type_gets_a_result(world, verb):
-    """Each verb of core is done; start, stop and verify say what became of the resources."""
     runner = world.runner()
     world.ask(runner, "svc1", verb)
     finished = world.finished()
@@ -120,14 +116,12 @@ def test_every_action_type_gets_a_result(world, verb):
 
 
 def test_stop_after_lease_loss_is_passed_to_agent_as_urgent(world):
-    """The agent is told: what runs has moments to save its data."""
     world.service("svc1", "def end(): return 3\n")
     world.runner().run(RunAction("hb-svc1", "svc1", 1, ActionVerb.STOP, 60.0, at_once=True))
     assert world.finished().exit_status == 3
 
 
 def test_failed_stop_is_reported_with_its_exit_status(world):
-    """An exit status other than 0 is a failure, and is told."""
     world.service("svc1", "def stop(): return 3\ndef avail(): return 'mixed'\n")
     world.ask(world.runner(), "svc1", ActionVerb.STOP)
     finished = world.finished()
@@ -147,7 +141,6 @@ def test_failed_stop_is_reported_with_its_exit_status(world):
     ids=["raises", "exits", "unknown-avail", "ends-early", "killed"],
 )
 def test_crashing_action_is_reported_as_failed_with_reason(world, text, detail):
-    """A process that raises, exits or dies by a signal is a failed action, with a reason line."""
     world.service("svc1", text + "\n")
     world.ask(world.runner(), "svc1")
     finished = world.finished()
@@ -168,7 +161,6 @@ def avail():
 
 
 def test_start_waits_for_resources_not_yet_ready(world):
-    """It is said what for, and how long; another service is started meanwhile; it ends when all is up."""
     world.service("svc1", READY_LATER.replace("SECONDS", "60.0"))
     runner = world.runner()
     began = boottime()
@@ -184,7 +176,6 @@ def test_start_waits_for_resources_not_yet_ready(world):
 
 
 def test_resource_not_ready_in_time_is_reported_in_start_result(world):
-    """The start's own end was good; the answer says what is down."""
     world.service("svc1", READY_LATER.replace("SECONDS", "0.5"))
     world.ask(world.runner(), "svc1")
     finished = world.finished_of("svc1")
@@ -196,7 +187,6 @@ def test_resource_not_ready_in_time_is_reported_in_start_result(world):
 
 
 def test_start_waiting_for_readiness_can_be_cancelled_at_once(world):
-    """A stop, or the end of the lease, waits for nothing that is not ready."""
     world.service("svc1", READY_LATER.replace("SECONDS", "600.0"))
     runner = world.runner()
     action = world.ask(runner, "svc1")
@@ -230,7 +220,6 @@ while True: signal.pause()
 
 @pytest.mark.slow
 def test_timeout_kills_whole_session_of_action_even_if_it_ignores_sigterm(world):
-    """At the limit every process of the action is ended, one that ignores SIGTERM too."""
     world.service(
         "svc1", GRANDCHILD.format(ignores=True, group=True, session=False, then="while True: signal.pause()")
     )
@@ -246,7 +235,6 @@ def test_timeout_kills_whole_session_of_action_even_if_it_ignores_sigterm(world)
 
 
 def test_remaining_processes_of_action_killed_by_signal_are_terminated(world):
-    """An action whose own process is killed has ended only when nothing of its session runs."""
     world.service(
         "svc1", GRANDCHILD.format(ignores=False, group=False, session=False, then="os.kill(os.getpid(), 9)")
     )
@@ -257,7 +245,6 @@ def test_remaining_processes_of_action_killed_by_signal_are_terminated(world):
 
 
 def test_action_completes_although_its_background_daemon_keeps_output_open(world):
-    """A process that the action daemonised holds the output pipe, lives on, and delays no answer."""
     world.service("svc1", GRANDCHILD.format(ignores=False, group=False, session=True, then="return 0"))
     world.ask(world.runner(), "svc1")
     pid = world.held_pid("grandchild")
@@ -267,7 +254,6 @@ def test_action_completes_although_its_background_daemon_keeps_output_open(world
 
 
 def test_result_of_timed_out_action_reports_how_far_it_got(world):
-    """A start that ended, and whose evaluation hangs, says both."""
     world.service("svc1", "import signal\ndef start(): return 0\ndef avail(): signal.pause()\n")
     runner = world.runner()
     for limit_s in growing_limits(0.5):
@@ -279,7 +265,6 @@ def test_result_of_timed_out_action_reports_how_far_it_got(world):
 
 
 def test_cancelled_action_is_killed_and_its_result_reported(world):
-    """Cancelling ends the action's processes; its answer follows as for a limit."""
     world.holding("svc1")
     runner = world.runner()
     action = world.ask(runner, "svc1")
@@ -295,7 +280,6 @@ def test_cancelled_action_is_killed_and_its_result_reported(world):
 
 
 def test_slow_action_does_not_delay_other_services(world):
-    """While one service's start hangs, another's is done."""
     world.holding("slow")
     runner = world.runner()
     world.ask(runner, "slow")
@@ -307,7 +291,6 @@ def test_slow_action_does_not_delay_other_services(world):
 
 
 def test_second_concurrent_action_on_same_service_is_refused(world):
-    """One action of a service at a time: the second is answered as failed, the first goes on."""
     world.holding("svc1")
     runner = world.runner()
     first = world.ask(runner, "svc1")
@@ -323,7 +306,6 @@ def test_second_concurrent_action_on_same_service_is_refused(world):
 
 
 def test_running_ip_address_announcement_does_not_block_service_stop(world):
-    """An announcement changes nothing of the service: it holds up no action."""
     world.holding("svc1", "announce")
     runner = world.runner()
     announcement = world.ask(runner, "svc1", ActionVerb.ANNOUNCE)
@@ -342,7 +324,6 @@ def ask_with_leave(world, runner, svcname, begin_by):
 
 
 def test_start_whose_permission_expired_while_queued_does_not_begin(world):
-    """The leave to start may run out in the queue: the peer may have what waits there."""
     world.holding("svc1", "stop")
     runner = world.runner(max_parallel=1)
     world.ask(runner, "svc1", ActionVerb.STOP)
@@ -357,7 +338,6 @@ def test_start_whose_permission_expired_while_queued_does_not_begin(world):
 
 
 def test_queued_start_does_not_begin_after_permission_is_revoked(world):
-    """The peer is back: what was to be started in its place waits for a new decision."""
     world.holding("svc1", "stop")
     runner = world.runner(max_parallel=1)
     world.ask(runner, "svc1", ActionVerb.STOP)
@@ -384,7 +364,6 @@ def test_guarded_stop_begins_only_within_the_guardians_time(world, left_s, outco
 
 @pytest.mark.parametrize(("checks_first", "outcome"), [(True, "not begun"), (False, "done")])
 def test_failed_precondition_blocks_stop_only_if_it_is_part_of_planned_move(world, checks_first, outcome):
-    """The answer names the obstacle."""
     world.service("svc1", "def obstacles(): return ['a swap file']\n")
     world.runner().run(RunAction("hb-svc1", "svc1", 1, ActionVerb.STOP, 60.0, checks_first=checks_first))
     answer = world.finished_of("svc1")
@@ -411,7 +390,6 @@ def test_start_whose_permission_expired_while_waiting_for_lock_does_not_begin(wo
     ("lasts_s", "void_up_to", "outcome"), [(0.5, 0, ActionResult.DONE), (60.0, 1, ActionResult.NOT_RUN)]
 )
 def test_start_rechecks_its_permission_when_it_begins(world, lasts_s, void_up_to, outcome):
-    """On a busy machine the one in its order has run out, and was given anew; or its grounds have fallen."""
     waits_until = boottime() + 1.0
     world.service(
         "svc1",
@@ -427,7 +405,6 @@ def test_start_rechecks_its_permission_when_it_begins(world, lasts_s, void_up_to
 
 
 def test_concurrency_limit_queues_actions_but_not_queries(world):
-    """With a bound of one the second action waits for the first; a status is answered meanwhile."""
     world.holding("svc1")
     answers = queue.Queue()
     runner = world.runner(max_parallel=1)
@@ -448,7 +425,6 @@ def test_concurrency_limit_queues_actions_but_not_queries(world):
 
 
 def test_two_hundred_concurrent_actions_are_all_answered(world):
-    """A takeover of many services is answered completely, each service once."""
     runner = world.runner()
     for number in range(200):
         world.ask(runner, f"svc{number}")
@@ -458,7 +434,6 @@ def test_two_hundred_concurrent_actions_are_all_answered(world):
 
 
 def test_actions_are_queued_when_file_descriptors_are_scarce(world):
-    """With few descriptors allowed, many actions are done a few at a time."""
     limited = ["sh", "-c", 'ulimit -n 40; exec "$@"', "sh", *ARGV]
     runner = world.runner(argv=limited)
     for number in range(50):
@@ -467,10 +442,6 @@ def test_actions_are_queued_when_file_descriptors_are_scarce(world):
 
 
 def test_action_inherits_no_priority_signals_or_environment_from_daemon(world, caplog):
-    """An action has a session, scheduling, signals, input and environment as any program expects.
-
-    Whatever the daemon has: as root it is urgent and protected, which must not be inherited.
-    """
     odd = "trap '' USR1 HUP; "
     if os.geteuid() == 0:
         odd += "echo -500 > /proc/$$/oom_score_adj; exec chrt --rr 5 "
@@ -508,7 +479,6 @@ def test_action_inherits_no_priority_signals_or_environment_from_daemon(world, c
 
 
 def test_status_probe_waits_for_action_left_by_previous_runner(world):
-    """Verifying waits until the service's lock is free, then says what the agent says."""
     locks = world.top / "var/lib/opensvc/lock"
     locks.mkdir(parents=True)
     with (locks / "svc1").open("w") as lock:
@@ -523,7 +493,6 @@ def test_status_probe_waits_for_action_left_by_previous_runner(world):
 
 
 def test_status_probe_waits_for_start_that_has_not_yet_taken_service_lock(world):
-    """A daemon killed just then, and started again, must not find that nothing runs here."""
     world.holding("svc1")
     world.ask(world.runner(), "svc1")
     world.held_pid("svc1")
@@ -538,7 +507,6 @@ def test_status_probe_waits_for_start_that_has_not_yet_taken_service_lock(world)
 
 
 def test_service_list_from_agent_is_converted_to_daemon_services(world):
-    """The agent's declarations become services of core; unreadable ones are lines."""
     world.service(
         "declare",
         "def declare():\n"
@@ -554,7 +522,6 @@ def test_service_list_from_agent_is_converted_to_daemon_services(world):
 
 
 def test_failed_status_query_is_answered_with_reason(world):
-    """A status that raises, or lasts too long, is an answer too."""
     world.service("svc1", "def status(): raise KeyError('fs#1')\n")
     world.service("svc2", "def status(): import signal; signal.pause()\n")
     world.service(
@@ -573,7 +540,6 @@ def test_failed_status_query_is_answered_with_reason(world):
 
 
 def test_batched_status_queries_are_answered_per_service(world):
-    """One that breaks down spares the others; what the time limit left over is told as such."""
     world.service("svc2", "def status(): raise KeyError('fs#1')\n")
     world.service("svc4", "def status(): import signal; signal.pause()\n")
     answers = queue.Queue()
@@ -595,7 +561,6 @@ def test_batched_status_queries_are_answered_per_service(world):
 
 
 def test_status_obtained_during_start_is_reused_for_next_status_query_only(world):
-    """The status document that came with a start needs no process of its own; an older one is dropped."""
     world.service(
         "svc1",
         "def examine(): return {'avail': 'up', 'by': 'start'}\n"
@@ -621,7 +586,6 @@ def test_status_obtained_during_start_is_reused_for_next_status_query_only(world
 
 
 def test_action_result_is_delivered_even_if_its_process_cannot_exit(world):
-    """A thread that hangs in the kernel keeps the process, not the answer; it is reaped when it ends."""
     world.service(
         "svc1",
         "def avail():\n"
@@ -645,7 +609,6 @@ def test_action_result_is_delivered_even_if_its_process_cannot_exit(world):
 
 
 def test_large_status_document_arrives_complete(world):
-    """A document larger than any pipe or socket buffer arrives whole."""
     world.service("svc1", "def status(): return {'avail': 'up', 'log': 'x' * 3000000}\n")
     answers = queue.Queue()
     world.runner().status(["svc1"], answers.put)
@@ -653,7 +616,6 @@ def test_large_status_document_arrives_complete(world):
 
 
 def test_a_killed_runner_is_replaced_and_its_actions_are_answered(world):
-    """After kill -9 of the runner its action is ended and answered as failed; the next runner acts."""
     world.holding("svc1")
     runner = world.runner()
     world.ask(runner, "svc1")
@@ -672,7 +634,6 @@ def test_a_killed_runner_is_replaced_and_its_actions_are_answered(world):
 
 
 def test_a_runner_that_hangs_is_replaced(world):
-    """A runner that answers no ping is killed, its action ended and answered."""
     ahead_s = [0.0]
     world.holding("svc1")
     runner = world.runner(clock=lambda: boottime() + ahead_s[0])
@@ -712,7 +673,6 @@ def test_each_runner_that_is_not_ready_in_time_gets_twice_as_long(world, caplog)
 
 
 def test_an_agent_that_cannot_be_loaded_fails_actions_with_the_reason(world):
-    """When no runner comes up, actions are answered after a few attempts, with the reason."""
     argv = [*ARGV[:-1], "runner_fake_adapter:Nothing"]
     world.ask(world.runner(argv=argv), "svc1")
     finished = world.finished()
@@ -722,7 +682,6 @@ def test_an_agent_that_cannot_be_loaded_fails_actions_with_the_reason(world):
 
 @pytest.mark.slow
 def test_a_runner_that_cannot_even_be_started_fails_actions(world):
-    """A missing interpreter is a reason like any other."""
     world.ask(world.runner(argv=["/nonexistent/python"]), "svc1")
     finished = world.finished()
     assert finished.outcome is ActionResult.FAILED
@@ -730,7 +689,6 @@ def test_a_runner_that_cannot_even_be_started_fails_actions(world):
 
 
 def test_closing_runner_lets_running_action_finish_and_refuses_new_ones(world):
-    """After close a running action ends by itself, and is answered as long as the daemon lives."""
     world.holding("svc1")
     runner = world.runner()
     world.ask(runner, "svc1")
@@ -755,7 +713,6 @@ def bare(world):
 
 
 def test_when_the_daemon_is_gone_an_action_finishes_and_the_runner_ends(world, bare):
-    """With the socket gone, the action goes on to its end, its output is on stderr, the runner exits."""
     world.holding("svc1", more="    print('still at it')\n")
     bare.hear(Ready)
     bare.ask(1, ActionVerb.START, "svc1")
@@ -769,7 +726,6 @@ def test_when_the_daemon_is_gone_an_action_finishes_and_the_runner_ends(world, b
 
 
 def test_action_timeout_still_applies_after_daemon_exits(world, bare):
-    """Without a daemon an action is still ended at its limit."""
     world.holding("svc1")
     bare.hear(Ready)
     bare.ask(1, ActionVerb.START, "svc1", limit_s=2.0)
@@ -780,7 +736,6 @@ def test_action_timeout_still_applies_after_daemon_exits(world, bare):
 
 
 def test_running_actions_and_their_pids_are_still_known_after_runner_dies(world, bare):
-    """And by which process, as long as that is at it."""
     world.holding("svc1")
     bare.hear(Ready)
     bare.ask(1, ActionVerb.START, "svc1")
@@ -794,7 +749,6 @@ def test_running_actions_and_their_pids_are_still_known_after_runner_dies(world,
 
 
 def test_endless_output_line_is_split_and_invalid_bytes_are_replaced(world, bare):
-    """Output without line ends comes in pieces; what is no text is replaced."""
     world.service("svc1", "import os\ndef start(): os.write(1, b'y' * 20000 + b'\\xff\\n\\0order x\\n')\n")
     bare.hear(Ready)
     bare.ask(1, ActionVerb.START, "svc1")

@@ -55,7 +55,6 @@ from opensvc_hb.runner.server.job import Job
     ids=lambda message: type(message).__name__,
 )
 def test_message_survives_encode_and_decode(message):
-    """What is decoded is what was encoded, on one line."""
     line = encode(message)
     assert line.index(b"\n") == len(line) - 1
     assert decode(line) == message
@@ -65,13 +64,11 @@ def test_message_survives_encode_and_decode(message):
     "line", [b"", b"[]", b"7", b"{}", b'{"message": "Ready", "x": 1}', b'{"message": "No"}', b"\xff"]
 )
 def test_malformed_message_line_is_refused(line):
-    """Anything else is a ValueError with the line in it."""
     with pytest.raises(ValueError, match="not a runner's message"):
         decode(line)
 
 
 def test_lines_are_reassembled_regardless_of_read_boundaries():
-    """Lines come out whole however the bytes were split; too long ones come in pieces."""
     splitter = LineSplitter(longest=4)
     lines = [line for byte in b"ab\n\nabcdefghi\nxyz" for line in splitter.feed(bytes([byte]))]
     assert lines == [b"ab", b"", b"abcd", b"efgh", b"i"]
@@ -81,7 +78,6 @@ def test_lines_are_reassembled_regardless_of_read_boundaries():
 
 
 def test_channel_send_never_blocks():
-    """With an end that does not read, messages wait in the queue, and later arrive in order."""
     left, right = socket.socketpair()
     with left, right:
         sender, receiver = Channel(left), Channel(right)
@@ -98,7 +94,6 @@ def test_channel_send_never_blocks():
 
 
 def test_channel_distinguishes_half_closed_from_fully_closed_socket():
-    """An end that says no more still hears; one that is closed does not."""
     left, right = socket.socketpair()
     with left, right:
         ours, theirs = Channel(left), Channel(right)
@@ -130,7 +125,6 @@ class Bed:
 
 
 def test_list_of_session_processes_excludes_zombies_and_reused_session_ids():
-    """A number used again by another leader names another session; zombies do not live."""
     session = Session(10, 100)
     leader, child = Process(10, 10, 100, True), Process(11, 10, 105, True)
     zombie, other = Process(12, 10, 106, False), Process(13, 13, 107, True)
@@ -143,7 +137,6 @@ def test_list_of_session_processes_excludes_zombies_and_reused_session_ids():
 
 
 def test_processes_that_obey_sigterm_are_reported_gone_at_next_poll():
-    """Each process is asked once to end, and woken in case it was stopped."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
     end = SessionTerminator(Session(10, 100), 0.0, send=bed.send)
     assert end.step(0.0, bed.processes) is TerminationState.IN_PROGRESS
@@ -153,7 +146,6 @@ def test_processes_that_obey_sigterm_are_reported_gone_at_next_poll():
 
 
 def test_process_ignoring_sigterm_is_killed_after_grace_period():
-    """SIGTERM is sent once, SIGKILL from the end of the grace on."""
     bed = Bed(Process(10, 10, 100, True))
     bed.immune.add(10)
     end = SessionTerminator(Session(10, 100), 0.0, sigterm_grace_s=5.0, send=bed.send)
@@ -163,7 +155,6 @@ def test_process_ignoring_sigterm_is_killed_after_grace_period():
 
 
 def test_runner_gives_up_on_unkillable_processes_except_the_session_leader():
-    """Past the bound others are named and left; the action's own process is waited for."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
     bed.immune = {10, 11}
     end = SessionTerminator(Session(10, 100), 0.0, sigterm_grace_s=5.0, kill_wait_s=10.0, send=bed.send)
@@ -198,7 +189,6 @@ def test_process_counts_as_alive_while_any_of_its_threads_runs():
 
 
 def test_signal_reaches_the_found_process_and_never_one_with_reused_pid():
-    """The list shows a process's session and start; a signal reaches that very process only."""
     child = subprocess.Popen(["sleep", "600"], start_new_session=True)
     try:
         process = list_processes()[child.pid]
@@ -216,7 +206,6 @@ def test_signal_reaches_the_found_process_and_never_one_with_reused_pid():
 
 
 def test_later_report_lines_from_worker_are_merged_into_earlier_ones():
-    """A report grows field by field."""
     job = Job(request_of(1, ActionVerb.STOP, "svc1", 60.0), 160.0)
     for told in (WorkerReport(exit_status=0), WorkerReport(avail="up"), WorkerReport(complete=True)):
         job.merge_report(read_report(told.encode()))
@@ -237,7 +226,6 @@ def busctl(status=0, stderr="", error=None):
 
 
 def test_runner_requests_systemd_scope_and_waits_until_it_is_in_it():
-    """systemd is asked to put this process into opensvc.slice; the kernel says when it is there."""
     run, calls = busctl()
     groups = iter(["0::/system.slice/opensvc-hb.service\n", "0::/opensvc.slice/opensvc-a_b.c-42.scope\n"])
     assert enter_scope("a@b.c", 42, run=run, own_group=lambda: next(groups)) == ""
@@ -259,7 +247,6 @@ def test_runner_requests_systemd_scope_and_waits_until_it_is_in_it():
     ids=["refused", "mute", "absent", "hangs"],
 )
 def test_unavailable_systemd_scope_gives_one_line_reason(answer, words):
-    """Without a scope the action goes on, and the reason is known."""
     run, _calls = busctl(**answer)
     warning = enter_scope("svc1", 42, run=run, own_group=lambda: pytest.fail("not asked"))
     assert warning.startswith("no scope for svc1: ")
@@ -268,7 +255,6 @@ def test_unavailable_systemd_scope_gives_one_line_reason(answer, words):
 
 
 def test_queued_command_keeps_waking_runner_thread_until_it_is_taken():
-    """Also what is added while that takes the commands before it."""
     commands = Commands()
 
     def rings():
@@ -289,7 +275,6 @@ def test_queued_command_keeps_waking_runner_thread_until_it_is_taken():
 
 
 def test_error_text_includes_line_following_stderr_heading():
-    """Agent 1.5 says `stderr:`, and what the tool said on the next line."""
     job = Job(request_of(1, ActionVerb.START, "web", 1.0), 1.0)
     for line in (
         "06:30:30 INFO    WEB.IP#1    ifconfig lo:1 192.0.2.1 netmask 24 up",

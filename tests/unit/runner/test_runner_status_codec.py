@@ -19,7 +19,6 @@ def answer(**words):
 
 
 def test_resource_statuses_other_than_up_and_down_map_to_unknown():
-    """A warning, nothing, and a probe that broke off are unknown."""
     assert answer(status="up").status is ProbeStatus.UP
     assert answer(status="stdby up").status is ProbeStatus.UP
     assert answer(status="down").status is ProbeStatus.DOWN
@@ -29,20 +28,17 @@ def test_resource_statuses_other_than_up_and_down_map_to_unknown():
 
 
 def test_resource_under_manual_action_is_not_reported_down():
-    """An operator's action, or svcmgr freeze: what is up is up all the same."""
     assert answer(status="down", in_hand=True) == ResourceReport("app#1", ProbeStatus.UNKNOWN, IN_ACTION_TEXT)
     assert answer(status="down", frozen=True) == ResourceReport("app#1", ProbeStatus.UNKNOWN, FROZEN_TEXT)
     assert answer(status="up", in_hand=True).status is ProbeStatus.UP
 
 
 def test_resource_status_report_includes_its_first_message():
-    """Its first message, without the level."""
     words = answer(status="down", log="info: docker daemon is not running\ninfo: more\n")
     assert words.detail == "docker daemon is not running"
 
 
 def test_unmonitored_or_disabled_resource_is_not_reported():
-    """Nothing is said of it."""
     found = document(status="down")
     found["resources"]["app#1"]["disable"] = True
     found["resources"]["fs#1"] = {"status": "down", "monitor": False}

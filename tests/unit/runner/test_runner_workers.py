@@ -90,7 +90,6 @@ class Pids:
 
 
 def test_worker_process_is_reused_for_consecutive_actions(world, caplog):
-    """Stops, a start and its second half, and questions, one after the other, are one process's."""
     pids = Pids(world, caplog)
     world.service(
         "svc3",
@@ -121,7 +120,6 @@ def stop():
 
 
 def test_worker_that_ran_probes_in_threads_is_reused(world, caplog):
-    """Each stop ends with such a look. With its first thread a process handles one more signal."""
     pids = Pids(world, caplog)
     stops = [(svcname, ASKS_IN_A_THREAD) for svcname in ("svc1", "svc2", "svc3")]
     wait_for(lambda: pids.same(*stops), "one process that does them all")
@@ -153,7 +151,6 @@ time.sleep(600)
 @pytest.mark.parametrize("sets_session", [False, True], ids=["our-session", "own-session"])
 @pytest.mark.parametrize("forks", [0, 1, 2], ids=["child", "orphan", "orphan-twice"])
 def test_worker_that_left_background_process_is_not_reused(world, caplog, forks, sets_session, environment):
-    """What an action leaves, however it daemonises, lives on, and outlives the limit of a later action."""
     if forks == 2:
         sets_session = False  # a leader of a session could not set another
     text = LEAVES.format(forks=forks, sets_session=sets_session, environment=environment)
@@ -201,7 +198,6 @@ def test_worker_that_left_background_process_is_not_reused(world, caplog, forks,
 def test_worker_is_not_reused_after_failed_action_or_lasting_change_to_its_process(
     world, caplog, text, outcome
 ):
-    """What failed, or changed its process for good, is the last action of its worker."""
     begin = (
         "import io, os, resource, signal, sys, threading\n"
         "def stop():\n"
@@ -217,7 +213,6 @@ def test_worker_is_not_reused_after_failed_action_or_lasting_change_to_its_proce
 
 
 def test_process_settings_are_restored_after_action(world, caplog):
-    """Working directory, umask, variables, signals, timers and priority of an action end with it."""
     tells = (
         "import json, os, signal\n"
         "def stop():\n"
@@ -242,7 +237,6 @@ def test_process_settings_are_restored_after_action(world, caplog):
 
 
 def test_status_queries_run_at_background_priority(world, caplog):
-    """A question weighs less than an action, also where each session has a weight of its own."""
     world.service(
         "svc1",
         "import os\n"
@@ -262,7 +256,6 @@ def test_status_queries_run_at_background_priority(world, caplog):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
 def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
-    """The runner, and the question which services there are: what runs here may end meanwhile."""
     world.service(
         "declare",
         "import os\n"
@@ -278,7 +271,6 @@ def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
 
 
 def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplog):
-    """Two hundred starts take fewer processes than starts; each is answered once, each looked at once."""
     caplog.set_level(logging.INFO)
     text = "import os\ndef start(): print('pid', os.getpid())\ndef avail(): print('looked'); return 'up'\n"
     names = [f"svc{number}" for number in range(200)]
@@ -298,7 +290,6 @@ def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplo
 
 @pytest.mark.nightly
 def test_hundred_slow_actions_block_no_other_action(world):
-    """All that wait for something run at once; what is asked for behind them is done meanwhile."""
     names = [f"slow{number}" for number in range(100)]
     for name in names:
         world.holding(name)
@@ -325,7 +316,6 @@ def idle_worker(bare):
 
 
 def test_an_idle_worker_that_is_killed_is_replaced(bare):
-    """Whoever kills a free one costs nobody an action."""
     os.kill(idle_worker(bare), signal.SIGKILL)
     wait_for(lambda: not bare.children(), "it to be buried")
     bare.ask(1, ActionVerb.STOP, "svc1")
@@ -341,7 +331,6 @@ def test_preforked_worker_takes_next_action(bare):
 
 
 def test_start_is_run_by_worker_that_preloaded_its_service(world, caplog):
-    """Services are dealt out to a few workers, which outlast a question and wait for the starts."""
     pids = Pids(world, caplog)
     names = [f"svc{number}" for number in range(2 * PREFETCH_WORKERS)]
     says = "import os\ndef ahead(): print('read', os.getpid())\ndef start(): print('pid', os.getpid())\n"
@@ -364,7 +353,6 @@ def test_start_is_run_by_worker_that_preloaded_its_service(world, caplog):
 
 
 def test_idle_workers_end_with_the_runner(world, bare):
-    """The daemon gone, nothing of the runner is left; nor when the runner itself is killed."""
     bare.hear(Ready)
     for number in range(20):
         bare.ask(number, ActionVerb.STOP, f"svc{number}")
@@ -383,7 +371,6 @@ def finished(bare):
 
 
 def test_killed_worker_fails_only_its_own_action(world, caplog):
-    """SIGKILL from a stranger fails the action that ran; the next one finds a worker."""
     pids = Pids(world, caplog)
     world.holding("svc1", "stop")
     world.ask(pids.runner, "svc1", ActionVerb.STOP)
@@ -396,7 +383,6 @@ def test_killed_worker_fails_only_its_own_action(world, caplog):
 
 @pytest.mark.parametrize("cancels", [False, True], ids=["limit", "cancelled"])
 def test_one_timeout_covers_start_and_its_status_probe(world, cancels):
-    """A look back that does not end is ended as the start would have been; how that ended is told."""
     world.service(
         "svc1",
         "import os, pathlib, signal\n"
@@ -439,7 +425,6 @@ def request(number, verb=ActionVerb.START, limit_s=60.0):
 
 
 def test_status_probe_after_start_yields_to_other_starts_but_not_forever():
-    """It comes when nothing else is to be begun; when it has waited for long, it takes turns with starts."""
     clock = Clock()
     waiting = RequestQueue(clock)
     job, other = Job(request(1), clock.now + 60.0), Job(request(2), clock.now + 60.0)
@@ -457,7 +442,6 @@ def test_status_probe_after_start_yields_to_other_starts_but_not_forever():
 
 
 def test_status_probe_after_start_is_postponed_at_most_half_of_remaining_timeout():
-    """A service with a short time limit does not spend it on waiting."""
     clock = Clock()
     waiting = RequestQueue(clock)
     job = Job(request(1), clock.now + 1.0)
@@ -471,7 +455,6 @@ def test_status_probe_after_start_is_postponed_at_most_half_of_remaining_timeout
 
 
 def test_worker_hanging_after_start_does_not_use_up_timeout_of_status_probe():
-    """The look at what became of the start has the time that the request has left."""
     job = Job(request(1), time_limit_at=160.0)
     job.merge_report(WorkerReport(exit_status=0, complete=True, hangs=True))
     job.deadline = 101.0
@@ -480,7 +463,6 @@ def test_worker_hanging_after_start_does_not_use_up_timeout_of_status_probe():
 
 
 def test_limit_on_concurrent_actions_does_not_block_status_queries():
-    """Where no more actions may run, second halves and questions are begun all the same."""
     waiting = RequestQueue(Clock())
     waiting.add(request(1))
     waiting.add(request(2, ActionVerb.STATUS))
@@ -493,7 +475,6 @@ def test_limit_on_concurrent_actions_does_not_block_status_queries():
 
 
 def test_notification_runs_when_nothing_else_is_queued():
-    """A notification delays no start; one that takes long is not waited for in a loop."""
     clock = Clock()
     waiting = RequestQueue(clock)
     for number, verb in enumerate(
@@ -540,7 +521,6 @@ class Pipes:
 
 
 def test_action_results_are_read_at_once_and_their_output_shortly_after():
-    """Somebody waits for the end of an action; its lines would wake two processes for each."""
     with contextlib.ExitStack() as stack:
         pipes = Pipes(stack)
         pipes.listener.expect(pipes.worker)
@@ -560,7 +540,6 @@ def test_action_results_are_read_at_once_and_their_output_shortly_after():
 
 
 def test_status_reports_of_many_services_are_read_in_batches():
-    """Each would wake this process and three threads of the daemon, and nobody waits for it."""
     with contextlib.ExitStack() as stack:
         pipes = Pipes(stack)
         pipes.listener.expect(pipes.worker, batch_reports=True)
@@ -587,7 +566,6 @@ class UnforkedWorkers(WorkerPool):
 
 
 def test_idle_workers_are_kept_briefly_and_then_terminated():
-    """The next action takes the last one that was free; the others go, then that one."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
     first, second = workers.take(), workers.take()
@@ -609,7 +587,6 @@ def test_idle_workers_are_kept_briefly_and_then_terminated():
 
 
 def test_worker_with_preloaded_service_is_reserved_for_starts():
-    """No question takes it while another can be forked, and it goes before one that was free later."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
     reader = workers.take(for_action=False)
@@ -663,7 +640,6 @@ def test_preloaded_start_may_jump_ahead_of_few_queued_starts_but_never_of_a_stop
 
 
 def test_number_of_busy_workers_is_limited_but_long_running_ones_do_not_count():
-    """With two processors four are begun; another when one has ended, or has taken its time."""
     clock, running = Clock(), [9]
     pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
@@ -711,19 +687,16 @@ def test_actions_do_not_pile_up_on_a_slow_machine(processor_s):
 
 
 def test_waiting_actions_delay_no_others():
-    """A hundred starts that each wait ten seconds for a program all begin within two."""
     assert run_throttled(100, 0.01, waiting_s=10.0)[1] < 2.0
 
 
 @pytest.mark.parametrize(("is_urgent", "window_s"), [(False, LONGEST_WINDOW_S), (True, BUSY_WINDOW_S)])
 def test_actions_still_begin_while_other_programs_overload_the_machine(is_urgent, window_s):
-    """No processor is ever idle, and no action ends: four begin in each window; urgent stops sooner."""
     last_begin_s = run_throttled(100, 0.001, waiting_s=60.0, foreign_threads=50, is_urgent=is_urgent)[1]
     assert last_begin_s <= 100 / 4 * window_s * 1.05
 
 
 def test_another_worker_is_started_at_once_while_a_cpu_is_idle():
-    """While a processor has nothing to do nobody waits; the kernel is asked now and then."""
     clock, running = Clock(), [1]
     pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
@@ -739,7 +712,6 @@ def test_another_worker_is_started_at_once_while_a_cpu_is_idle():
 
 
 def test_cpu_idleness_is_polled_less_often_while_all_cpus_are_busy():
-    """Each look takes one of them from a start; once one is idle they are looked at as often as before."""
     clock, running = Clock(), [9]
     pace = Throttle(clock, processors=2, running=lambda: running[0])
     for number in range(4):
@@ -777,7 +749,6 @@ class Kernel:
 
 
 def test_descendant_of_process_older_than_action_is_not_counted_as_left_by_action():
-    """A session from before, and lines of parents that lead to an older process, are others'."""
     kernel = Kernel(Process(60, 60, 1, True, 1))
     births = kernel.births()
     kernel.last = 104
@@ -798,7 +769,6 @@ def test_descendant_of_process_older_than_action_is_not_counted_as_left_by_actio
     ids=["our-session", "our-child", "adopted"],
 )
 def test_process_left_running_by_action_is_detected(process):
-    """One of our session, of our own, or without a parent of its own and unmarked."""
     kernel = Kernel(last=process.pid - 1)
     births = kernel.births()
     kernel.last = process.pid
@@ -807,7 +777,6 @@ def test_process_left_running_by_action_is_detected(process):
 
 
 def test_inconclusive_process_scan_assumes_that_action_left_processes_running():
-    """Numbers all round, too many of them, too long a time, or a kernel that tells nothing."""
     now = [0.0]
     for last in (99, 5000, None):
         kernel = Kernel()
@@ -822,7 +791,6 @@ def test_inconclusive_process_scan_assumes_that_action_left_processes_running():
 
 
 def test_scan_for_leftover_processes_is_repeated_when_new_ones_were_forked():
-    """A process that forks and ends while it is looked for does not escape."""
     kernel = Kernel()
 
     def session_of(pid):
@@ -838,7 +806,6 @@ def test_scan_for_leftover_processes_is_repeated_when_new_ones_were_forked():
 
 
 def test_process_older_than_action_is_not_counted_in_its_session():
-    """A leader is known by its start; others of its session only from the begin of the action on."""
     session = Session(10, 100, since_ticks=200)
     leader, older, younger = (
         Process(10, 10, 100, True),
@@ -849,7 +816,6 @@ def test_process_older_than_action_is_not_counted_in_its_session():
 
 
 def test_leftover_scan_sees_real_child_and_ignores_unrelated_process():
-    """The kernel's own numbers and list tell a child of ours from nobody."""
     births = StrayProcessDetector(os.getpid(), frozenset({1}))
     births.begin("svc1")
     assert not births.may_exist()
@@ -871,7 +837,6 @@ BURST = (
 
 
 def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
-    """It has its next starts already; only the one that it was at has failed."""
     caplog.set_level(logging.INFO)
     world.service("killed", "import os, signal\ndef start(): os.kill(os.getpid(), signal.SIGKILL)\n")
     names = [f"svc{number}" for number in range(60)]
@@ -889,7 +854,6 @@ def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
 
 
 def test_all_queued_starts_are_answered_after_runner_is_killed(world):
-    """Each service once: what had begun has failed, the next runner does the others."""
     world.service(
         "holds", "import os, signal\ndef start(): os.kill(os.getppid(), signal.SIGKILL); signal.pause()\n"
     )
@@ -904,7 +868,6 @@ def test_all_queued_starts_are_answered_after_runner_is_killed(world):
 
 
 def test_start_queued_in_worker_can_be_cancelled(world):
-    """It never begins, and the others do."""
     world.holding("svc0")
     names = [f"svc{number}" for number in range(1, 40)]
     runner = world.runner()
@@ -918,7 +881,6 @@ def test_start_queued_in_worker_can_be_cancelled(world):
 
 
 def test_cancelling_one_start_does_not_affect_other_starts(world):
-    """Its worker may have done it by then, and be at the next one."""
     os.mkfifo(world.top / "told")
     told = os.open(world.top / "told", os.O_RDWR)
     runner = world.runner()
@@ -941,7 +903,6 @@ def test_cancelling_one_start_does_not_affect_other_starts(world):
 
 
 def test_completed_start_is_probed_and_not_repeated_after_runner_dies(world):
-    """It runs, and has not failed; nor is it started once more, or what it left running ended."""
     world.service(
         "svc1",
         "import os, pathlib, signal, subprocess\n"
@@ -981,7 +942,6 @@ class Adapter(FakeAdapter):
 
 
 def test_worker_setup_failure_fails_action_with_reason(world):
-    """Another one would fare no better."""
     (world.top / "not_well.py").write_text(NOT_WELL)
     world.environment["PYTHONPATH"] += f":{world.top}"
     world.ask(world.runner(argv=[*ARGV[:-1], "not_well:Adapter"]), "svc1")
@@ -1013,7 +973,6 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 
 
 def test_action_received_just_as_runner_dies_is_not_executed(tmp_path):
-    """Who read the book a moment before has another process do it."""
     book = InflightLog()
     try:
         command = [sys.executable, "-c", ALONE, str(book.descriptor), str(tmp_path / "acted")]

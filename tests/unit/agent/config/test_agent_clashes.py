@@ -43,7 +43,6 @@ def keep_ran(site, *svcnames):
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = web\n"]
 )
 def test_two_new_services_declaring_the_same_resources_are_both_refused(site, copy, text):
-    """One line names both files, with the line of each."""
     site.service("web", text)
     site.service(copy, text)
     services, (line,) = declared(site)
@@ -58,7 +57,6 @@ def test_two_new_services_declaring_the_same_resources_are_both_refused(site, co
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = shop\n"]
 )
 def test_running_service_continues_when_its_file_is_copied_under_another_name(site, copy, text):
-    """The copy alone is refused, and told of: also one that has the same name in the heartbeat."""
     site.service("web", text)
     keep_ran(site, "web")
     site.service(copy, text)
@@ -70,7 +68,6 @@ def test_running_service_continues_when_its_file_is_copied_under_another_name(si
 
 
 def test_copied_service_file_does_not_report_original_service_as_its_own_instance(site):
-    """Its file says the same, so its launcher tells that it is up: the daemon would take it for running."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\n")
     launcher.chmod(0o755)
@@ -84,7 +81,6 @@ def test_copied_service_file_does_not_report_original_service_as_its_own_instanc
 
 
 def test_service_edited_to_use_a_resource_of_another_service_is_refused(site):
-    """Whichever begins with an earlier letter; a change that takes nothing from anybody costs nothing."""
     for changed, other in (("a", "b"), ("b", "a")):
         for name in ("a", "b"):
             site.service(name, BASE + HEARTBEAT + FS.format(name))
@@ -98,7 +94,6 @@ def test_service_edited_to_use_a_resource_of_another_service_is_refused(site):
 
 
 def test_each_copied_service_file_conflicts_with_the_running_original(site):
-    """Each is compared with the one that goes on, not with the first of them."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     keep_ran(site, "web")
     site.service("a-repair", BASE + FS.format("a"))
@@ -109,14 +104,12 @@ def test_each_copied_service_file_conflicts_with_the_running_original(site):
 
 
 def test_services_sharing_only_a_start_script_do_not_conflict(site):
-    """It knows by its variables which of them it starts."""
     for name in ("a", "b"):
         site.service(name, BASE + HEARTBEAT + FS.format(name) + APP)
     assert declared(site) == ({"a": True, "b": True}, ())
 
 
 def test_resource_conflict_between_cluster_service_and_manual_service_blocks_only_manual_one(site):
-    """The heartbeat's goes on; the other one is refused, by hand, too."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("repair", BASE + FS.format("a"))
     services, (line,) = declared(site)
@@ -127,7 +120,6 @@ def test_resource_conflict_between_cluster_service_and_manual_service_blocks_onl
 
 
 def test_disabled_resources_and_those_of_other_nodes_cause_no_conflict(site):
-    """So a file may hold two variants, and a copy can be kept."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("web.old", BASE + "disable = true\n" + HEARTBEAT + FS.format("a"))
     site.service("there", BASE.replace("n1 n2", "n2 n3") + HEARTBEAT + FS.format("a"))
@@ -135,7 +127,6 @@ def test_disabled_resources_and_those_of_other_nodes_cause_no_conflict(site):
 
 
 def test_misnamed_service_file_or_dangling_link_is_reported(site):
-    """A name that ends otherwise, one that no service can have, a link that leads nowhere."""
     for name in ("web.env", "web.env.txt", "web.ENV", "we b.env", "node.conf", ".web.env.swp", "notes.txt"):
         (site.root.etc / name).write_text(BASE)
     (site.root.etc / "sec.env").write_text(BASE + HEARTBEAT + FS.format("b"))
@@ -149,7 +140,6 @@ def test_misnamed_service_file_or_dangling_link_is_reported(site):
 
 
 def test_service_keeps_its_original_file_when_both_env_and_conf_file_exist(site):
-    """`cp web.env web.conf`, or the other way round; where it has run from neither nobody is chosen."""
     for own, other in ((".env", ".conf"), (".conf", ".env")):
         name = f"web{own[1:]}"
         (site.root.etc / f"{name}{own}").write_text(BASE + HEARTBEAT + FS.format(own))
@@ -166,7 +156,6 @@ def test_service_keeps_its_original_file_when_both_env_and_conf_file_exist(site)
 
 
 def test_invalid_start_timeout_blocks_start_but_keeps_service_managed(site):
-    """It is not started again, and what runs of it goes on."""
     site.service("web", BASE + "start_timeout = 10s\n" + HEARTBEAT + FS.format("a"))
     services, (line,) = declared(site)
     assert services == {"web": False}

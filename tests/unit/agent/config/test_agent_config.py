@@ -10,7 +10,6 @@ from opensvc_hb.parsing.ini import parse, read
 
 
 def test_parser_reads_sections_keys_comments_and_continuation_lines():
-    """Both signs of assignment, both comment signs, lower-cased keys, continued values."""
     file = parse(
         "# top\n[DEFAULT]\nNodes = n1 n2\n; more\n[fs#1]\nmnt: /srv/a=b\nopt = a,\n   b\n\n  c\n# end\nx =\n",
         "f",
@@ -24,13 +23,11 @@ def test_parser_reads_sections_keys_comments_and_continuation_lines():
 
 
 def test_every_section_inherits_keys_of_default_section():
-    """A key of [DEFAULT] holds in each section that has none of its own."""
     file = parse("[DEFAULT]\ndisable = true\n[a#1]\n[b#1]\ndisable = false\n", "f")
     assert (file.value("a#1", "disable"), file.value("b#1", "disable")) == ("true", "false")
 
 
 def test_repeated_section_is_merged_and_last_repeated_key_wins():
-    """A repeated section, and a repeated key, keep a notice that names both lines."""
     file = parse("[a#1]\nx = 1\n[b#1]\n[a#1]\ny = 2\nx = 3\n", "f")
     assert (file.value("a#1", "x"), file.value("a#1", "y")) == ("3", "2")
     assert [str(notice) for notice in file.notices] == [
@@ -43,7 +40,6 @@ def test_repeated_section_is_merged_and_last_repeated_key_wins():
     ("node", "expected"), [("n1", "node"), ("n2", "nodes"), ("n3", "drp"), ("n4", "plain")]
 )
 def test_node_specific_value_overrides_node_group_and_plain_value(node, expected):
-    """A node's own value before that of nodes, of drpnodes, and the plain one."""
     file = parse("[a#1]\nx = plain\nx@drpnodes = drp\nx@nodes = nodes\nx@N1 = node\n", "f")
     scopes = scopes_of(node, ("n1", "n2"), ("n3",))
     assert file.value("a#1", "x", scopes) == expected
@@ -51,7 +47,6 @@ def test_node_specific_value_overrides_node_group_and_plain_value(node, expected
 
 
 def test_every_syntax_error_is_reported_with_its_line_number():
-    """All complaints are kept, each with its line."""
     with pytest.raises(ConfigurationErrors) as refused:
         parse("x = 1\n[a#1\n[b#1] junk\n[c#1]\nno assignment\n= 1\n", "f")
     assert [str(error) for error in refused.value.errors] == [
@@ -64,7 +59,6 @@ def test_every_syntax_error_is_reported_with_its_line_number():
 
 
 def test_config_file_that_is_not_utf8_is_refused_with_line_number(tmp_path):
-    """A file that is not UTF-8 names the line where it stops being text."""
     path = tmp_path / "svc.env"
     path.write_bytes(b"[DEFAULT]\nx = \xff\n")
     with pytest.raises(ConfigurationErrors, match=r"svc\.env:2: DEFAULT\.x: is not UTF-8 text: save"):
@@ -72,6 +66,5 @@ def test_config_file_that_is_not_utf8_is_refused_with_line_number(tmp_path):
 
 
 def test_unreadable_config_file_raises_configuration_error(tmp_path):
-    """A missing file is a configuration error, not a crash."""
     with pytest.raises(ConfigurationErrors, match="cannot be read"):
         read(tmp_path / "none.env")

@@ -33,7 +33,6 @@ def fs(number, mnt, dev="none", kind="tmpfs", more=""):
 
 
 def test_autostart_node_keyword_with_enabled_heartbeat_is_an_error(site):
-    """autostart_node beside an enabled hb is an error; without one, or with hb disabled, it is fine."""
     text = BASE + "autostart_node = n1\n"
     assert complaints(site, text) == ([], [])
     assert complaints(site, text + HEARTBEAT + "disable = true\n") == ([], [])
@@ -48,7 +47,6 @@ def test_autostart_node_keyword_with_enabled_heartbeat_is_an_error(site):
 
 
 def test_service_with_conflicting_keywords_fails_validation_but_can_still_be_stopped(site):
-    """A service that runs is not refused its own stop by a rule that came later."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT)
     judged = site.loader.check_file("svc")
     assert judged.errors
@@ -82,19 +80,16 @@ def test_service_with_conflicting_keywords_fails_validation_but_can_still_be_sto
     ],
 )
 def test_two_resources_with_same_mount_point_or_address_are_an_error(site, text, error):
-    """The later line is complained of, and names the earlier."""
     assert complaints(site, BASE + text) == ([error], [])
 
 
 def test_two_resources_may_share_pseudo_file_system_subvolume_or_nfs_export(site):
-    """Pseudo file systems, subvolumes, exports of another machine; variants of which one is disabled."""
     bind = fs(3, "/c", "/data", "bind") + fs(4, "/d", "/data", "bind")
     variants = fs(5, "/e", more="disable@n1 = true\n") + fs(6, "/e", more="disable@n2 = true\n")
     assert complaints(site, BASE + fs(1, "/a") + fs(2, "/b") + bind + variants) == ([], [])
 
 
 def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
-    """Sets are mounted in the order of their names, a parallel one all at once."""
     inner, outer = fs(1, "/srv/web/data"), fs(2, "/srv/web")
     assert complaints(site, BASE + inner + outer) == ([], [])
     later = BASE + inner + fs(2, "/srv/web", more="subset = z\n")
@@ -111,7 +106,6 @@ def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
 
 
 def test_image_file_on_file_system_that_is_mounted_later_is_an_error(site):
-    """A loop device comes before every file system. An image is mounted after the one that holds it."""
     text = BASE + "[loop#1]\nfile = /srv/web/image\n" + fs(1, "/srv/web")
     assert complaints(site, text)[0] == [
         "svc.env:5: loop#1.file: '/srv/web/image' lies on /srv/web, which fs#1 mounts after loop#1 needs it"
@@ -122,7 +116,6 @@ def test_image_file_on_file_system_that_is_mounted_later_is_an_error(site):
 
 
 def test_subset_section_that_no_resource_belongs_to_gives_notice(site):
-    """Also when its name is nearly right; the later agents' names mean the same sets."""
     member = fs(1, "/a", more="subset = x\n")
     disk = "[disk#1]\ntype = loop\nfile = /f\nsubset = x\n"
     for name in ("fs:x", "disk.loop:x", "disk:x"):
@@ -138,7 +131,6 @@ def test_subset_section_that_no_resource_belongs_to_gives_notice(site):
 
 
 def test_section_that_appears_twice_in_service_file_gives_notice(site):
-    """Both count, as one section; the agents say nothing."""
     text = BASE + fs(1, "/a") + "[fs#1]\nmnt_opt = size=1m\n"
     assert complaints(site, text) == (
         [],
@@ -147,7 +139,6 @@ def test_section_that_appears_twice_in_service_file_gives_notice(site):
 
 
 def test_resource_conflicts_are_checked_with_values_of_each_node(site):
-    """Two values that differ on one node may be the same on the other."""
     text = BASE + fs(1, "/a", more="mnt@n2 = /b\n") + fs(2, "/b")
     assert complaints(site, text)[0] == [
         "svc.env:12: fs#2.mnt: '/b' is the mount point of fs#1 already (line 8) (on n2)"
@@ -156,7 +147,6 @@ def test_resource_conflicts_are_checked_with_values_of_each_node(site):
 
 @pytest.mark.parametrize("name", ["registry.opensvc.com", "busybox.opensvc.com"])
 def test_tutorial_service_files_pass_validation(tmp_path, name):
-    """As they are at first, with autostart_node; then as they are handed to the heartbeat."""
     site = Site(tmp_path, "deb1.opensvc.com")
     text = (TUTORIAL / f"{name}.env").read_text()
     path = site.root.etc / f"{name}.env"
@@ -170,7 +160,6 @@ def test_tutorial_service_files_pass_validation(tmp_path, name):
 
 
 def test_all_errors_in_service_file_are_reported_together(site):
-    """Those of single lines, and those of what the sections that are right make of the whole."""
     text = BASE + "foo = 1\nautostart_node = n1\n" + HEARTBEAT + fs(1, "/a", more="bar = 1\n")
     errors, _ = complaints(site, text + fs(2, "/b") + fs(3, "/b"))
     assert [error.split(" ")[1] for error in errors] == [
@@ -192,7 +181,6 @@ def test_error_in_one_file_counts_for_no_service_with_a_similar_name(site):
 
 
 def test_disabled_heartbeat_section_stays_disabled_despite_other_errors_in_file(site):
-    """The daemon keeps a service whose file cannot be read; this one can, and its hb is off."""
     text = BASE + HEARTBEAT + "disable = true\n" + fs(1, "/a") + fs(2, "/a")
     site.service("svc", text)
     adapter = EmbeddedAgent(site.root, site.node, site.loader)
@@ -202,7 +190,6 @@ def test_disabled_heartbeat_section_stays_disabled_despite_other_errors_in_file(
 
 
 def test_service_with_invalid_file_is_passed_to_daemon_with_its_errors(site):
-    """It is driven, it holds what it holds, and `hbmgr check` says what to fix."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT + fs(1, "/a"))
     declared = EmbeddedAgent(site.root, site.node, site.loader).declare()
     assert [service.svcname for service in declared.services] == ["svc"]

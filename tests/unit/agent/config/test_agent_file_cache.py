@@ -57,7 +57,6 @@ def test_recently_changed_file_is_reread_until_timestamps_are_reliable(tmp_path,
 
 @pytest.mark.parametrize("change", ["write", "replace", "remove"])
 def test_cache_notices_rewritten_replaced_or_removed_file_immediately(tmp_path, clock, asked, change):
-    """Written in place, replaced by another file of the same size, or gone."""
     path = tmp_path / "file"
     path.write_text("a")
     for _ in range(3):
@@ -74,7 +73,6 @@ def test_cache_notices_rewritten_replaced_or_removed_file_immediately(tmp_path, 
 
 
 def test_absence_of_file_is_cached_until_file_is_created(tmp_path, clock, asked):
-    """Until there is one."""
     asked()
     clock.now += MTIME_RESOLUTION_S
     reads = asked()[1]

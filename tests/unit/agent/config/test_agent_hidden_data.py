@@ -44,7 +44,6 @@ def data(tmp_path):
 
 
 def test_process_with_open_file_under_future_mount_point_is_detected(data, tmp_path):
-    """What is mounted is the service's own; an empty folder hides nothing."""
     folder, program = data
     assert [user.pid for user in stale_users([str(folder)])] == [program.pid]
     (tmp_path / "empty").mkdir()
@@ -52,7 +51,7 @@ def test_process_with_open_file_under_future_mount_point_is_detected(data, tmp_p
 
 
 def test_process_with_files_under_future_mount_point_raises_alarm_and_service_start_kills_it(data, tmp_path):
-    """Else the unit of the database could not start, whose port is taken."""
+    """Otherwise the database's unit could not start, because its port is taken."""
     folder, program = data
     site = Site(tmp_path)
     site.service("svc", BASE + MOUNTED.format(mnt=folder))
@@ -91,7 +90,6 @@ def is_refused(site, way):
 @pytest.mark.parametrize("way", ["syncnodes", "on", "monitor"])
 @pytest.mark.parametrize("has_files", [True, False])
 def test_mount_that_would_hide_files_of_running_service_is_refused(tmp_path, way, has_files):
-    """No process has the file open, and the mount point is a link."""
     (tmp_path / "uploads/2014").mkdir(parents=True)
     (tmp_path / "link").symlink_to("uploads")
     if has_files:
@@ -113,7 +111,6 @@ def test_files_under_mount_point_block_mount_on_active_node_only_while_they_are_
 
 
 def test_open_files_below_new_mount_point_do_not_prevent_takeover(data, tmp_path):
-    """The start ends the process that has them open, and goes on."""
     site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
     started_flag.clear_started(site.root, "svc")
     assert not is_refused(site, "on")

@@ -42,7 +42,6 @@ CONTAINER = f"""\
 
 
 def test_writable_container_mounts_outside_shared_storage_are_detected_as_node_local_data(monkeypatch):
-    """The kernel's mount tables tell it, whichever engine runs the container."""
     texts = {"/proc/7/comm": "mysqld", "/proc/7/mountinfo": CONTAINER}
     monkeypatch.setattr(data_paths, "text_of", texts.get)
     monkeypatch.setattr(data_paths, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")])
@@ -89,7 +88,6 @@ def test_mount_point_of_the_service_does_not_hide_a_volume_with_the_same_path_in
     ],
 )
 def test_node_local_data_file_is_reported_by_its_application_directory(file, folder):
-    """That is the directory which `hbmgr add` proposes for the disk."""
     assert data_folder(file) == folder
 
 
@@ -122,14 +120,12 @@ def warnings(tmp_path, monkeypatch):
 
 
 def test_file_open_for_writing_outside_shared_storage_gives_warning_with_config_hint(warnings, tmp_path):
-    """Its log, and the file that it only reads, are not named."""
     (warning,) = warnings()
     assert warning.startswith(f"data that will not move to another node: {tmp_path}/data (")
     assert warning.endswith(f"write  node_paths = {tmp_path}/data  into [DEFAULT]")
 
 
 def test_data_that_is_shared_synced_or_declared_node_local_gives_no_warning(warnings, tmp_path):
-    """That holds for a mount, a sync, and the keyword in either section."""
     assert not warnings(holdings=[Holding(HoldingKind.MOUNT_POINT, f"{tmp_path}/data")])
     for lines in ("node_paths = {}/data/", "[env]\nnode_paths = /a {}/data", "[sync#1]\nsrc = {}/dat*"):
         assert not warnings(f"nodes = n1 n2\n{lines.format(tmp_path)}")
@@ -157,7 +153,6 @@ def test_bookkeeping_of_the_node_is_no_data_of_the_unit_that_writes_it(path):
 
 
 def test_short_write_is_reported_while_its_file_exists(warnings, tmp_path):
-    """A temporary file is no data."""
     file = tmp_path / "settings/state"
     recent_writes.add(Root(tmp_path / "node"), "db", [recent_writes.Write(str(file), "db")])
     assert "db wrote there" not in warnings()[0]
@@ -195,7 +190,6 @@ def left(request, warnings, tmp_path, monkeypatch):
 
 
 def test_warning_outlasts_a_move_and_a_boot(left, tmp_path):
-    """It names the node, and the commands for a service that runs elsewhere."""
     (warning,) = after_boot(left)
     assert "They are on n1, where db does not run now" in warning
     assert f"hbmgr off db && hbmgr move-data db {tmp_path}/data --data-from n1; hbmgr on db  on n1" in warning
@@ -203,19 +197,16 @@ def test_warning_outlasts_a_move_and_a_boot(left, tmp_path):
 
 
 def test_warning_ends_when_the_data_are_moved(left, tmp_path):
-    """The directory is then a file system of the service."""
     assert not after_boot(left, [DISK, Holding(HoldingKind.MOUNT_POINT, f"{tmp_path}/data")])
 
 
 @pytest.mark.parametrize("lines", ["nodes = n1 n2\nnode_paths = {}/data/base", "nodes = n1"])
 def test_warning_ends_when_the_data_are_meant_to_stay(left, tmp_path, lines):
-    """A service of one node never moves."""
     (left.etc / "db.env").write_text(f"[DEFAULT]\n{lines.format(tmp_path)}\n")
     assert not after_boot(left)
 
 
 def test_warning_ends_when_the_files_are_gone(left, tmp_path):
-    """Empty directories are no data."""
     (tmp_path / "data/base/1").unlink()
     assert not after_boot(left)
 
@@ -227,7 +218,6 @@ def test_removed_service_leaves_no_record(left):
 
 
 def test_damaged_record_is_reported(left):
-    """Unknown is not the same as no data."""
     (left.local_data / "db.places").write_text("[")
     assert "it may have left data on n1" in after_boot(left)[0]
 

@@ -48,7 +48,6 @@ def test_preloading_service_config_changes_no_files_and_serves_only_one_start(si
 
 
 def test_start_rereads_service_file_that_changed_after_it_was_preloaded(site, monkeypatch):
-    """Even if its size and its coarse times are the same."""
     monkeypatch.setattr(prefetch, "file_stamp", os.path.exists)
     agent = agent_that_has_read(site)
     site.service("svc", BASE + APP.replace("first", "second"))
@@ -66,7 +65,6 @@ def test_start_rereads_service_file_that_changed_after_it_was_preloaded(site, mo
     ],
 )
 def test_preloaded_service_is_rebuilt_when_its_config_inputs_change(site, builds, name, text):
-    """A start behaves as in a new process."""
     agent = agent_that_has_read(site)
     path = site.root.etc / name
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -76,13 +74,11 @@ def test_preloaded_service_is_rebuilt_when_its_config_inputs_change(site, builds
 
 
 def test_service_with_custom_driver_is_not_preloaded(site, builds):
-    """So its service is not kept."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
     assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
 
 
 def test_freezing_service_after_it_was_preloaded_still_blocks_start(site):
-    """Only the file is read in advance; all that may forbid a start is asked by the start."""
     agent = agent_that_has_read(site)
     site.root.var.mkdir(parents=True)
     (site.root.var / "FROZEN.svc").touch()

@@ -65,7 +65,6 @@ def test_service_actions_import_no_further_python_module_after_preload(tmp_path)
 
 
 def test_preload_skips_drivers_that_no_service_uses(tmp_path):
-    """Those of containers alone take half a MiB; a service that is new finds its own all the same."""
     site = Site(tmp_path)
     site.service("svc", BASE + "[vg#1]\nname = data\n[ fs#2 ]\ntype = ext4\n")
     program = """

@@ -29,7 +29,6 @@ def declared(top, version, lines):
 
 @AGENTS
 def test_dependency_keywords_accept_lists_per_node_values_and_older_names(tmp_path, version):
-    """A scope for another node does not count here."""
     lines = "parents = db@N2, ldap\nanti_affinity = mail\nsoft_affinity@n2 = cache\npriority = 7"
     service, _ = declared(tmp_path, version, lines)
     assert service.priority == 7
@@ -51,15 +50,12 @@ def test_dependency_keywords_accept_lists_per_node_values_and_older_names(tmp_pa
     ],
 )
 def test_invalid_dependency_value_is_an_error_and_prevents_service_start(tmp_path, version, lines, said):
-    """The service stays declared."""
     service, errors = declared(tmp_path, version, lines)
     assert service.obstacle
     assert said in errors
 
 
 def test_dependency_names_are_resolved_and_only_circular_dependencies_are_dropped():
-    """A service's own name is ignored, and a file's name becomes the hb name."""
-
     def parents(*names):
         return [Relation(RelationKind.PARENT, name) for name in names]
 
@@ -79,7 +75,6 @@ def test_dependency_names_are_resolved_and_only_circular_dependencies_are_droppe
     ],
 )
 def test_check_command_warns_of_dependencies_that_would_keep_a_service_down(kind, nodes, said):
-    """A parent that can move with the service is no risk."""
     web = Service("web", "web", ("deb1", "deb2"), relations=(Relation(kind, "db"),))
     config = Config("deb1", make_config().nodes, (), {"web": web, "db": Service("db", "db", nodes)})
     warnings = list(relation_warnings(config))

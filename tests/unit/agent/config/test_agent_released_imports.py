@@ -51,7 +51,6 @@ def run(script, *arguments):
 
 
 def test_custom_driver_using_module_names_of_previous_release_still_loads(tmp_path):
-    """Old modules, old functions, a function that has moved, and an old method all work."""
     (tmp_path / "resource/fs").mkdir(parents=True)
     (tmp_path / "resource/fs/stamp.py").write_text(DRIVER)
     assert run(LOAD, tmp_path) == "(True, 1, 0, 'send_lines')"

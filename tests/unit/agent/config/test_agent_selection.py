@@ -48,7 +48,6 @@ TAGGED = (
 
 
 def test_tags_option_selects_resources_with_any_of_the_given_tags(site):
-    """In the order of the whole action; what is tagged noaction is never touched."""
     assert do(site, "start", TAGGED, tags=("data", "front")) == 0
     assert site.journal == ["start ip#1", "start fs#1"]
     assert do(site, "stop", tags=("data",)) == 0
@@ -56,7 +55,6 @@ def test_tags_option_selects_resources_with_any_of_the_given_tags(site):
 
 
 def test_resource_must_match_both_tags_and_rid_options_to_be_selected(site):
-    """A resource must be meant by both."""
     assert do(site, "start", TAGGED, tags=("front",), rids=("fs",)) == 0
     assert site.journal == ["start fs#1"]
 
@@ -69,7 +67,6 @@ def test_selecting_resources_by_unknown_tag_is_an_error(site):
 
 
 def test_failing_blocking_trigger_script_aborts_the_action(site):
-    """Before: the resource is not started; after: it is stopped again with the others."""
     before = resource("ip#1") + resource("fs#1", "blocking_pre_start = bad now\n") + resource("fs#2")
     assert do(site, "start", before) == 1
     assert site.journal == ["start ip#1", "stop ip#1"]
@@ -85,7 +82,6 @@ def test_failing_blocking_trigger_script_aborts_the_action(site):
 
 
 def test_trigger_exit_code_affects_action_only_if_trigger_is_blocking(site):
-    """The exit code of the other is ignored, as ever."""
     more = "pre_start = bad 1\nblocking_pre_start = good 2\n"
     assert do(site, "start", resource("fs#1", more)) == 0
     assert site.commands == [["bad", "1"], ["good", "2"]]
@@ -93,7 +89,6 @@ def test_trigger_exit_code_affects_action_only_if_trigger_is_blocking(site):
 
 
 def test_failed_blocking_trigger_of_optional_resource_skips_only_that_resource(site):
-    """An error of an optional resource never stops the action."""
     text = resource("fs#1", "blocking_pre_start = bad\noptional = true\n") + resource("fs#2")
     assert do(site, "start", text) == 0
     assert site.journal == ["start fs#2"]
@@ -111,7 +106,6 @@ REHEARSED = (
 
 
 def test_dry_run_prints_steps_in_order_and_runs_none(site):
-    """Triggers as a list of words; the members of a parallel set one after the other."""
     assert do(site, "start", REHEARSED, dry_run=True) == 0
     assert site.log == [
         "INFO SVC.IP#1 exec trigger ['bad', '1']",
@@ -136,14 +130,12 @@ def test_dry_run_prints_steps_in_order_and_runs_none(site):
 
 @pytest.mark.parametrize("action", [*ACTION_SEQUENCES, "boot"])
 def test_dry_run_of_any_action_changes_nothing(site, action):
-    """Whatever its name is, and on whatever it works."""
     text = "autostart_node = n1\n" + REHEARSED
     assert do(site, action, text, dry_run=True, force=True) == 0
     assert (site.journal, site.commands) == ([], [])
 
 
 def test_dry_run_of_start_is_refused_in_same_cases_as_real_start(site):
-    """It says what would happen, and that is a refusal."""
     assert do(site, "start", resource("fs#1", "fails = veto\n"), dry_run=True) == 1
     assert site.log[-1] == "ERROR SVC start aborted due to resource fs#1 conflict"
     assert do(site, "start", resource("fs#1") + "[hb#0]\ntype = OpenHA\n", dry_run=True) == 1
@@ -151,8 +143,6 @@ def test_dry_run_of_start_is_refused_in_same_cases_as_real_start(site):
 
 
 def test_dry_run_of_script_based_service_runs_no_script(site):
-    """It says which scripts would be called, the check script before a start, and calls none."""
-
     def run(*_words):
         pytest.fail("a script was called")
 
@@ -168,7 +158,6 @@ def test_dry_run_of_script_based_service_runs_no_script(site):
 
 
 def test_dry_run_of_freeze_or_thaw_leaves_frozen_flag_unchanged(site):
-    """The flag stays as it is."""
     site.service("svc", BASE)
     for words, before in ((["freeze"], False), (["thaw"], True)):
         (frozen.freeze if before else frozen.thaw)(site.root, "svc")

@@ -29,7 +29,6 @@ def complaints(site, text, suffix=".env"):
 
 
 def test_service_is_defined_by_its_file_without_needing_a_symlink(site):
-    """No link is needed; other files of the folder are no services."""
     site.service("b", BASE)
     site.service("a", BASE, ".conf")
     for name in ("node.conf", "auth.conf", "svc.backup", ".hidden.env"):
@@ -39,7 +38,6 @@ def test_service_is_defined_by_its_file_without_needing_a_symlink(site):
 
 
 def test_unknown_service_and_service_with_two_config_files_are_refused(site):
-    """The reason names the service, or the file that is one too many."""
     with pytest.raises(NoSuchServiceError, match=r"^nosuch: service does not exist$"):
         site.loader.service("nosuch")
     with pytest.raises(NoSuchServiceError):
@@ -59,13 +57,11 @@ def test_unknown_service_and_service_with_two_config_files_are_refused(site):
     ],
 )
 def test_symlink_name_selects_service_and_cluster_suffix_implies_cluster_option(command, expected):
-    """Called through SVC it acts on SVC, through SVC.cluster with --cluster."""
     called = parse_command_name(command)
     assert (called and (called.svcname, called.cluster)) == expected
 
 
 def test_service_whose_node_list_lacks_this_node_is_not_managed(site):
-    """Neither is one whose list of nodes is empty."""
     for text in (BASE.replace("n1 n2", "n3 n4"), BASE.replace("n1 n2", "")):
         site.service("svc", text)
         with pytest.raises(NotManagedHereError, match=r"^service svc not managed here$"):
@@ -73,7 +69,6 @@ def test_service_whose_node_list_lacks_this_node_is_not_managed(site):
 
 
 def test_non_production_service_is_refused_on_production_node(site):
-    """host_mode PRD of node.conf lets PRD services only."""
     (site.root.etc / "node.conf").write_text("[node]\nhost_mode = PRD\n")
     site.service("svc", BASE)
     text = r"^service svc type DEV is not allowed to run on this node \(host mode PRD\)$"
@@ -118,7 +113,6 @@ type = OpenHA
     ],
 )
 def test_per_node_keywords_apply_only_on_their_nodes(tmp_path, node, expected):
-    """Values by node, nodes, drpnodes; standby, disabled, optional and monitored by node lists."""
     site = Site(tmp_path, node)
     site.service("svc", SCOPED)
     found = {}
@@ -131,7 +125,6 @@ def test_per_node_keywords_apply_only_on_their_nodes(tmp_path, node, expected):
 
 
 def test_implicit_sync_resources_are_added_for_peer_and_disaster_recovery_nodes(site):
-    """sync#i0 needs two nodes, sync#i1 a disaster recovery node; the same label always."""
     site.service("one", BASE.replace("n1 n2", "n1"))
     site.service("two", BASE)
     site.service("drp", BASE + "drpnodes = n3\n")
@@ -142,7 +135,6 @@ def test_implicit_sync_resources_are_added_for_peer_and_disaster_recovery_nodes(
 
 
 def test_each_config_error_names_file_line_section_and_keyword(site):
-    """A bad service is refused as a whole, with one line for each thing that is wrong."""
     errors, _ = complaints(
         site,
         "[DEFAULT]\nservice_type = XXX\nnodes = n1 n2\nfoo = bar\ndisable = maybe\n"
@@ -182,13 +174,11 @@ def test_each_config_error_names_file_line_section_and_keyword(site):
 
 
 def test_service_file_is_validated_for_each_of_its_nodes(site):
-    """A keyword that is missing on another node only is an error here too."""
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile@n1 = /a\n")
     assert errors == ["svc.env:4: fs#1.file: file must be set in section fs#1 (on n2)"]
 
 
 def test_known_keyword_that_has_no_effect_is_accepted_with_notice(site):
-    """Keywords of the agents without effect, scopes of nobody, keys twice."""
     errors, notices = complaints(
         site, BASE + "flex_min_nodes = 1\n[fs#1]\ntype = fake\nfile = /a\nfile@n9 = /b\nfile = /c\n"
     )
@@ -201,7 +191,6 @@ def test_known_keyword_that_has_no_effect_is_accepted_with_notice(site):
 
 
 def test_scsi_reservation_keyword_without_disk_resource_gives_notice(site):
-    """Where no resource is on disks; one that is has a resource beside it that reserves them."""
     said = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
     assert complaints(site, BASE + "scsireserv = true\n") == ([], [said])
     assert complaints(site, BASE + "scsireserv = false\n") == ([], [])
@@ -210,20 +199,17 @@ def test_scsi_reservation_keyword_without_disk_resource_gives_notice(site):
 
 
 def test_unparsable_resource_type_gives_error_without_traceback(site):
-    """As any other value; nobody is shown a traceback."""
     errors, _ = complaints(site, BASE + '[fs#1]\ntype = "ext4\ndev = /dev/a\nmnt = /a\n')
     assert len(errors) == 1
     assert "fs#1.type: '\"ext4': a quote is missing" in errors[0]
 
 
 def test_resource_tagged_to_run_inside_guest_vm_is_refused(site):
-    """Without guests it would be started on the host."""
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile = /a\ntags = encap\n")
     assert errors == ["svc.env:4: fs#1.tags: guests (encap) are not available"]
 
 
 def test_service_type_keyword_is_required_only_in_files_with_env_suffix(site):
-    """`.env` needs service_type; a `.conf` takes env, or the node's."""
     errors, _ = complaints(site, "[DEFAULT]\nnodes = n1\n")
     assert errors[0].startswith("svc.env:1: DEFAULT.service_type: must be set, one of PRD")
     (site.root.etc / "svc.env").unlink()
@@ -234,14 +220,12 @@ def test_service_type_keyword_is_required_only_in_files_with_env_suffix(site):
 
 
 def test_resource_inherits_keywords_of_default_section(site):
-    """Common keywords and the driver's own alike; a key that nobody inherits is unknown."""
     site.service("svc", BASE + "monitor = true\nfile = FILE:a\n[fs#1]\ntype = fake\n")
     member = site.loader.service("svc").of_group("fs")[0]
     assert (member.monitor, member.resource.options["file"].name) == (True, "a")
 
 
 def test_driver_import_failure_is_reported_with_file_and_cause(site):
-    """The line names the driver's file, what is wrong, and where."""
     path = site.root.etc / "drivers/resource/fs/broken.py"
     path.write_text("import nosuchmodule\n")
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = broken\n")
@@ -252,7 +236,6 @@ def test_driver_import_failure_is_reported_with_file_and_cause(site):
 
 
 def test_every_builtin_driver_is_found_and_imports(site):
-    """The folder holds no file that cannot be imported."""
     from opensvc_hb.agent.drivers import NoDriver
 
     drivers = site.loader.finder.all()

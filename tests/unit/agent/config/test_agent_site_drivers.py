@@ -45,7 +45,6 @@ def flag(tmp_path):
 
 
 def test_example_driver_reports_up_after_start_and_down_after_stop(flag):
-    """Started twice and stopped twice it does no harm; nothing of it is held behind a stop."""
     assert (flag.status(), flag.held()) == (Status.DOWN, ())
     for _ in range(2):
         flag.start()
@@ -56,7 +55,6 @@ def test_example_driver_reports_up_after_start_and_down_after_stop(flag):
 
 
 def test_custom_driver_added_while_daemon_runs_is_found(tmp_path):
-    """Its folder was not there when the daemon began."""
     finder = DriverFinder(tmp_path / "drivers")
     assert isinstance(finder.choose("fs", "flag"), NoDriver)
     place = tmp_path / "drivers/resource/fs"
@@ -66,7 +64,6 @@ def test_custom_driver_added_while_daemon_runs_is_found(tmp_path):
 
 
 def test_custom_driver_that_fails_to_import_is_error_and_has_no_fallback(tmp_path):
-    """Launchers need no type: such a service would run one in place of what its file asks for."""
     place = tmp_path / "resource/app"
     place.mkdir(parents=True)
     (place / "mine.py").write_text("from .._path_mounts import place_of\n")
@@ -81,7 +78,6 @@ def test_custom_driver_that_fails_to_import_is_error_and_has_no_fallback(tmp_pat
 
 
 def test_example_driver_reports_errors_in_one_line(flag):
-    """As every driver does."""
     Path(flag.label).mkdir()
     with pytest.raises(ActionError, match=r"cannot remove .*/web\.here: Is a directory"):
         flag.stop()
@@ -133,7 +129,6 @@ def site(tmp_path):
 
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_faulty_driver_affects_only_its_own_service(site, mistake, monkeypatch):
-    """The service stays known to the heartbeat, with the reason; every other one goes on."""
     if mistake == "hangs":
         monkeypatch.setattr("opensvc_hb.agent.drivers.SITE_TIMEOUT_S", 0.3)
     declared = declare(site(MISTAKES[mistake]))
@@ -146,7 +141,6 @@ def test_faulty_driver_affects_only_its_own_service(site, mistake, monkeypatch):
 
 @pytest.mark.parametrize("holds", ["1 + ''", "['/data']", "sys.exit()", "os._exit(0)"])
 def test_driver_failure_while_listing_active_resources_is_reported_as_error(site, holds):
-    """Its service goes on as before: the others are asked all the same."""
     declared = declare(site(f"import os, sys\nFsFlag.holds = lambda self: {holds}\n"))
     assert [(one.svcname, one.obstacle) for one in declared.services] == [("good", ""), ("site", "")]
     [error] = declared.errors
@@ -154,7 +148,6 @@ def test_driver_failure_while_listing_active_resources_is_reported_as_error(site
 
 
 def test_check_command_covers_other_services_despite_broken_driver(site):
-    """A driver that breaks its check is named, and so is what would fail elsewhere."""
     mistakes = "FsFlag.holds = FsFlag.concerns = FsFlag.programs = lambda self: {}['colour']\n"
     found = [finding.line for finding in node_findings(site(mistakes))]
     assert any("good.env" in text for text in found)
@@ -162,7 +155,6 @@ def test_check_command_covers_other_services_despite_broken_driver(site):
 
 
 def test_driver_calling_sys_exit_fails_start_and_triggers_rollback(site):
-    """What was started before it is stopped again, as behind any failure."""
     loader = site("import sys\nFsFlag.start = lambda self: sys.exit(0)\n")
     assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 1
 
@@ -174,7 +166,6 @@ def test_action_runner_main_process_does_not_import_custom_drivers(site, tmp_pat
 
 
 def test_ip_addresses_of_running_service_are_announced_on_network_at_each_status_check(site, tmp_path):
-    """With each look of the daemon's, and not of a service that does not run."""
     told = tmp_path / "told"
     loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(told)!r}).touch()\n")
     background_status(loader, "site")

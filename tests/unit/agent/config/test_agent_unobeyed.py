@@ -50,12 +50,10 @@ def checked(top, version, text):
     [("1.5", OF_CLUSTERS + OF_AGENTS), ("1.8", OF_CLUSTERS), ("2.1", OF_CLUSTERS)],
 )
 def test_check_reports_keywords_that_installed_opensvc_agent_ignores(tmp_path, version, named):
-    """Limits, rollback, keys and name servers are the work of later agents."""
     assert checked(tmp_path, version, FILE)[1] == named
 
 
 def test_builtin_agent_reports_each_ignored_keyword_only_once(tmp_path):
-    """Some of them are errors already."""
     found, named = checked(tmp_path, "", FILE)
     assert named == OF_CLUSTERS[2:] + OF_AGENTS
     assert all(place in "\n".join(found.errors) for place in OF_CLUSTERS[:2])
@@ -72,12 +70,10 @@ def test_builtin_agent_reports_each_ignored_keyword_only_once(tmp_path):
     ],
 )
 def test_check_command_does_not_report_keywords_that_installed_agent_supports(tmp_path, version, text):
-    """They ask for the usual; or the service has no heartbeat, and the agent's own daemon manages it."""
     assert checked(tmp_path, version, text)[1] == []
 
 
 def test_upgrade_to_unsupported_opensvc_agent_3_raises_alarm_until_a_script_manages_the_service(tmp_path):
-    """For the daemon that ran during the upgrade, and for the next one."""
     root = Root(make_tree(tmp_path, "2.1"))
     (root.etc / "web.conf").write_text(FILE)
     (root.etc / "other.conf").write_text("[DEFAULT]\nnodes = n1 n2\n")

@@ -29,7 +29,6 @@ def launcher(tmp_path):
 
 
 def test_start_script_writable_only_by_root_gives_no_warning(launcher):
-    """Nor one in a folder such as /tmp, where everybody writes but nobody moves what is root's."""
     assert writable_warning(str(launcher)) == ""
     launcher.parent.chmod(0o1777)
     assert writable_warning(str(launcher)) == ""
@@ -38,7 +37,6 @@ def test_start_script_writable_only_by_root_gives_no_warning(launcher):
 
 @as_root
 def test_start_script_replaceable_through_parent_directory_or_symlink_gives_warning(launcher):
-    """The program, the folders above it, and where links on its way lead."""
     folder, top = launcher.parent, launcher.parents[2]
     (top / "link").symlink_to("srv/web/../web/launcher")
     cases = [
@@ -60,14 +58,12 @@ def test_start_script_replaceable_through_parent_directory_or_symlink_gives_warn
 
 
 def test_permission_check_terminates_on_symlink_loop(tmp_path):
-    """Such a program is not there, which others tell."""
     (tmp_path / "a").symlink_to("b")
     (tmp_path / "b").symlink_to("a")
     assert writable_warning(str(tmp_path / "a")) == ""
 
 
 def test_service_check_warns_of_writable_start_script_trigger_and_service_file(tmp_path):
-    """By file, line and keyword; `validate config` ends with 0 all the same, since a site may want it so."""
     site = Site(tmp_path)
     program = site.top / "launcher"
     program.write_text("#!/bin/sh\n")
@@ -104,7 +100,6 @@ def test_service_check_warns_of_writable_start_script_trigger_and_service_file(t
     ],
 )
 def test_password_in_service_file_readable_by_other_users_is_reported(open_folder, line, is_one):
-    """By its line, and not what it is."""
     site = Site(open_folder)
     text = f"{BASE}[env]\n{line}\n"
     site.service("svc", text)
@@ -150,7 +145,6 @@ FENCE = "[fence#1]\nnode = n2\nagent = fence_card\n"
     ],
 )
 def test_program_in_cluster_config_writable_by_other_users_gives_warning(exposed, open_folder, conf, where):
-    """By hb.conf alone: whoever can write it acts as root."""
     program = open_folder / "program"
     (told,) = exposed(conf, program, 0o757)
     assert where in told
@@ -160,7 +154,6 @@ def test_program_in_cluster_config_writable_by_other_users_gives_warning(exposed
 
 @pytest.mark.parametrize("name", ["hb/hb.conf", "hb/monitor", "drivers/resource/app/mine.py"])
 def test_world_writable_cluster_file_or_custom_driver_gives_warning(exposed, open_folder, name):
-    """The cluster's files, and drivers of the site."""
     path = open_folder / "etc/opensvc" / name
     (told,) = exposed("[hb]\n", path, 0o666)
     assert told.startswith(f"{path} can be written by everybody")
@@ -180,7 +173,6 @@ def test_world_writable_cluster_file_or_custom_driver_gives_warning(exposed, ope
 def test_secret_file_readable_by_group_or_others_is_reported(
     exposed, open_folder, conf, name, owner, group, who
 ):
-    """A group's members are others, too."""
     path = open_folder / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch()
@@ -201,7 +193,6 @@ def test_secret_file_readable_by_group_or_others_is_reported(
     ],
 )
 def test_config_value_that_looks_like_command_option_is_refused(tmp_path, section, keyword, name):
-    """With the keyword, also where a reference brings it in."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}{section}\n")
     errors, _ = site.loader.validate("svc")

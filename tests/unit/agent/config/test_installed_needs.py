@@ -43,7 +43,6 @@ def test_agent_without_our_driver_is_reported_once_it_has_a_service_of_the_heart
 
 @pytest.mark.patient
 def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
-    """Our site file is still there. A Python that fails tells nothing."""
     root = Root(make_tree(tmp_path / "node", "2.1"))
     (root.etc / "web.conf").write_text(WEB)
     wrapper = root.top / "usr/share/opensvc/bin/opensvc"

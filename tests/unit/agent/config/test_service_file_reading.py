@@ -45,7 +45,7 @@ def value(text, section, name, kind=Kind.PATH):
 
 
 def test_latin_1_text_is_accepted_in_description_but_refused_in_mount_options(site):
-    """Old files are in Latin-1, and the agents before read them; what something depends on stays refused."""
+    """Old files are in Latin-1, and earlier agents read them."""
     old = "comment = Base de données"
     (site.root.etc / "web.env").write_bytes(f"{BASE}{old}\n{FS}".encode("latin-1"))
     errors, _ = site.loader.validate("web")
@@ -57,7 +57,6 @@ def test_latin_1_text_is_accepted_in_description_but_refused_in_mount_options(si
 
 
 def test_references_in_braces_are_expanded_in_config_values():
-    """Of words, of the writer's own section, of other resources; items, numbers and sums."""
     assert value(SAYS, "fs#data", "mnt") == "/srv/web"
     assert value(SAYS, "fs#data", "dev") == "/dev/n2.2"
     assert value(SAYS, "fs#data", "size", Kind.NUMBER) == "9"
@@ -85,7 +84,6 @@ def test_unknown_variable_reference_is_refused_except_in_command_lines():
     ],
 )
 def test_cluster_service_without_node_list_defaults_to_all_nodes(text, nodes):
-    """All of the cluster where the heartbeat drives it and none are named: no node is alone with it."""
     assert ResolvedConfig(parse(text, "f", KEYS), "web", "n1", ("n1", "n2")).nodes == nodes
 
 
@@ -102,13 +100,11 @@ def test_cluster_service_without_node_list_defaults_to_all_nodes(text, nodes):
     ],
 )
 def test_indented_keyword_is_parsed_as_keyword_and_not_as_continuation_line(lines, mnt, opt):
-    """And an indented line that goes on with a value does that."""
     file = parse(f"[fs#1]\n{lines}\n", "f", KEYS)
     assert (file.value("fs#1", "mnt"), file.value("fs#1", "mnt_opt")) == (mnt, opt)
 
 
 def test_section_header_may_be_indented_and_in_any_letter_case():
-    """A list of days in JSON is none."""
     text = '[DEFAULT]\nsync_days = ["monday",\n  "friday"]\n  [FS#1]\n  mnt = /a\n'
     file = parse(text, "f", KEYS)
     assert list(file.sections) == ["DEFAULT", "fs#1"]
@@ -127,20 +123,17 @@ def test_section_header_may_be_indented_and_in_any_letter_case():
     ],
 )
 def test_misspelt_keyword_gives_error_with_suggestion(site, line, says):
-    """A typing error is named with the keyword that it is near to."""
     site.service("svc", f"{BASE}{FS}{line}\n")
     errors, _ = site.loader.validate("svc")
     assert [says in str(error) for error in errors] == [True]
 
 
 def test_running_service_still_loads_all_resources_despite_misspelt_keyword(site):
-    """It is an error for who judges the file, and an alarm; never is a resource left out."""
     site.service("svc", f"{BASE}{HEARTBEAT}{FS}nosuch = 1\n")
     assert [member.rid for member in site.loader.service("svc").members] == ["fs#1", "hb#0", "sync#i0"]
 
 
 def test_provisioning_keywords_are_accepted_and_ignored_with_notice(site):
-    """As `create --provision` of the agents writes them; a notice says so."""
     site.service(
         "svc", f"{BASE}orchestrate = ha\ntopology = failover\n{FS}vg = data\nsize = 10g\nmkfs_opt = -q\n"
     )
@@ -164,7 +157,6 @@ def test_provisioning_keywords_are_accepted_and_ignored_with_notice(site):
     ],
 )
 def test_service_with_section_that_has_no_driver_is_refused(site, section, says):
-    """By name: nobody takes it for a typing error, and nothing runs without it."""
     site.service("svc", BASE + section)
     assert any(says in str(error) for error in site.loader.validate("svc")[0])
     with pytest.raises(Exception, match=r"svc\.env"):
@@ -172,7 +164,6 @@ def test_service_with_section_that_has_no_driver_is_refused(site, section, says)
 
 
 def test_service_node_missing_from_cluster_node_list_is_an_error(site):
-    """One that hb/nodes does not have is an error, with the name that it has there."""
     site.root.hb.mkdir(parents=True, exist_ok=True)
     (site.root.hb / "nodes").write_text("n1\nn2\n")
     site.service("svc", BASE.replace("n1 n2", "n1 n2.example.com") + HEARTBEAT)
@@ -182,7 +173,6 @@ def test_service_node_missing_from_cluster_node_list_is_an_error(site):
 
 
 def test_empty_disk_section_creates_no_resource(site):
-    """The agents have templates with such sections; one that says more must be whole."""
     site.service("svc", f"{BASE}[disk#0]\n;type = lvm\n")
     errors, notices = site.loader.validate("svc")
     assert (errors, [notice.where for notice in notices]) == ([], ["disk#0"])
@@ -201,7 +191,6 @@ def test_empty_disk_section_creates_no_resource(site):
     ],
 )
 def test_two_resources_in_one_section_are_refused(site, second, says):
-    """A copied section with its old name, or a header that is commented out; one keyword may stand twice."""
     site.service("web", f"{BASE}[fs#1]\ntype = ext4\ndev = /dev/a\nmnt = /srv/a\n{second}")
     errors = [str(error) for error in site.loader.check_file("web").errors]
     assert bool(errors) == bool(says)
@@ -223,14 +212,12 @@ def test_two_resources_in_one_section_are_refused(site, second, says):
     ],
 )
 def test_trigger_command_is_split_into_arguments_or_run_by_shell_if_it_has_shell_syntax(site, text, argv):
-    """Quotes hold words together; what only a shell understands, a shell runs."""
     site.service("web", f"{BASE}[app#1]\nscript = /srv/a\npre_start = {text}\n")
     member = next(member for member in site.loader.service("web").members if member.rid == "app#1")
     assert member.triggers["pre_start"] == argv
 
 
 def test_keyword_scoped_to_node_outside_service_node_list_gives_notice(site):
-    """What is to hold there changes nothing; a service without a heartbeat may have nodes of its own."""
     (site.root.etc / "hb").mkdir(exist_ok=True)
     (site.root.etc / "hb/nodes").write_text("n1\nn2\n")
     site.service("web", f"{BASE}[app#1]\nscript = /srv/a\nstart = 1\ndisable_on = n3\nmonitor_on = nodes\n")
@@ -243,7 +230,6 @@ def test_keyword_scoped_to_node_outside_service_node_list_gives_notice(site):
 
 
 def test_self_referencing_value_is_reported_in_one_error():
-    """However deep it goes."""
     file = parse("[fs#1]\nmnt = {fs#2.mnt}/a\n[fs#2]\nmnt = {fs#1.mnt}/b\n", "f")
     with pytest.raises(
         UnresolvedError, match=r"^\{fs#2.mnt\} refers to itself, or to words in words, more than 10 deep$"
@@ -253,7 +239,6 @@ def test_self_referencing_value_is_reported_in_one_error():
 
 @pytest.mark.parametrize("section", ["[pool#1]\npoolname = tank\n", "[disk#1]\ntype = zpool\nname = tank\n"])
 def test_zfs_pool_is_accepted_in_syntax_of_every_opensvc_version(site, section):
-    """The older ones have a family of its own."""
     site.service("web", BASE + section)
     assert "pool tank" in [member.resource.label for member in site.loader.service("web").members]
 
@@ -268,7 +253,6 @@ def test_deeply_nested_variable_references_expand_in_bounded_time():
 
 @pytest.mark.parametrize("text", ["9.0*" * 999 + "9", "(" * 300 + "1" + ")" * 300, "-" * 100_000 + "1"])
 def test_invalid_arithmetic_in_config_value_is_left_unexpanded(text):
-    """It would be infinite, or too deep for Python."""
     assert value(f"[fs#1]\nsize = $({text})\n", "fs#1", "size", Kind.NUMBER) == f"$({text})"
 
 

@@ -49,18 +49,15 @@ dev = x
     ],
 )
 def test_setting_keyword_changes_only_its_last_line_in_the_file(section, key, value, old, new):
-    """The last of several lines, or a new one behind the last of the section; nothing else moves."""
     assert set_value(TEXT, section, key, value) == TEXT.replace(old, new)
 
 
 def test_setting_keyword_removes_old_continuation_lines_and_keeps_comments():
-    """What belonged to the old value must not be read as part of the new one."""
     text = "[fs#1]\nmnt = a\n   b\n   # why\n   c\ndev = d\n"
     assert set_value(text, "fs#1", "mnt", "z") == "[fs#1]\nmnt = z\n   # why\ndev = d\n"
 
 
 def test_setting_keyword_handles_missing_final_newline_and_keeps_line_ending_style():
-    """A new line begins on a line of its own, and ends as the others do."""
     assert set_value("[a]\nb = c", "a", "d", "e") == "[a]\nb = c\nd = e\n"
     assert set_value("[a]\r\nb = c\r\n", "a", "b", "e") == "[a]\r\nb = e\r\n"
     assert set_value("[a]\nb = c", "b", "d", "e", may_add_section=True) == "[a]\nb = c\n\n[b]\nd = e\n"
@@ -68,7 +65,6 @@ def test_setting_keyword_handles_missing_final_newline_and_keeps_line_ending_sty
 
 
 def test_setting_keyword_creates_missing_section_only_when_allowed():
-    """A misspelt name is refused."""
     with pytest.raises(MissingSectionError, match=r"^section 'fs#9' not found$"):
         set_value(TEXT, "fs#9", "dev", "x")
     assert set_value(TEXT, "fs#9", "dev", "x", may_add_section=True) == TEXT + "\n[fs#9]\ndev = x\n"
@@ -88,13 +84,11 @@ def test_setting_keyword_creates_missing_section_only_when_allowed():
     ],
 )
 def test_setting_keyword_refuses_value_that_would_be_read_back_differently(section, key, value):
-    """Nothing is written that would be read back as something else."""
     with pytest.raises(UnwritableError):
         set_value(TEXT, section, key, value, may_add_section=True)
 
 
 def test_unset_removes_every_occurrence_of_keyword():
-    """All its lines go, so that no earlier one holds from now on."""
     gone = TEXT.replace("mnt : /srv\n   old\n", "").replace("   older\nmnt\t=\t/srv/web\n", "")
     assert unset_keyword(TEXT, "fs#1", "mnt") == gone
     with pytest.raises(MissingKeyError, match=r"^option 'x' not found in section 'fs#1'$"):
@@ -104,7 +98,6 @@ def test_unset_removes_every_occurrence_of_keyword():
 
 
 def test_deleting_section_keeps_comments_of_other_sections():
-    """What was written above another section stays there."""
     begin = TEXT.index("[fs#1]")
     end = TEXT.index("# second")
     assert delete_sections(TEXT, ["fs#1"]) == TEXT[:begin] + "\n" + TEXT[end:]
@@ -127,12 +120,10 @@ def test_deleting_section_keeps_comments_of_other_sections():
     ],
 )
 def test_parameter_name_is_split_into_section_and_keyword(parameter, expected):
-    """Dots of a section's name and of a scope's node are none between the two."""
     assert split_parameter(parameter) == expected
 
 
 def test_invalid_and_reserved_service_names_are_rejected():
-    """A name is a file's, a link's and a lock's; some are taken."""
     assert all(is_service_name(name) for name in ("web", "web.example.com", "9to5", "a_b-c"))
     bad = ("", ".web", "-s", "a/b", "a b", "node", "auth", "web.env", "web.cluster", "web.d", "wéb", "a\nb")
     assert not any(is_service_name(name) for name in bad)

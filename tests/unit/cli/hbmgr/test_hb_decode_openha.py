@@ -22,7 +22,6 @@ BEAT = CAPTURES / "mcast-deb1-2svc-started-stopped.bin"
 
 @pytest.mark.parametrize("name", sorted(EXPECTED))
 def test_decode_prints_every_captured_openha_packet_as_json(name, tmp_path, monkeypatch, capsys):
-    """By the command itself, with no configuration, key or daemon."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     assert run(["decode", str(CAPTURES / name), "--format", "json"]) == 0
     printed = capsys.readouterr()
@@ -35,7 +34,6 @@ def test_decode_prints_every_captured_openha_packet_as_json(name, tmp_path, monk
 
 
 def test_decode_prints_openha_packet_as_text(tmp_path):
-    """One line for each thing; the clock also as a date, the hostid as it is usually written."""
     text = decoded_text(decode_file(BEAT, tmp_path / "key"))
     assert text == (
         f"file {BEAT}\n"
@@ -48,7 +46,6 @@ def test_decode_prints_openha_packet_as_text(tmp_path):
 
 
 def test_decode_finds_every_heartbeat_area_in_disk_image(tmp_path):
-    """The first is the document, the others stand in it, each with its block."""
     document = decode_file(CAPTURES / "dio-disk-first-64-blocks.bin", tmp_path / "key")
     assert (document["block"], document["node"]) == (0, "deb1.opensvc.com")
     assert [(slot["block"], slot["node"], slot["pid"]) for slot in document["slots"]] == [
@@ -58,7 +55,6 @@ def test_decode_finds_every_heartbeat_area_in_disk_image(tmp_path):
 
 
 def test_decode_shows_openha_and_native_heartbeat_of_combined_datagram(tmp_path):
-    """The structure is the document, the native beat behind it stands in it; likewise in a slot."""
     structure = BEAT.read_bytes()
     path, key_path = tmp_path / "captured", tmp_path / "key"
     keys.write(key_path, KEYRING)
@@ -79,13 +75,11 @@ def test_decode_shows_openha_and_native_heartbeat_of_combined_datagram(tmp_path)
 
 
 def test_decode_refuses_pcap_file(tmp_path):
-    """With what to do instead: a structure comes in seven fragments, which only a tool puts together."""
     with pytest.raises(CannotDecode, match=r"a capture of packets: .*export the UDP payload"):
         decode_file(CAPTURES / "mcast-deb1-fragments-eth1.pcap", tmp_path / "key")
 
 
 def test_decode_refuses_invalid_openha_packet(tmp_path):
-    """The reason is the listener's."""
     path = tmp_path / "captured"
     path.write_bytes(b"A" * PACKET_BYTES)
     with pytest.raises(CannotDecode, match="the node name has no end within its 128 bytes"):

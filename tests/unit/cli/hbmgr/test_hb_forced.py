@@ -50,7 +50,6 @@ def marks(root):
 
 
 def test_force_start_sets_and_force_stop_clears_started_flag(root, daemon):
-    """STARTED sets it, STOPPED takes it away, for the services named and no service of the agent."""
     daemon.update(one="STARTED", two="STARTED", web="STARTED")
     persist_forced_state(root, "force-start", ["one", "web"])
     assert marks(root) == ["one"]
@@ -62,7 +61,6 @@ def test_force_start_sets_and_force_stop_clears_started_flag(root, daemon):
 
 
 def test_started_flag_is_unchanged_by_other_commands_and_while_an_action_runs(root, daemon):
-    """An action leaves the mark that is right; no other verb declares anything."""
     daemon.update(one="STARTED")
     persist_forced_state(root, "start", None)
     with service_lock(root, "one"):

@@ -35,7 +35,6 @@ def told(state, answer):
 
 
 def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
-    """What, why, and what to do; below the service the row's id."""
     state = node(make_instance(State.STARTED))
     for _ in range(2):
         state = told(state, ProbeStatus.DOWN)
@@ -48,7 +47,6 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
 
 
 def test_status_page_omits_monitored_resource_that_is_up():
-    """The page is about what is wrong."""
     state = told(node(make_instance(State.STARTED)), ProbeStatus.UP)
     assert "app#1" not in page_of(state)
     [resource] = status_document(state, {}, DaemonProblems(), NOW)["services"]["svc1"]["monitored"]
@@ -56,7 +54,6 @@ def test_status_page_omits_monitored_resource_that_is_up():
 
 
 def test_status_shows_reason_when_resource_monitor_froze_service():
-    """Until an operator has repaired it and unfrozen it."""
     frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(FROZEN_BY_MONITOR, "app#1 was down here", ""))
     page = page_of(node(frozen, State.STARTED))
     assert "ALARM svc1: app#1 was down here, so the resource monitor stopped it" in page

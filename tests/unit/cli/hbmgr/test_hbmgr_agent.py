@@ -35,7 +35,6 @@ def _files(root):
 
 @pytest.mark.patient
 def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_behind(root, capsys):
-    """Each of the commands may be given again at any time."""
     before = _files(root)
     with pytest.raises(agent_driver.AgentRefused, match="it loads its own driver: run hbmgr agent install"):
         run(["agent", "check"])
@@ -53,7 +52,6 @@ def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_beh
 
 @pytest.mark.patient
 def test_our_driver_survives_opensvc_agent_upgrade_and_is_cleaned_up_on_agent_removal(root):
-    """Its package puts its own driver in place again; `install`, run by a trigger, sees to the rest."""
     library = root.top / "usr/share/opensvc/lib"
     run(["agent", "install"])
     (library / "resHbOpenHA.py").unlink()
@@ -74,7 +72,6 @@ def test_our_driver_survives_opensvc_agent_upgrade_and_is_cleaned_up_on_agent_re
 
 @pytest.mark.patient
 def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, monkeypatch):
-    """The later agent has another place for ours, and its package removes what the earlier one had."""
     venv.create(tmp_path / "python", symlinks=True)
     python = str(tmp_path / "python/bin/python")
     root = Root(make_tree(tmp_path / "node", "1.8", python))
@@ -97,7 +94,6 @@ def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, mo
 @pytest.mark.patient
 @pytest.mark.parametrize("has_service", [False, True])
 def test_driver_install_finds_services_of_opensvc_agent_under_opt(tmp_path, monkeypatch, has_service):
-    """Our package has made /etc/opensvc before; a service in it is left where somebody put it."""
     monkeypatch.setenv("OSVC_ROOT", str(make_tree(tmp_path, "1.5", sys.executable)))
     etc = tmp_path / "etc/opensvc"
     etc.unlink()
@@ -111,7 +107,6 @@ def test_driver_install_finds_services_of_opensvc_agent_under_opt(tmp_path, monk
 
 
 def test_unknown_agent_version_is_refused(tmp_path, monkeypatch):
-    """Nothing of it is changed."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "usr/share/opensvc/lib").mkdir(parents=True)
     (tmp_path / "usr/share/opensvc/lib/osvcd.py").touch()
@@ -120,7 +115,6 @@ def test_unknown_agent_version_is_refused(tmp_path, monkeypatch):
 
 
 def test_builtin_agent_commands_refuse_to_act_when_installed_opensvc_agent_manages_services(root, capsys):
-    """They say whose services these are."""
     from opensvc_hb.cli import mass_command, svcmgr, svcmon
 
     (root.etc / "web.conf").write_text("[DEFAULT]\nnodes = n1\n")
@@ -134,7 +128,6 @@ def test_builtin_agent_commands_refuse_to_act_when_installed_opensvc_agent_manag
 
 
 def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
-    """Also where our driver has no place in the new one: else its advice is that of before."""
     root = Root(make_tree(tmp_path, "2.1"))
     root.var.mkdir(parents=True, exist_ok=True)
     (root.var / LAST_AGENT_FILE).write_text("OpenSVC agent 1.8\n")

@@ -76,14 +76,12 @@ def daemon(root, handle):
     ],
 )
 def test_invalid_arguments_are_refused_in_one_line(root, words, code, said):
-    """Nothing is taken for done because nothing was asked."""
     ended = hbmgr(root, *words)
     assert (ended.returncode, ended.stdout) == (code, "")
     assert ended.stderr.splitlines()[-1] == said.format(log=root.log)
 
 
 def test_service_named_twice_on_command_line_is_sent_to_daemon_once(root):
-    """One order, one answer."""
     seen = []
 
     def handle(request, peer, reply):
@@ -124,7 +122,6 @@ def test_planned_move_waits_for_a_starting_daemon(root):
 
 
 def test_unwritable_output_gives_one_line_error(root):
-    """A full disk under a redirection gives no traceback."""
     with Path("/dev/full").open("w") as full:
         ended = hbmgr(root, "config", "check", "--format", "json", stdout=full)
     assert ended.returncode == 1
@@ -132,7 +129,6 @@ def test_unwritable_output_gives_one_line_error(root):
 
 
 def test_openha_command_also_reports_unwritable_output_in_one_line():
-    """One line, its own code of what fails, no traceback."""
     main = "from opensvc_hb.cli.openha.console import run_command; run_command"
     for script, said in (
         ("('openha', lambda words: print('x') or 0)", "output cannot be written: No space left on device"),
@@ -171,14 +167,12 @@ def reloading(problems=(), refused=False, waiting=()):
 
 
 def test_reload_command_confirms_that_new_configuration_is_in_effect(root):
-    """The answer comes when the files have been read."""
     with daemon(root, reloading()):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (0, "read again: 2 links and 1 service are in force\n")
 
 
 def test_reload_lists_settings_that_need_daemon_restart(root):
-    """A keyword that was changed and is not in force is not passed over."""
     with daemon(root, reloading(waiting=("max_parallel", "control_group"))):
         ended = hbmgr(root, "reload")
     later = "after a restart of the daemon also: max_parallel, control_group"
@@ -193,7 +187,6 @@ def test_reload_lists_settings_that_need_daemon_restart(root):
     ],
 )
 def test_reload_of_invalid_files_fails_with_errors(root, refused, end):
-    """The exit code is that of a wrong configuration."""
     with daemon(root, reloading(("monitor:5: columns: 3 columns",), refused)):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (6, "")
@@ -231,7 +224,7 @@ def write_ring(root, steps):
     ],
 )
 def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, steps, known, said):
-    """Its beats would be rejected: taken for dead, it would be taken over while it lives."""
+    """That node's heartbeats would be rejected, and its services taken over while it is alive."""
     write_ring(root, steps)
     before = (root.hb / "key").read_bytes()
     with daemon(root, known):
@@ -243,7 +236,6 @@ def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, st
 
 @pytest.mark.parametrize(("steps", "key_ids", "heard_with"), [(0, [1], 1), (1, [1, 2], 1), (2, [2, 1], 2)])
 def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_with):
-    """Three steps, each after the one before has reached every node."""
     write_ring(root, steps)
     with daemon(root, knowing(key_ids, heard_with=heard_with)):
         ended = hbmgr(root, "keygen", "--rotate", "--format", "json")

@@ -53,7 +53,6 @@ def found(site):
 
 @pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])
 def test_check_shows_driver_warning_with_its_severity(site, heartbeat, prevents):
-    """What cannot be taken over anyway is advice."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     driver.write_text(
         driver.read_text().replace("import ActionError,", "import ActionError, Concern,") + CONCERNS
@@ -77,7 +76,6 @@ MISSING = {
 
 @pytest.mark.parametrize("section", MISSING.values(), ids=MISSING)
 def test_check_reports_error_for_problem_that_would_make_service_start_fail(site, section):
-    """The usual ones: forgotten on the second node, where nobody starts the service before the night."""
     site.service("svc", BASE + HEARTBEAT + section)
     assert [text for text, prevents in found(site) if prevents]
     site.service("svc", BASE + HEARTBEAT + section + "optional = true\n")
@@ -85,13 +83,11 @@ def test_check_reports_error_for_problem_that_would_make_service_start_fail(site
 
 
 def test_missing_app_script_is_only_a_warning_if_it_is_not_used_for_start(site):
-    """Without `start` in its section it is only asked."""
     site.service("svc", BASE + HEARTBEAT + "[app#1]\nscript = /nowhere/run\ncheck = 1\n")
     assert [prevents for _text, prevents in found(site)] == [False]
 
 
 def test_check_reports_missing_trigger_and_monitor_commands(site):
-    """The failure of a blocking trigger is the start's; the others' is a line in a log."""
     (site.top / "plain").touch()
     triggers = (
         "blocking_pre_start = /nowhere/fence\npre_start = FILE:plain\npost_stop = nosuchcommand now\n"
@@ -109,7 +105,6 @@ def test_check_reports_missing_trigger_and_monitor_commands(site):
 
 @pytest.mark.parametrize("name", ["n1.example.com", "N1.example.com"])
 def test_check_reports_node_name_that_differs_from_hostname_only_by_domain(site, name):
-    """It differs by the domain: the service would never run here, and nobody would know why."""
     site.service("svc", BASE.replace("n1 n2", f"{name} n2") + HEARTBEAT)
     what = f"{name.lower()} is not n1, as this node is called: it never runs here; write n1"
     assert found(site) == [(f"svc.env:3: DEFAULT.nodes: {what}", True)]
@@ -123,7 +118,6 @@ def failing_ids(state):
 
 
 def test_check_reports_service_that_peer_does_not_know():
-    """Only a node that is heard, and speaks of all of its services, can be said to lack one."""
     assert failing_ids(pair(State.STARTED, digest=b"another!")) == ["peer-lacks-service", "not-protected"]
     assert failing_ids(pair(State.STARTED, digest=b"another!", liveness=Liveness.UNKNOWN)) == [
         "not-protected"
@@ -142,14 +136,12 @@ def test_check_reports_service_that_peer_does_not_know():
     ],
 )
 def test_check_reports_service_that_no_other_node_could_take_over(own, theirs, fails):
-    """What somebody has frozen there is meant so: a note, and no error."""
     config = make_config()
     state = make_node(config, [make_instance(own)], make_peer(config, [make_entry(theirs)]))
     assert bool(failing_ids(state)) is fails
 
 
 def test_check_without_a_daemon_has_an_unknown_verdict(tmp_path):
-    """The files may be right, and yet this node takes nothing over."""
     report = check_files(Root(tmp_path), "n1", check_machine=True)
     assert report.verdict["level"] == "unknown"
     assert report.lines(Level.NOTE)[-1].startswith("no daemon answers here")
@@ -167,7 +159,6 @@ def test_check_shows_escape_codes_as_text(capsys):
     ("errors", "obstacles", "code"), [((), (), 0), ((), ("no disk",), 1), (("line 3",), ("no disk",), 6)]
 )
 def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, code, capsys):
-    """0 for advice alone; what is wrong with a file keeps its own code. What must be mended is on stderr."""
     rated = rate_lines(Level.INVALID, errors) + rate_lines(Level.OBSTACLE, obstacles)
     rated += rate_lines(Level.NOTE, ["advice"])
     findings = CheckReport("n1", "n1", rated, verdict={"level": "well", "text": "all is well"})
@@ -183,7 +174,6 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
 
 
 def test_long_line_is_wrapped_with_indent_on_terminal():
-    """As `hbmgr status` does it; a pipe gets each line whole."""
     text = f"note: {'word ' * 20}\n  one network  stays: {'beat ' * 15}over eth2"
     lines = wrap_text(text).split("\n")
     assert [line[:13].rstrip() for line in lines] == ["note: word wo", "    word word", "  one network", ""]

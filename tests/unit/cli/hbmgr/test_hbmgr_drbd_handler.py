@@ -67,20 +67,17 @@ def node(state=State.STARTED, theirs=State.STOPPED, mark="", told=None, **peer):
     ],
 )
 def test_drbd_fence_handler_maps_each_daemon_reply_to_its_drbd_exit_code(knows, status):
-    """A daemon that does not know yet, or restarts, is asked again."""
     silent = node(liveness=Liveness.UNKNOWN)
     assert Daemon(silent, None, silent, knows).fence_peer() == status
 
 
 def test_drbd_fence_handler_gives_up_on_unknown_disk_or_dead_daemon():
-    """Nothing of ours waits for them: the writes stay as they are."""
     stranger, gone = Daemon(node()), Daemon(None)
     assert (stranger.fence_peer("other"), gone.fence_peer()) == (1, 1)
     assert (stranger.now, gone.now) == (NOW + UNKNOWN_DISK_LIMIT_S, NOW + NO_DAEMON_LIMIT_S)
 
 
 def test_split_brain_recovery_advice_keeps_replica_of_active_node():
-    """First what saves; the copy of the node that has the service stays, whoever is asked."""
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
     here, there = node(told=split), node(State.STOPPED, State.STARTED, told=split)
     (text,) = Daemon(here).ask({"request": "replica"})["ways_out"]
@@ -96,8 +93,6 @@ def test_split_brain_recovery_advice_keeps_replica_of_active_node():
 
 
 def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
-    """Each with what to do; while all is well there is none."""
-
     def texts(state):
         return [
             alarm.line

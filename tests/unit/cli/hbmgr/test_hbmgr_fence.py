@@ -26,7 +26,6 @@ def shown(*devices, ok=None, text="", asked_s_ago=5.0):
 
 
 def test_fence_status_lists_devices_of_each_node_with_last_result():
-    """The other node first: it is what this one may have to switch off."""
     devices = [device("n1", "fence#a"), device("n2", "fence#c", 2), device("n2", "fence#b")]
     assert shown(*devices, ok=True, text="fence#b (fence_strip) says that it is on") == [
         "n2: fence#b (fence_strip) says that it is on, 5.0 s ago",
@@ -38,18 +37,15 @@ def test_fence_status_lists_devices_of_each_node_with_last_result():
 
 
 def test_unresponsive_fence_device_is_listed_with_command_to_retest_it():
-    """It is what somebody types who has just mended it."""
     line = shown(device("n2", "fence#b"), ok=False, text="fence#b (fence_strip): no route")[0]
     assert line == "n2: fence#b (fence_strip): no route, 5.0 s ago; again: hbmgr fence test n2"
 
 
 def test_fence_status_reports_node_without_fence_device():
-    """Its silence is no proof; where there is a lease that is enough."""
     assert shown(device("n1", "fence#a"))[0] == "n2: no device powers it off: docs/fencing.md"
 
 
 def test_misspelt_fence_agent_is_distinguished_from_uninstalled_one(tmp_path):
-    """Nobody has to install what is there."""
     with pytest.raises(AgentError, match="fence_virsh is not installed: apt install fence-agents"):
         agent_path("fence_virsh", [str(tmp_path)])
     (tmp_path / "fence_virsh").touch(mode=0o755)

@@ -95,7 +95,6 @@ def node(tmp_path, monkeypatch, capsys):
 
 
 def test_guard_test_warns_once_if_cluster_has_neither_lease_nor_fencing(node):
-    """In plain words, with the page; nothing is in order then."""
     code, out = node.test()
     assert code == 1
     assert out.startswith(
@@ -108,7 +107,6 @@ def test_guard_test_warns_once_if_cluster_has_neither_lease_nor_fencing(node):
 
 
 def test_lease_check_passes_without_writing_anything(node):
-    """Both slots are read, and nothing below the root is another than before."""
     node.share_a_disk(*NODES)
     before = node.files()
     code, found = node.guards()
@@ -121,7 +119,6 @@ def test_lease_check_passes_without_writing_anything(node):
 
 
 def test_lease_check_is_inconclusive_if_disk_heartbeat_was_never_written(node):
-    """Nor does a disk that is not there, or has become read-only."""
     node.share_a_disk("n1")
     code, found = node.guards()
     assert (code, found["lease"]["verdict"]) == (1, "cannot answer")
@@ -133,7 +130,6 @@ def test_lease_check_is_inconclusive_if_disk_heartbeat_was_never_written(node):
 
 
 def test_lease_check_judges_write_access_to_disk_by_last_write_of_daemon(node, monkeypatch):
-    """It alone writes the slot: when it did so last, or why it cannot."""
     node.share_a_disk(*NODES)
     ids = [link.id for link in read_monitor(node.root.hb / "monitor", NODES) if link.type.is_disk]
 
@@ -157,7 +153,6 @@ def test_lease_check_judges_write_access_to_disk_by_last_write_of_daemon(node, m
 
 
 def test_lease_check_gives_up_on_hung_disk_after_timeout(node, monkeypatch):
-    """As a claim would: the other guards are asked all the same."""
     node.share_a_disk(*NODES)
     monkeypatch.setattr(guards, "SLACK_S", 0.1)
     monkeypatch.setattr(guard_lease, "CLAIM_ANSWER_SHARE", 0.02)
@@ -187,7 +182,7 @@ def test_lease_check_gives_up_on_hung_disk_after_timeout(node, monkeypatch):
 def test_fence_device_that_reports_live_node_as_off_fails_check(
     node, monkeypatch, power, is_heard, verdict, text
 ):
-    """One that says `off` of a node that is heard has another one's plug."""
+    """Such a device controls the outlet of another machine."""
     node.conf("[fence#1]\nnode = n2\nagent = fence_card\nwithin = 7\n[fence#2]\nnode = n1\ncommand = /off\n")
     asked = []
 
@@ -205,7 +200,7 @@ def test_fence_device_that_reports_live_node_as_off_fails_check(
 
 
 def test_guard_test_command_never_runs_or_suggests_running_custom_fence_command(node, monkeypatch):
-    """It can only switch off. Whoever types what a test shows must not end a node by it."""
+    """That command can only power a node off, and an operator may type what the output suggests."""
     monkeypatch.setattr(guards, "ask_daemon", lambda *_words: {"ok": True, "status": {"peers": {}}})
     ran = node.root.top / "ran"
     command = node.root.top / "off"
@@ -219,7 +214,6 @@ def test_guard_test_command_never_runs_or_suggests_running_custom_fence_command(
 
 
 def test_guard_test_command_lists_pre_start_check_script_but_does_not_run_it(node):
-    """OpenHA's: it may refuse a start, and may be what switches the other node off."""
     ran, script = node.root.top / "ran", node.root.top / "ask"
     script.write_text(f"#!/bin/sh\ntouch {ran}\n")
     script.chmod(0o755)
@@ -237,7 +231,6 @@ def test_guard_test_command_lists_pre_start_check_script_but_does_not_run_it(nod
 
 
 def test_invalid_arguments_and_files_give_one_line_error(node, capsys):
-    """A service that is not there, and a section that is wrong."""
     with pytest.raises(guards.NoSuchService, match=r"web: no such service here \(have none\)"):
         run(["guard", "test", "web"])
     node.conf("[fence#1]\nnode = n3\ncommand = /off\n")
@@ -276,7 +269,6 @@ class Reserving(Resource):
     ],
 )
 def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
-    """And whether they could be reserved; what hinders that is what to fix."""
     service = SimpleNamespace(reservations=[SimpleNamespace(resource=resource)])
     found = guards.check_disks(SimpleNamespace(service=lambda _name: service), "web")
     assert found[:2] == shown
@@ -295,7 +287,6 @@ def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
     ],
 )
 def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, said):
-    """The kernel's files say what it can do, and the list of processes who has it."""
     ask = (lambda _path: facts, lambda _path: holder)
     shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
     assert (shown.passed, said in shown.text) == (is_well, True)
@@ -303,7 +294,6 @@ def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, 
 
 
 def test_process_holding_device_open_is_reported_with_pid_and_name(tmp_path):
-    """By number and name."""
     device = tmp_path / "watchdog"
     device.touch()
     assert process_using(str(device)) is None
@@ -313,7 +303,6 @@ def test_process_holding_device_open_is_reported_with_pid_and_name(tmp_path):
 
 
 def test_result_line_is_wrapped_to_fit_narrow_screen():
-    """What to do stands below, and the time is not torn apart."""
     guard = GuardStep("device", "fence#n2 (fence_ipmilan)", lambda: None, 60.0)
     look = GuardResult(
         GuardVerdict.FAILS, "no route to 192.0.2.101, which is its address here", ("see hb.conf:4",)
@@ -327,7 +316,6 @@ def test_result_line_is_wrapped_to_fit_narrow_screen():
 
 
 def test_disk_names_and_commands_are_not_wrapped_on_narrow_screen():
-    """The name of a disk, and a command, whatever their length."""
     disk = "/dev/disk/by-id/scsi-36001405abcdef0123456789"
     look = GuardResult(
         GuardVerdict.FAILS, "no such file", (f"lsblk {disk}", "see whether its cable is plugged in")

@@ -54,7 +54,6 @@ def put(disk, at, content):
 
 
 def test_non_empty_heartbeat_disk_is_reported_and_cleared_only_on_request(root, disk, capsys):
-    """Not by mistake: somebody has to say so. The slots of another cluster stay."""
     assert obstacles(root) == []
     others = make_slot(make_link(type=LinkType.DIO))
     put(disk, EXT_AT, EXT)

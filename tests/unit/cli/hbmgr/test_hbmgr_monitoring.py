@@ -64,7 +64,6 @@ def test_health_command_shows_the_verdict_and_the_worst_finding_first(
     ],
 )
 def test_health_can_be_set_to_warn_only_of_faults(level, is_advisory, target, state, code, monkeypatch):
-    """These are the answers of 0.3.0."""
     document = {**status(level, level), "health_warns_of": "faults"}
     document["findings"][0]["advisory"] = is_advisory
     document["services"]["web"] = {"wish": {"word": target}, "instances": {"n1": {"state": state}}}
@@ -82,7 +81,6 @@ def test_advice_does_not_fail_the_status(fields, code, monkeypatch):
 
 
 def test_health_command_prints_one_line_in_checkmk_local_check_format(hb):
-    """The line has the state, the name, no figures, and the text. No word of the text begins a new line."""
     (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; printf %s 'b\\new'; exit 2\n")
     (hb / "hbmgr").chmod(0o755)
     environment = {"PATH": f"{hb}:/usr/bin:/bin"}
@@ -91,7 +89,6 @@ def test_health_command_prints_one_line_in_checkmk_local_check_format(hb):
 
 
 def test_health_is_critical_when_daemon_is_dead(capsys):
-    """Nothing would be taken over."""
     assert run(["health"]) == 2
     assert capsys.readouterr().out.startswith("CRITICAL: ")
 
@@ -108,7 +105,6 @@ def test_health_is_critical_for_hung_daemon_and_unknown_when_permission_is_denie
 
 
 def test_notify_test_command_sends_one_mail_through_example_mail_script(hb, monkeypatch):
-    """The example ignores the alarm, and sends its summary."""
     (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")
     (hb / "sendmail").write_text(f"#!/bin/sh\necho $* >>{hb}/mail\ncat >>{hb}/mail\n")
     (hb / "sendmail").chmod(0o755)
@@ -121,7 +117,6 @@ def test_notify_test_command_sends_one_mail_through_example_mail_script(hb, monk
 
 
 def test_notify_test_command_reports_missing_or_failing_notify_script(hb, monkeypatch):
-    """The error has the command's last line."""
     with pytest.raises(HbError, match="names no command"):
         run(["notify", "test"])
     (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")

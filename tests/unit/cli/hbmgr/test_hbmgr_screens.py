@@ -47,7 +47,6 @@ ZONE = timezone(timedelta(hours=2))
     ],
 )
 def test_options_are_accepted_before_and_after_subcommand(words, taken):
-    """Whoever is woken does not remember where they belong."""
     assert reorder_arguments(words.split(), COMMANDS) == taken.split()
 
 
@@ -63,13 +62,11 @@ def test_options_are_accepted_before_and_after_subcommand(words, taken):
     ],
 )
 def test_unknown_command_gets_suggestion(words, meant):
-    """Also words of other programs, and the service before the verb."""
     with pytest.raises(WrongInvocation, match=meant.replace("?", r"\?")):
         reorder_arguments(words.split(), COMMANDS)
 
 
 def test_times_are_printed_in_local_zone_with_utc_offset():
-    """What tells no moment stays as it is."""
     assert local_text("2026-06-19T23:32:07.123Z", ZONE) == "2026-06-20 01:32:07 +02:00"
     assert local_text("2026-06-19T23:32:07.123Z", ZONE, with_ms=True) == "2026-06-20 01:32:07.123 +02:00"
     assert local_text("today", ZONE) == "today"
@@ -91,12 +88,10 @@ NOW = datetime(2026, 6, 19, 3, 0, tzinfo=timezone.utc)
     ],
 )
 def test_time_is_accepted_in_everyday_formats(text, moment):
-    """A time of day is the last one that was."""
     assert parse_since(text, NOW) == moment
 
 
 def test_invalid_time_is_refused_with_examples():
-    """One line."""
     with pytest.raises(ValueError, match="'soon' is no time: write 2h"):
         parse_since("soon", NOW)
 
@@ -115,7 +110,6 @@ def origin_of(folder, *entries):
 
 
 def test_status_distinguishes_takeover_switch_and_first_start(tmp_path):
-    """By what the journal says was heard of the other node."""
     there, silent = ("peer state", "n2: STOPPED -> STARTED"), (("n2", "unknown"), ("n2 state", "STARTED"))
     lost = ("state", "STOPPED -> STARTING", *silent, ("last beat net", "0.0 s"))
     asked, up = ("state", "START_READY -> STARTING"), ("state", "STARTING -> STARTED")
@@ -143,7 +137,6 @@ def test_journal_entry_of_one_service_does_not_rebuild_the_history_of_others(tmp
 
 
 def test_reason_why_service_runs_on_this_node_is_read_from_journal(tmp_path):
-    """A restart of the daemon has not forgotten it; each entry is read once, and a boot ends the run."""
     writer = JournalWriter(tmp_path / "hb.journal", "n1")
     for states in (("STOPPED", "STARTING"), ("STARTING", "STARTED")):
         facts = Facts(before=states[0], after=states[1])
@@ -162,7 +155,6 @@ def test_reason_why_service_runs_on_this_node_is_read_from_journal(tmp_path):
 
 
 def test_following_journal_continues_across_log_rotation(tmp_path):
-    """Each entry once, whether it was written before the first look, during it, or later."""
     path = tmp_path / "hb.journal"
     writer = JournalWriter(path, "n1", rotate_bytes=400)
     writer.write(Journal("web", "state", "", "0", ""))
@@ -294,7 +286,6 @@ def test_order_with_a_word_that_is_no_service_does_nothing(orders, tmp_path, lin
 
 
 def test_alarms_with_different_reasons_are_not_merged():
-    """Each has its own reason and its own command; a name is no part of a longer one."""
     alarms = [
         {"service": "web", "text": "/srv/web is full; look: df -h /srv/web", "command": "df -h /srv/web"},
         {"service": "db", "text": "/srv/data is full; look: df -h /srv/data", "command": "df -h /srv/data"},
@@ -312,7 +303,6 @@ def test_alarms_with_different_reasons_are_not_merged():
 
 
 def test_link_listing_keeps_own_colours_and_escapes_foreign_control_codes():
-    """What a device is called, or an error says, is shown as text; the colours are ours."""
     link = {
         **dict.fromkeys(("device", "address", "last_error", "note"), "\x1b[2J"),
         "type": "net",
@@ -332,7 +322,6 @@ def test_link_listing_keeps_own_colours_and_escapes_foreign_control_codes():
 
 
 def test_details_of_link_that_works_in_one_direction_only_are_wrapped_on_narrow_screen():
-    """It stands below the link, where the terminal would have broken the line."""
     link = {
         "type": "net",
         "role": "sender",
@@ -352,7 +341,6 @@ def test_details_of_link_that_works_in_one_direction_only_are_wrapped_on_narrow_
 
 
 def test_node_column_order_does_not_depend_on_first_service():
-    """Somebody who compares both nodes' screens reads a state in the wrong column."""
     services = {
         name: {"nodes": nodes, "instances": {node: {"state": node.upper()} for node in nodes}}
         for name, nodes in (("dns", ["n2", "n1"]), ("web", ["n1", "n2"]))
@@ -380,7 +368,6 @@ web     n/a       up         warn       False
 
 
 def test_wide_table_is_wrapped_between_columns():
-    """Each part has the names; one that fits stays as it is."""
     assert fold_table(TABLE, 80) == TABLE
     assert fold_table(TABLE, 30) == (
         "service container fs\nname    status    status\n------- --------- ------\nweb     n/a       up\n\n"
@@ -389,7 +376,6 @@ def test_wide_table_is_wrapped_between_columns():
 
 
 def test_since_option_filters_events_by_time_and_rejects_invalid_time(tmp_path):
-    """`--since` alone shows all that is later; a wrong time is exit 2."""
     log = tmp_path / "var/log/opensvc"
     log.mkdir(parents=True)
     writer = JournalWriter(
@@ -414,6 +400,5 @@ def test_since_option_filters_events_by_time_and_rejects_invalid_time(tmp_path):
 
 @pytest.mark.parametrize("text", ["99999999d", "9" * 400 + "s", "0001-01-01T00:00:00+14:00"])
 def test_out_of_range_date_is_refused_with_examples(text):
-    """Not with a traceback."""
     with pytest.raises(ValueError, match="is outside the calendar: write 2h"):
         parse_since(text, NOW)

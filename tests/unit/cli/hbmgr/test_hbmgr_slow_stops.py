@@ -27,7 +27,6 @@ MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
     ],
 )
 def test_check_warns_if_service_stop_takes_too_long_for_heartbeat_timeout(tmp_path, held, took_s, timeout_s):
-    """With the timeout for which it would be quick enough."""
     place = Root(tmp_path)
     place.run.mkdir(parents=True)
     set_started(place, "web.example.com")

@@ -23,7 +23,6 @@ def lines(document, target="n2"):
 
 
 def test_explain_reports_pending_takeover_before_older_move():
-    """Somebody who reads the old one alone believes that it runs here."""
     alarm = {"service": "web", "text": WHY, "command": "hbmgr confirm-dead n1"}
     other = {"service": "db", "text": "its file is gone"}
     assert lines(status("UNKNOWN", "STOPPED", [other, alarm])) == [
@@ -38,7 +37,6 @@ def test_explain_reports_pending_takeover_before_older_move():
 
 
 def test_explain_shows_rule_that_blocks_service_start_even_without_an_alarm():
-    """Also where no journal tells of a move, so there is no story."""
     assert lines(status("UNKNOWN", "STOPPED"), target=None) == [
         "now: web is STOPPED on n2, UNKNOWN on n1",
         "    waiting until it is off",
@@ -48,7 +46,6 @@ def test_explain_shows_rule_that_blocks_service_start_even_without_an_alarm():
 
 
 def test_explain_omits_current_state_when_service_is_still_where_its_last_move_put_it():
-    """So does one that no daemon can add to; where it runs elsewhere now is told."""
     assert lines(status("UNKNOWN", "STARTED")) == []
     assert lines(status("STOPPED", "STARTING")) == []
     assert lines(None) == []

@@ -107,7 +107,6 @@ def pack(node):
 
 @pytest.mark.slow
 def test_support_archive_of_two_nodes_contains_no_secrets(node):
-    """The second node answers after a login script; both have run the real commands."""
     key = (node / "etc/opensvc/hb/key").read_text().split()[-1]
     printed = [
         *(f"planted-{word}" for word in PRINTED.split()),
@@ -133,7 +132,6 @@ def test_support_archive_of_two_nodes_contains_no_secrets(node):
 
 @pytest.mark.usefixtures("no_commands")
 def test_support_archive_lists_unreachable_node_and_overwrites_no_existing_file(node, capsys):
-    """The archive is still written, and says why the node is missing."""
     code, texts = pack(node)
     assert (code, texts["n1/etc/opensvc/hb/nodes"]) == (ExitCode.PARTLY, "n1\nn2\n")
     assert "n2 is missing (No route to host)" in capsys.readouterr().out
@@ -154,7 +152,6 @@ def test_long_log_in_support_archive_is_truncated_at_line_boundary(node, monkeyp
     "text", ["password_file = /etc/word", '"key_ids": [1]', "passed: 3", "mkdir -p /srv", "http://n1:8480/a"]
 )
 def test_text_that_only_resembles_a_secret_is_not_redacted(text):
-    """The reader needs file names, counts and addresses."""
     assert masking.mask_secrets(text, ["n1"]) == text
 
 
@@ -182,7 +179,6 @@ def test_text_that_only_resembles_a_secret_is_not_redacted(text):
     ],
 )
 def test_argument_or_variable_is_masked_everywhere_whatever_its_name(node, section):
-    """A program has printed the value alone, wrapped, and cut short."""
     (node / "variables").write_text("export LOGIN='Zq7-xK2mVw'\n")
     (node / "etc/opensvc/shop.env").write_text(section.replace("TOP", str(node)) + "\n")
     log = "shop: /bin/sh start: Zq7-xK2mVw!\nZq7-\n    xK2mVw!\nZq7-xK2m\n"
@@ -194,7 +190,6 @@ def test_argument_or_variable_is_masked_everywhere_whatever_its_name(node, secti
 
 @pytest.mark.usefixtures("no_commands")
 def test_secret_that_one_log_names_is_masked_in_the_others(node):
-    """Only the journal calls this word a token."""
     (node / "var/log/opensvc/shop.log").write_text("refused planted-journal\n")
     assert pack(node)[1]["n1/var/log/opensvc/shop.log"] == "refused ***\n"
 
@@ -206,7 +201,6 @@ def test_short_argument_is_left_out_of_the_file_and_the_program_stays():
 
 
 def test_argument_that_is_a_plain_word_spoils_no_other_word_and_no_key():
-    """The journal stays readable, and the context does not give the word away."""
     text = '{"version":1,"lease":"release lease -please 10.0.0.2"}'
     masked = masking.mask_secrets(text, ["lease", "version 1", "10.0.0.2"])
     assert masked == '{"version":1,"lease":"release *** -p*** 10.0.0.2"}'
@@ -232,7 +226,6 @@ def test_each_nodes_secrets_are_masked_in_the_texts_of_the_other(node):
     ],
 )
 def test_possible_secrets_of_a_dead_or_older_node_are_masked(node, monkeypatch, ssh, code):
-    """The rest of the message stays readable."""
     reason = "DB.APP#1 pre_start exited with 1: cannot connect with: -w {} as {}"
     record = JournalRecord(
         1.0, "", "n2", "db", "state", "", "start failed", reason.format("swordfish", "app/Zq7x")

@@ -28,7 +28,6 @@ def heard(state, at, **peer):
 
 
 def test_longest_heartbeat_gap_of_each_hour_is_recorded(tmp_path):
-    """Of a node that lives: not of one that restarts, was lost, or slept."""
     now, written = [7200.0], []
     silences = SilenceTracker(tmp_path / "s", lambda _path, worst: written.append(worst), lambda: now[0])
     config = make_config()
@@ -48,7 +47,6 @@ def test_longest_heartbeat_gap_of_each_hour_is_recorded(tmp_path):
 
 
 def test_lease_renewal_time_on_disk_is_included_in_recommended_timeout(tmp_path):
-    """Two proofs must fit into the part of the timeout behind which a node ends its services."""
     now, written = [7200.0], []
     silences = SilenceTracker(tmp_path / "s", lambda _path, worst: written.append(worst), lambda: now[0])
     state = replace(make_node(make_config(), []), last_write=SlotWrite(4, NOW, NOW + 1.6))
@@ -66,7 +64,6 @@ def test_lease_renewal_time_on_disk_is_included_in_recommended_timeout(tmp_path)
 
 
 def test_heartbeat_gap_history_is_kept_for_one_month(tmp_path):
-    """A line that somebody has spoilt is left out."""
     path = tmp_path / "s"
     path.write_text("".join(f"{hour} 0.1 n2\n" for hour in range(HISTORY_HOURS)) + "half a li")
     add_silence(path, Silence(HISTORY_HOURS, 0.25, "n2"))
@@ -75,7 +72,6 @@ def test_heartbeat_gap_history_is_kept_for_one_month(tmp_path):
 
 
 def test_failure_to_write_heartbeat_gap_history_is_ignored(tmp_path):
-    """Its thread would leave a traceback in the log."""
     add_silence(tmp_path / "no-such-folder" / "s", Silence(1, 0.25, "n2"))
     assert read_silences(tmp_path / "no-such-folder" / "s") == []
 
@@ -95,7 +91,6 @@ def test_failure_to_write_heartbeat_gap_history_is_ignored(tmp_path):
 def test_recommended_timeout_is_derived_from_observed_heartbeat_gaps(
     tmp_path, timeout_s, hours, worst_s, said
 ):
-    """Three times the longest silence, and never less than 2 s; 5 s before a week has been seen."""
     root = Root(tmp_path)
     silences_path(root).parent.mkdir(parents=True)
     silences_path(root).write_text(

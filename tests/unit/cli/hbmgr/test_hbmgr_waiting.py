@@ -39,7 +39,6 @@ def status(own="STARTING", theirs="STOPPED", action=ACTION, held_by="", against=
 
 
 def test_progress_line_lists_services_being_waited_for():
-    """Of the services named, by either name; nothing where nothing is under way."""
     assert waiting.waiting_text(status(), ["web"]) == f"web: {WORDS}"
     assert waiting.waiting_text(status(), ["web.svc"]) == f"web: {WORDS}"
     assert waiting.waiting_text(status(), None) == f"db: {WORDS} (and 1 more)"
@@ -47,19 +46,16 @@ def test_progress_line_lists_services_being_waited_for():
 
 
 def test_progress_line_counts_the_services_that_a_starting_daemon_has_checked():
-    """An order waits for all checks, also for those of services that it does not name."""
     starting = {**status("FROZEN_STOP", action=None), "phase": "verifying"}
     starting["services"]["db"]["rule"] = {"id": "O4", "sentence": "frozen while stopped"}
     assert waiting.waiting_text(starting, ["db"]) == "the daemon is starting, and has checked 1 of 2 services"
 
 
 def test_progress_line_of_switch_shows_service_starting_on_other_node():
-    """What that does is all that is known here."""
     assert waiting.waiting_text(status("STOPPED", "STARTING", None), ["web"]) == "web: STARTING on n2"
 
 
 def test_progress_line_shows_why_command_is_waiting_when_no_action_runs():
-    """An order never waits without a reason that can be read."""
     waits = status("STOPPED", "STOPPED", None, held_by="W1")
     assert waiting.waiting_text(waits, ["web"]) == "web: the peer goes first"
 
@@ -75,7 +71,6 @@ def test_progress_line_shows_why_command_is_waiting_when_no_action_runs():
     ],
 )
 def test_command_warns_in_advance_about_services_it_will_leave_down(verb, here, there, is_down):
-    """A node that only stops it may start it again."""
     lines = waiting.downtime_warnings(status("STARTED", against={"n1": here, "n2": there}), verb, ["web"])
     assert lines == (["web: it will be down, since nobody takes it: n2 has left"] if is_down else [])
     assert (
@@ -84,7 +79,6 @@ def test_command_warns_in_advance_about_services_it_will_leave_down(verb, here, 
 
 
 def test_without_terminal_progress_is_printed_periodically(monkeypatch, capfd):
-    """A log must show what a script waits for."""
     monkeypatch.setattr(waiting, "LINE_EVERY_S", 0.01)
     asked = threading.Event()
 
@@ -100,7 +94,6 @@ def test_without_terminal_progress_is_printed_periodically(monkeypatch, capfd):
 
 
 def test_progress_line_is_redrawn_and_erased_at_end(monkeypatch):
-    """It stands on a terminal only, which is as it was when the order has ended."""
     monkeypatch.setattr(waiting, "REDRAW_S", 0.01)
     terminal, end = pty.openpty()
     drawn = threading.Event()
@@ -121,7 +114,6 @@ def test_progress_line_is_redrawn_and_erased_at_end(monkeypatch):
 
 
 def test_short_wait_prints_no_progress_without_terminal(capfd):
-    """A script sees the answer alone."""
     with waiting.show_progress(lambda: 1 / 0, None, {"TERM": "xterm"}):
         pass
     assert capfd.readouterr() == ("", "")

@@ -55,7 +55,6 @@ def serve():
 
 
 def test_web_server_accepts_only_get_and_head_requests(serve):
-    """No page of it may load anything, or be shown inside another."""
     ask = serve()
     status, text, answer = ask()
     assert (status, text) == (200, "<p>é</p>")
@@ -66,7 +65,6 @@ def test_web_server_accepts_only_get_and_head_requests(serve):
 
 
 def test_status_page_is_rendered_once_for_all_concurrent_viewers(serve):
-    """However many they are, the daemon is asked once."""
     made = []
     ask = serve(status=lambda: made.append(1) or "<p>")
     assert [ask("/status")[0] for _ in range(3)] == [200] * 3
@@ -74,7 +72,6 @@ def test_status_page_is_rendered_once_for_all_concurrent_viewers(serve):
 
 
 def test_web_server_requires_password_when_one_is_configured(serve, monkeypatch):
-    """Whatever the user's name; a wrong one costs time."""
     waited = []
     monkeypatch.setattr(web_server.time, "sleep", waited.append)
     ask = serve("sesame")
@@ -87,21 +84,20 @@ def test_web_server_requires_password_when_one_is_configured(serve, monkeypatch)
 
 
 def test_without_password_only_localhost_host_header_is_accepted(serve):
-    """A page from elsewhere that has its name lead here gets nothing."""
+    """This blocks DNS rebinding by a page of another site."""
     ask = serve()
     assert [ask(host=name)[0] for name in ("localhost:8480", "[::1]:1", "127.0.0.1")] == [200] * 3
     assert ask(host="evil.example.com")[0] == 403
 
 
 def test_web_client_that_sends_nothing_is_disconnected(serve, monkeypatch):
-    """Else a few of them would keep all others out."""
+    """Otherwise a few idle clients could use up all connections."""
     monkeypatch.setattr(web_server, "CONNECTION_S", 0.05)
     with socket.create_connection(serve().address, timeout=20) as silent:
         assert silent.recv(1) == b""
 
 
 def test_idle_tls_clients_do_not_take_down_web_server(serve, monkeypatch, tmp_path):
-    """The time limit covers the handshake, and the time after it."""
     monkeypatch.setattr(web_server, "CONNECTION_S", 0.5)
     authority = Authority(tmp_path)
     address = serve(context=_tls_context(*authority.sign("web", "127.0.0.1"))).address
@@ -117,7 +113,6 @@ def test_idle_tls_clients_do_not_take_down_web_server(serve, monkeypatch, tmp_pa
 
 
 def test_no_url_reports_healthy_while_daemon_is_not_running(serve, tmp_path):
-    """Prometheus gets `up 0`, a program gets an error, and a person gets the other nodes' pages."""
     root = Root(tmp_path)
     root.hb.mkdir(parents=True)
     (root.hb / "nodes").write_text("n1\nn2\n")
@@ -138,7 +133,6 @@ def test_web_server_still_responds_when_a_file_is_unreadable(serve, tmp_path):
 
 
 def test_client_beyond_connection_limit_is_disconnected(serve, monkeypatch):
-    """The others are served."""
     monkeypatch.setattr(web_server, "CONNECTIONS_MAX", 1)
     ask = serve()
     with socket.create_connection(ask.address, timeout=20) as first:
@@ -150,7 +144,6 @@ def test_client_beyond_connection_limit_is_disconnected(serve, monkeypatch):
 
 
 def test_web_listen_address_is_parsed_and_invalid_one_is_refused():
-    """With what may be written."""
     assert parse_address("8480") == ("127.0.0.1", 8480)
     assert parse_address("[::1]:80") == ("::1", 80)
     for wrong in ("", "n1", "1.2.3.4", "127.0.0.1:99999", "::1:80"):
@@ -170,7 +163,6 @@ def test_web_listen_address_is_parsed_and_invalid_one_is_refused():
     ],
 )
 def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, said):
-    """Nothing listens then."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "open").write_text("sesame\n")
     (tmp_path / "open").chmod(0o644)
@@ -181,7 +173,6 @@ def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, said
 
 
 def test_password_file_with_byte_order_mark_is_read_or_refused_with_remedy(tmp_path):
-    """A byte order mark and trailing blanks are no part of the password."""
     path = tmp_path / "password"
     path.touch(0o600)
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
@@ -198,7 +189,6 @@ def test_password_file_with_byte_order_mark_is_read_or_refused_with_remedy(tmp_p
 
 
 def test_error_is_not_kept_as_long_as_a_page(serve, tmp_path):
-    """The report is back soon after the daemon."""
     report = tmp_path / "report"
     ask = serve(report=report.read_text)
     assert ask("/report")[0] == 503
@@ -215,6 +205,5 @@ def test_bug_in_a_page_is_printed(serve, capsys):
 
 
 def test_credentials_that_are_not_ascii_are_refused_quietly(serve, capsys):
-    """A client's mistake is no bug of the server."""
     status, _, _ = serve(password="secret")(authorization="Basic é")
     assert (status, capsys.readouterr().err) == (401, "")

@@ -79,7 +79,6 @@ def wait_for_text(browser, selector, start):
 
 
 def test_page_with_ten_healthy_services_fits_wall_display_and_phone_screen(browser, site, picture):
-    """Light and dark; a click shows the resources, and nothing comes from another server."""
     site.cluster = WebCluster()
     for node in ("n1", "n2"):
         site.cluster.world.command(node, "web", Verb.SWITCH)
@@ -106,7 +105,6 @@ def test_page_with_ten_healthy_services_fits_wall_display_and_phone_screen(brows
 
 
 def test_power_cut_of_node_changes_page_colour_and_text_without_reload(browser, site, picture):
-    """Red while a service runs nowhere, amber once all run; an open row stays open."""
     site.cluster = WebCluster()
     world = site.cluster.world
     browser.open(site.start())
@@ -136,7 +134,6 @@ def test_power_cut_of_node_changes_page_colour_and_text_without_reload(browser, 
 
 
 def test_page_keeps_showing_last_state_while_node_serving_it_is_dead(browser, site, picture):
-    """The page says since when, links the other node, and recovers by itself; so too for a dead daemon."""
     site.cluster = WebCluster()
     url = site.start()
     browser.open(url)
@@ -160,7 +157,6 @@ def test_page_keeps_showing_last_state_while_node_serving_it_is_dead(browser, si
 
 
 def test_page_opened_while_daemon_is_down_shows_status_once_daemon_starts(browser, site, picture):
-    """There is no last state to show."""
     site.cluster, site.is_daemon_up = WebCluster(TEN[:4], ("n1", "n2", "n3", "n4")), False
     browser.open(site.start())
     picture("no-daemon")
@@ -171,7 +167,6 @@ def test_page_opened_while_daemon_is_down_shows_status_once_daemon_starts(browse
 
 
 def test_page_with_long_names_still_fits_wall_display(browser, site, picture):
-    """A node's domain is left out of the large words, and the page shrinks if it must."""
     site.cluster = WebCluster([f"{name}-production.example.com" for name in TEN], ("n1", "n2.example.com"))
     site.cluster.world.kill("n2.example.com")
     site.cluster.world.run(20)
@@ -182,7 +177,6 @@ def test_page_with_long_names_still_fits_wall_display(browser, site, picture):
 
 
 def test_failing_service_is_listed_first_among_200_services(browser, site, picture):
-    """The alarms are in sight without scrolling, and the filter survives a refresh."""
     site.cluster = WebCluster([f"{name}{number:02}" for name in TEN for number in range(20)])
     world = site.cluster.world
     world.faults.failing.update((node, "wiki07", ActionVerb.START) for node in world.hosts)

@@ -70,7 +70,6 @@ def at(at_s):
     ],
 )
 def test_page_shows_overall_cluster_health_as_colour_and_text(status, level, headline):
-    """Red is for a service that its users miss, or that is in danger now."""
     verdicts = {
         "good": {"level": "well", "text": "all is well"},
         "warn": {"level": "error", "text": "no alarm, but 1 service is not protected"},
@@ -85,7 +84,6 @@ def test_page_shows_overall_cluster_health_as_colour_and_text(status, level, hea
 
 
 def test_service_row_shows_address_start_time_resources_and_anomalies():
-    """Checks, placement and relations are remarks in the closed row."""
     unusual = service(
         checks={"check#1": "down", "check#2": "up"},
         placement={"id": "", "sentence": "away from its first node"},
@@ -118,7 +116,6 @@ def test_services_moved_together_share_one_line():
     ],
 )
 def test_service_move_is_shown_as_takeover_only_if_its_cause_is_a_known_fault(cause, shown):
-    """Each service has its own time, and a removed service is left out."""
     histories = {
         name: History(name, (), (Outage(at(1.0), at(end_s), "n2", "n1", cause),))
         for name, end_s in (("web", 2.0), ("db", 9.0), ("removed", 20.0))
@@ -129,7 +126,6 @@ def test_service_move_is_shown_as_takeover_only_if_its_cause_is_a_known_fault(ca
 
 
 def test_service_names_and_reasons_are_html_escaped():
-    """Whatever a service is called, or a script has printed."""
     evil = '"><evil>'
     resources = {f"ip#{evil}": {"status": evil, "label": evil, "log": evil}}
     evaluations = {"svcname": {"age_s": 3.0, "status": {"resources": resources}}}
@@ -140,7 +136,6 @@ def test_service_names_and_reasons_are_html_escaped():
 
 
 def test_service_row_shows_where_the_service_could_go_and_why_not():
-    """The cell has the answer, and the open row its cause and its fix."""
     readiness = {"n2": {"answer": "not ready", "cause": "no image", "fix": "docker pull db"}}
     text = words(document(db=service(readiness=readiness)))
     assert "running not ready n2: not ready: no image; there: docker pull db" in text

@@ -19,7 +19,6 @@ def root(tmp_path):
 
 
 def test_cluster_symlink_is_created_once_with_same_target_as_service_symlink(root):
-    """Beside the link SVC, SVC.cluster points where it points; another action changes nothing."""
     (root.etc / "web").symlink_to(PROGRAM)
     make_heartbeat_command(root, "web")
     make_heartbeat_command(root, "web")
@@ -27,13 +26,11 @@ def test_cluster_symlink_is_created_once_with_same_target_as_service_symlink(roo
 
 
 def test_no_cluster_symlink_is_created_for_service_without_symlink(root):
-    """A site that does without the links is left without."""
     make_heartbeat_command(root, "web")
     assert list(root.etc.iterdir()) == []
 
 
 def test_existing_file_is_not_replaced_by_cluster_symlink(root):
-    """A script of the site's own, or a broken link, is not replaced."""
     for name in ("web", "db"):
         (root.etc / name).symlink_to(PROGRAM)
     (root.etc / "web.cluster").write_text("#!/bin/sh\n")

@@ -48,7 +48,6 @@ def daemon_with(**states):
 
 @pytest.mark.parametrize("action", Action)
 def test_action_is_allowed_only_in_states_where_openha_allows_it(action):
-    """All hundred pairs of states for each of the seven actions."""
     for own, peer in itertools.product(ALL, ALL):
         service = ServiceView("svc", "svc", "n1", "n2", (own, peer), is_ours=True)
         wrong = refusal_text(action, ServiceSnapshot(service, own, peer))
@@ -58,7 +57,6 @@ def test_action_is_allowed_only_in_states_where_openha_allows_it(action):
 
 
 def test_service_in_maintenance_is_shown_as_in_openha_and_can_be_unfrozen(tmp_path):
-    """FROZEN_START is OpenHA's START_READY: unfreeze leaves it, start and stop are refused."""
     daemon = daemon_with(svc=("FROZEN_START", "STOPPED"))
     service, stream = command(tmp_path, daemon)
     assert service.run(["-A", "svc", "stop"]) == 255
@@ -89,14 +87,12 @@ def test_unfreeze_is_refused_while_service_is_about_to_start(tmp_path):
 
 
 def test_start_of_already_starting_service_is_refused_with_reason(tmp_path):
-    """OpenHA fails in silence there."""
     service, stream = command(tmp_path, daemon_with(svc=("START_READY", "STOPPED")))
     assert service.run(["-A", "svc", "start"]) == 255
     assert "we are START_READY" in stream.getvalue()
 
 
 def test_without_terminal_action_prints_nothing_and_reports_through_exit_code(tmp_path):
-    """OpenHA's rule: log messages are for terminals; what it says of `freeze-start` are none."""
     service, stream = command(tmp_path, daemon_with(svc=("STARTED", "STOPPED")), has_terminal=False)
     assert service.run(["-A", "svc", "start"]) == 255
     assert service.run(["-A", "nosuch", "start"]) == 255
@@ -124,14 +120,12 @@ def test_without_terminal_action_prints_nothing_and_reports_through_exit_code(tm
     ],
 )
 def test_freeze_start_action_prints_its_message_even_without_terminal(tmp_path, own, peer, said):
-    """As OpenHA does, on standard output, and of this action alone."""
     service, stream = command(tmp_path, daemon_with(svc=(own, peer)), has_terminal=False)
     assert service.run(["-A", "svc", "freeze-start"]) == (0 if own == "STARTED" else 255)
     assert stream.getvalue() == said
 
 
 def test_errors_go_to_standard_error_and_notices_to_standard_output(tmp_path):
-    """Level err and worse on one stream, the rest on the other."""
     write_cluster(tmp_path)
     daemon = daemon_with(svc=("STARTED", "STOPPED"))
     daemon.stop_fails, daemon.detail = True, "/s.sh exited with 4"
@@ -159,13 +153,11 @@ def test_errors_go_to_standard_error_and_notices_to_standard_output(tmp_path):
     ],
 )
 def test_script_exit_is_reported_in_openha_wording(detail, words):
-    """What the agent says of its resources stays as it is."""
     assert script_result(detail) == words
 
 
 @pytest.mark.parametrize("failing", ["/c.sh", "/s.sh"])
 def test_output_distinguishes_failed_check_script_from_failed_start_script(tmp_path, failing):
-    """By the script that failed; the check of a service that starts anyway was OK."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.start_fails, daemon.detail = True, f"exit status 7: SVC {failing} exited with 7"
     service, stream = command(tmp_path, daemon, services="svc /s.sh n1 n2 /c.sh\n")
@@ -179,7 +171,7 @@ def test_output_distinguishes_failed_check_script_from_failed_start_script(tmp_p
 
 
 def test_action_on_all_services_exits_0_when_all_succeed(tmp_path):
-    """OpenHA exits 255 always; a service of other nodes is not ours to act on."""
+    """OpenHA itself always exits with 255."""
     daemon = daemon_with(one=("STOPPED", "STARTED"), two=("STOPPED", "STARTED"))
     others = "alien /s.sh a b /bin/true\n"
     service, stream = command(tmp_path, daemon, services=others)
@@ -192,7 +184,6 @@ def test_action_on_all_services_exits_0_when_all_succeed(tmp_path):
 
 
 def test_an_action_on_all_services_goes_on_when_the_daemon_fails_on_one(tmp_path):
-    """The others are done, and the exit code tells that one is not."""
     daemon = daemon_with(one=("STARTED", "STOPPED"), two=("STOPPED", "STOPPED"))
     daemon.answers["force-start"] = {"ok": False, "code": 5, "error": "two: n2 is alive: use --force"}
     service, stream = command(tmp_path, daemon)
@@ -201,7 +192,6 @@ def test_an_action_on_all_services_goes_on_when_the_daemon_fails_on_one(tmp_path
 
 
 def test_force_stop_skips_resource_check_only_for_script_services(tmp_path):
-    """OpenHA's force-stop looks at no resources: there is nobody to ask about a foreign service's."""
     daemon = daemon_with(own=("STARTED", "STOPPED"), foreign=("STARTED", "STOPPED"))
     service, _ = command(tmp_path, daemon, services="foreign /s.sh n1 n2 /bin/true\n")
     for name in ("own", "foreign"):
@@ -211,7 +201,6 @@ def test_force_stop_skips_resource_check_only_for_script_services(tmp_path):
 
 
 def test_service_whose_script_links_to_svcmgr_is_treated_as_agent_service(tmp_path):
-    """Its svcname's own file tells what it is, and the agent cares for it."""
     script = tmp_path / "web.cluster"
     script.symlink_to("/usr/bin/svcmgr")
     daemon = daemon_with(web=("STARTED", "STOPPED"))
@@ -221,7 +210,6 @@ def test_service_whose_script_links_to_svcmgr_is_treated_as_agent_service(tmp_pa
 
 
 def test_daemon_refusal_is_printed_even_without_terminal(tmp_path):
-    """A refusal of ours is an error that OpenHA does not know: always printed, with what to do."""
     daemon = daemon_with(svc=("STARTED", "STOPPED"))
     why = "svc: resources are up here: stop them first, or use --force"
     daemon.answers["force-stop"] = {"ok": False, "code": 5, "error": why}
@@ -242,7 +230,6 @@ def test_rolled_back_start_fails_freeze_start_command_but_not_start_command(tmp_
 
 
 def test_start_blocked_by_cluster_rules_is_reported(tmp_path):
-    """Nothing moved on either node: that is no rollback."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.answers["start"] = {"ok": False, "code": 5, "error": "svc: not started: the peer may be alive"}
     service, stream = command(tmp_path, daemon)
@@ -251,7 +238,6 @@ def test_start_blocked_by_cluster_rules_is_reported(tmp_path):
 
 
 def test_service_can_be_addressed_by_its_opensvc_name(tmp_path):
-    """OpenHA knows one name alone; both are unique here."""
     daemon = daemon_with(web=("STARTED", "STOPPED"))
     daemon.services["web"].svcname = "web.example.com"
     service, stream = command(tmp_path, daemon)

@@ -89,7 +89,6 @@ def daemon(place, fake):
 
 
 def test_compatibility_directory_has_openha_layout_and_links_to_our_config_files(place, prefix):
-    """conf is links, so that a script that edits conf/monitor edits ours."""
     install(place)
     assert {path.name for path in prefix.iterdir()} == ENTRIES
     assert {path.name for path in (prefix / "bin").iterdir()} == {"hb", "openha", "service"}
@@ -102,7 +101,6 @@ def test_compatibility_directory_has_openha_layout_and_links_to_our_config_files
 
 
 def test_compat_install_writes_config_file_that_tells_daemon_about_the_directory(place, prefix):
-    """By a file of its own beside hb.conf."""
     assert read_settings(place.hb).openha_tree is None
     install(place)
     assert read_settings(place.hb).openha_tree == prefix
@@ -111,7 +109,6 @@ def test_compat_install_writes_config_file_that_tells_daemon_about_the_directory
 
 
 def test_compat_removal_restores_file_system_to_state_before_install(place, prefix):
-    """State files that the daemon wrote meanwhile go, too."""
     before = everything(place.top)
     install(place)
     write_state(state_file(prefix, "svc1", "n1"), State.STARTED)
@@ -123,7 +120,6 @@ def test_compat_removal_restores_file_system_to_state_before_install(place, pref
 
 
 def test_reinstall_only_restores_missing_files(place, prefix):
-    """Also after an installation that was cut off."""
     install(place)
     before = everything(place.top)
     (prefix / "bin/hb").unlink()
@@ -134,7 +130,6 @@ def test_reinstall_only_restores_missing_files(place, prefix):
 
 
 def test_compat_install_does_not_overwrite_real_openha(place, prefix):
-    """Its nmond tells; nothing is made."""
     (prefix / "bin").mkdir(parents=True)
     (prefix / "bin/nmond").touch()
     before = everything(place.top)
@@ -147,7 +142,6 @@ def test_compat_install_does_not_overwrite_real_openha(place, prefix):
     "name", ["env.sh", "bin/hb", "conf/monitor", "log", "services/registry/STATE.n1", "doc/x"]
 )
 def test_compat_install_does_not_overwrite_unrelated_file(place, prefix, name):
-    """One file in the way is enough; nothing is changed."""
     path = prefix / name
     path.parent.mkdir(parents=True)
     path.write_text("somebody's")
@@ -159,7 +153,6 @@ def test_compat_install_does_not_overwrite_unrelated_file(place, prefix, name):
 
 
 def test_compat_removal_keeps_unrelated_files(place, prefix):
-    """A directory that was there before is not ours to remove."""
     prefix.mkdir(parents=True)
     (prefix / "notes").write_text("somebody's")
     install(place)
@@ -169,7 +162,6 @@ def test_compat_removal_keeps_unrelated_files(place, prefix):
 
 
 def test_compat_removal_keeps_and_reports_modified_file(place, prefix):
-    """Also by the next installation, which must not undo somebody's work."""
     install(place)
     env = prefix / "env.sh"
     env.write_text(env.read_text() + "export MORE=1\n")
@@ -181,7 +173,6 @@ def test_compat_removal_keeps_and_reports_modified_file(place, prefix):
 
 
 def test_second_openha_compatibility_directory_is_refused(place, prefix):
-    """The daemon keeps one in step."""
     install(place)
     with pytest.raises(CompatError, match=str(prefix)):
         install(place, place.top / "other")
@@ -190,7 +181,6 @@ def test_second_openha_compatibility_directory_is_refused(place, prefix):
 
 
 def test_compat_removal_without_prior_install_gives_error(place):
-    """And so is a record that nobody can read."""
     with pytest.raises(CompatError, match="no tree"):
         disable_tree(place)
     place.var.mkdir(parents=True)
@@ -200,7 +190,6 @@ def test_compat_removal_without_prior_install_gives_error(place):
 
 
 def test_compat_command_installs_and_removes_openha_compatibility_directory(place, prefix):
-    """With a word where it is, and as JSON."""
     done = hbmgr(place, "compat", "install")
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout == f"{prefix}: laid out; in a shell: . {prefix}/env.sh\n"
@@ -212,7 +201,6 @@ def test_compat_command_installs_and_removes_openha_compatibility_directory(plac
 
 
 def test_openha_shell_environment_works_without_alias_expansion(place, prefix):
-    """Functions in the place of aliases, the same words; no daemon, no processes."""
     install(place)
     fake = FakeDaemon("n1", {"registry": FakeService(["n1", "n2"], {"n1": "STARTED", "n2": "STOPPED"})})
     with daemon(place, fake):
@@ -229,7 +217,6 @@ def test_openha_shell_environment_works_without_alias_expansion(place, prefix):
 
 
 def test_wrapper_scripts_pass_on_arguments_and_exit_codes(place, prefix):
-    """Usage texts are those of the legacy layout, with the path by which the command was called."""
     install(place)
     script = f"{prefix}/bin/service; echo $?; {prefix}/ezha; echo $?; {prefix}/bin/openha nothing; echo $?"
     ran = shell(place, script)
@@ -240,7 +227,6 @@ def test_wrapper_scripts_pass_on_arguments_and_exit_codes(place, prefix):
 
 @pytest.mark.parametrize("word", ["service", "hb"])
 def test_openha_command_prints_usage_under_its_own_name(place, prefix, word):
-    """`openha service` came with that layout: the old one's path is no word of it."""
     install(place)
     assert f"Usage: openha {word} [options]\n" in shell(place, f"{prefix}/bin/openha {word}").stderr
 

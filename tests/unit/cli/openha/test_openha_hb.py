@@ -47,14 +47,12 @@ NEW = "-a -n n2 -t dio -i /dev/vdb -d 40 -T 10"
 
 
 def test_adding_link_appends_line_and_reloads_daemon(hb):
-    """Comments and blanks stay."""
     assert hb(NEW) == (0, "heartbeat added.\n")
     assert hb.monitor == MONITOR + "n2\tdio\t/dev/vdb\t40\t10\n"
     assert hb.daemon.asked == [{"request": "reload"}]
 
 
 def test_etcd_link_can_be_added_and_removed(hb):
-    """OpenHA knows no such type; what it names is no file of this machine."""
     words = "-n n2 -t etcd -i https://vote:2379 -d /web/n2"
     assert hb(f"-a {words} -T 10") == (0, "heartbeat added.\n")
     assert hb.monitor == MONITOR + "n2\tetcd\thttps://vote:2379\t/web/n2\t10\n"
@@ -73,14 +71,12 @@ def test_adding_link_handles_file_without_final_newline(hb):
 
 
 def test_first_link_can_be_added_to_empty_config(hb):
-    """The other nodes get theirs by the next commands."""
     hb.path.unlink()
     assert hb(NEW)[0] == 0
     assert hb.monitor == "n2\tdio\t/dev/vdb\t40\t10\n"
 
 
 def test_duplicate_link_is_detected_despite_different_whitespace(hb):
-    """OpenHA compares columns, too."""
     code, said = hb("-a -n n1 -t dio -i /dev/vdb -d 0 -T 30")
     assert (code, said) == (255, "Error: HeartBeat link already defined.\nheartbeat add failed.\nUsage\n")
 
@@ -117,7 +113,6 @@ def test_added_link_is_written_with_normalised_node_name_and_link_type(hb):
 
 
 def test_removing_link_keeps_all_other_lines(hb):
-    """OpenHA's own never removes any."""
     assert hb("-r -n n2 -t net -i eth1 -d 239.131.50.12 -p 5012") == (0, "heartbeat removed.\n")
     assert hb.monitor == MONITOR.replace("n2 net eth1 239.131.50.12 5012 10   # and of n2\n", "")
     assert hb.daemon.asked == [{"request": "reload"}]
@@ -134,7 +129,6 @@ def test_removing_link_keeps_all_other_lines(hb):
     ],
 )
 def test_unknown_or_partly_specified_link_is_not_removed(hb, words):
-    """Half a name must not remove a path of somebody's heartbeat."""
     code, said = hb(words)
     assert code == 255
     assert "no line for such a link" in said
@@ -143,7 +137,6 @@ def test_unknown_or_partly_specified_link_is_not_removed(hb, words):
 
 
 def test_symlinked_monitor_file_stays_symlink_after_edit(hb):
-    """The compatible tree's conf/monitor is a link to it, and some sites have it the other way round."""
     real = hb.top / "monitor.real"
     hb.path.rename(real)
     hb.path.symlink_to(real)
@@ -153,7 +146,6 @@ def test_symlinked_monitor_file_stays_symlink_after_edit(hb):
 
 
 def test_link_status_always_exits_0_and_reports_missing_config_parts(hb):
-    """As OpenHA's does."""
     assert hb("-s") == (0, "")
     hb.path.unlink()
     assert hb("-s") == (0, f"unable to open {hb.path}\n")
@@ -164,7 +156,6 @@ def test_link_status_always_exits_0_and_reports_missing_config_parts(hb):
 
 
 def test_existence_of_local_interfaces_and_devices_is_checked(tmp_path):
-    """The loopback interface has an IPv4 address everywhere; a made-up one does not exist."""
     machine = THIS_MACHINE
     assert machine.interface_problem("lo") == ""
     assert machine.interface_problem("nosuch0") == "No such file or directory"

@@ -58,7 +58,6 @@ def site(tmp_path):
 
 
 def test_init_script_start_returns_once_daemon_answers(site):
-    """The delay is said as OpenHA says it; the console of the machine gets its line."""
     site.tunables[DELAY_OPTION] = "7"
     assert site.run("start") == (0, "waiting 7 seconds for heartbeat to converge\n")
     assert site.starter.started == 1
@@ -75,7 +74,6 @@ def test_start_fails_if_daemon_exits_immediately(site):
 
 @pytest.mark.parametrize("name", ["nodes", "monitor"])
 def test_start_reports_missing_config_file(site, name):
-    """OpenHA's script exits 1 and says nothing."""
     path = site.top / "etc/opensvc/hb" / name
     path.unlink()
     assert site.run("start") == (1, f"{path} does not exist: nothing was done\n")
@@ -84,12 +82,10 @@ def test_start_reports_missing_config_file(site, name):
 
 @pytest.mark.parametrize("words", [(), ("status",), ("start", "now")])
 def test_unknown_arguments_show_usage(site, words):
-    """With the path by which it was called."""
     assert site.run(*words) == (1, "Usage: /etc/init.d/ezha {start|stop|kill|restart}\n")
 
 
 def test_init_script_stop_makes_node_leave_cluster(site):
-    """The services end first, and the other node is told."""
     site.daemon.is_up = True
     assert site.run("stop") == (0, "")
     assert site.daemon.asked == [{"request": "leave"}]
@@ -97,14 +93,12 @@ def test_init_script_stop_makes_node_leave_cluster(site):
 
 
 def test_stop_exits_1_if_a_service_fails_to_stop(site):
-    """A service that does not stop keeps its node's daemon."""
     site.daemon.is_up = True
     site.daemon.answers["leave"] = {"ok": False, "code": 1, "error": "svc: STOP_FAILED"}
     assert site.run("stop") == (1, "svc: STOP_FAILED\n")
 
 
 def test_stop_succeeds_when_daemon_is_not_running(site):
-    """As for every init script."""
     code, said = site.run("stop")
     assert code == 0
     assert "is not running" in said
@@ -118,7 +112,6 @@ def test_stop_succeeds_when_daemon_is_not_running(site):
     ],
 )
 def test_kill_and_restart_stop_daemon_but_not_services(tmp_path, texts, kill, stops):
-    """Both layouts' words; the services run on."""
     site = Site(tmp_path, texts)
     assert site.run("kill") == (0, f"{kill}\n")
     code, said = site.run("restart")
@@ -132,7 +125,6 @@ def test_kill_and_restart_stop_daemon_but_not_services(tmp_path, texts, kill, st
 
 
 def test_init_script_start_can_freeze_services_whose_primary_is_another_node(tmp_path):
-    """What runs here, or failed, is an operator's matter."""
     site = Site(tmp_path, tunables={FREEZE_TUNABLE: "yes"})
     site.daemon.services = {
         "mine": FakeService(["n1", "n2"], {"n1": "STOPPED", "n2": "STOPPED"}),
@@ -147,7 +139,6 @@ def test_init_script_start_can_freeze_services_whose_primary_is_another_node(tmp
 
 
 def test_tunables_file_is_parsed_as_variable_assignments_and_never_executed(tmp_path):
-    """The later file wins; a line that is anything else is not ours to run."""
     for name in ("default", "sysconfig"):
         (tmp_path / "etc" / name).mkdir(parents=True)
     (tmp_path / "etc/default/openha").write_text(
@@ -169,15 +160,12 @@ def wrapper(top, end):
 
 @pytest.mark.parametrize(("found", "code"), [(True, 0), (False, 1)])
 def test_init_script_kill_exits_0_when_daemon_was_running(tmp_path, found, code):
-    """OpenHA's exit code is that of its last pkill, mostly 1."""
     command, stream = wrapper(tmp_path, lambda _place: found)
     assert command.run(["kill"]) == code
     assert ("is not running" in stream.getvalue()) != found
 
 
 def test_kill_by_unprivileged_user_is_refused(tmp_path):
-    """The daemon is root's."""
-
     def end(_place):
         raise PermissionError
 

@@ -49,7 +49,6 @@ THREADS = (
 
 
 def test_process_listing_shows_each_heartbeat_link_thread_and_then_event_loop():
-    """Threads that are no links are left out; two of one name are told apart by their order."""
     found = [(one.thread_id, words) for one, words in named_threads(THREADS, 100, LINKS)]
     assert found == [
         (102, "heartd eth1 239.131.50.10 5010"),
@@ -61,12 +60,10 @@ def test_process_listing_shows_each_heartbeat_link_thread_and_then_event_loop():
 
 
 def test_process_listing_uses_thread_names_when_daemon_does_not_answer():
-    """A daemon that hangs is still seen."""
     assert [words for _, words in named_threads(THREADS, 100, ())][:2] == ["net>eth1", "net>eth1"]
 
 
 def test_process_listing_matches_both_ps_output_formats():
-    """Thread ids, the daemon's parent, processor time in the two spellings of ps."""
     daemon = DaemonInfo(100, 1, "root", "?", 35.0, 4096 * 1024, 8192 * 1024, 0.1, THREADS[:3])
     full, user = ps_ef_lines(daemon, LINKS, "/bin/of/openha"), ps_aux_lines(daemon, LINKS, "/bin/of/openha")
     assert full[0].split()[:4] == ["root", "102", "1", "10"]
@@ -76,7 +73,6 @@ def test_process_listing_matches_both_ps_output_formats():
 
 
 def test_thread_names_and_cpu_times_are_read_from_kernel():
-    """A thread named as a link's is found in this very process."""
     done, named = threading.Event(), threading.Event()
 
     def live():
@@ -103,7 +99,6 @@ def test_thread_names_and_cpu_times_are_read_from_kernel():
 
 
 def test_exited_daemon_process_yields_no_process_information():
-    """It may end between two looks."""
     child = os.fork()
     if child == 0:
         os._exit(0)

@@ -32,7 +32,6 @@ def test_local_link_shows_daemon_pid_and_link_of_non_openha_peer_shows_no_pid():
 
 
 def test_link_of_openha_peer_shows_pid_from_its_packet():
-    """OpenHA shows it for a listener."""
     state = node(Liveness.UNKNOWN)
     [link] = state.config.links_from("deb2")
     silent = replace(
@@ -58,7 +57,6 @@ def test_link_of_openha_peer_shows_pid_from_its_packet():
     [(Liveness.ALIVE, State.STOPPED), (Liveness.LEFT, State.STOPPED), (Liveness.UNKNOWN, State.UNKNOWN)],
 )
 def test_openha_state_file_matches_status_output(liveness, expected):
-    """One function for both, so that they cannot differ."""
     state = node(liveness)
     instance = state.instances["svc1"]
     assert shown_state(state, instance, "deb1") is State.STARTED
@@ -68,6 +66,5 @@ def test_openha_state_file_matches_status_output(liveness, expected):
 
 
 def test_state_files_that_cannot_be_written_are_an_alarm():
-    """One line, with the reason."""
     document = status_document(node(), {}, DaemonProblems(state_files="/tree: No space left on device"), NOW)
     assert any("/tree: No space left on device" in alarm["text"] for alarm in document["alarms"])

@@ -48,13 +48,11 @@ class Site:
 
 
 def test_services_are_listed_in_file_order_with_agent_services_last(site):
-    """OpenHA's order is its file's; a service that registers itself stands behind."""
     _, shown = site.run("-s", "-c")
     assert [line.split()[0] for line in shown.splitlines()] == ["service", "two", "one", "agents"]
 
 
 def test_long_service_name_shifts_columns_instead_of_being_cut(site):
-    """Nothing is cut, and a blank stays between."""
     name = "a-name-longer-than-its-column"
     site.daemon.services[name] = FakeService(["n1", "n2"], {"n1": "STARTED", "n2": "START_FAILED"})
     _, shown = site.run("-s", "-c")
@@ -71,7 +69,6 @@ def test_single_node_service_shows_dash_in_peer_column(site):
 
 @pytest.mark.parametrize("has_terminal", [True, False])
 def test_without_daemon_status_prints_reason_instead_of_table(site, has_terminal):
-    """OpenHA is silent without a terminal; its exit code is kept."""
     site.daemon.is_up = False
     code, shown = site.run("-s", "-c", has_terminal=has_terminal)
     assert code == 1
@@ -79,7 +76,6 @@ def test_without_daemon_status_prints_reason_instead_of_table(site, has_terminal
 
 
 def test_service_actions_are_refused_when_daemon_is_not_running(site):
-    """OpenHA would act on its state files; a service that nobody names is still told from the others."""
     site.daemon.is_up = False
     assert site.run("-A", "nosuch", "start") == (255, "service nosuch not found\n")
     with pytest.raises(DaemonDown):
@@ -87,13 +83,11 @@ def test_service_actions_are_refused_when_daemon_is_not_running(site):
 
 
 def test_invalid_arguments_show_usage(site):
-    """No argument, an unknown option, words too many or too few."""
     for words in ([], ["-h"], ["-s", "-x"], ["-c", "-s"], ["-A"], ["-A", "a", "b", "c"], ["-a", "x"], ["-i"]):
         assert site.run(*words) == (255, "Usage: it\n")
 
 
 def test_adding_service_creates_state_files_and_reloads_daemon(site):
-    """OpenHA's daemon finds out by itself, or not; ours is told."""
     code, shown = site.add("new")
     files = [site.top / f"tree/services/new/STATE.{node}" for node in ("n1", "n2")]
     assert (code, shown.splitlines()[0], shown.splitlines()[-1]) == (0, "Creating service new :", "Done.")
@@ -103,13 +97,11 @@ def test_adding_service_creates_state_files_and_reloads_daemon(site):
 
 
 def test_adding_service_creates_no_state_files_without_openha_compatibility_directory(site):
-    """There is no place for them, and nothing claims that there is."""
     (site.hb / "conf.d/tree.conf").unlink()
     assert site.add("new") == (0, "Creating service new :\nDone.\n")
 
 
 def test_reload_error_after_adding_service_is_printed_and_service_is_kept(site):
-    """The line is good; something else in the configuration is not."""
     site.daemon.answers["reload"] = {"ok": False, "code": 6, "error": "hb.conf:3: no"}
     code, shown = site.add("new", has_terminal=False)
     assert code == 0
@@ -117,19 +109,17 @@ def test_reload_error_after_adding_service_is_printed_and_service_is_kept(site):
 
 
 def test_too_long_service_name_prints_only_the_length_error(site):
-    """That check comes before `Creating service`."""
     assert site.add("x" * 64) == (255, "Error : service name is too long. 64 out of 63\n")
 
 
 def test_removing_service_that_runs_on_this_node_is_refused(site):
-    """OpenHA forgets it, and it runs on with nobody caring for it."""
+    """OpenHA removes it, and the service runs on unmanaged."""
     code, shown = site.run("-r", "one")
     assert (code, shown) == (255, "Service one is STARTED here: freeze-stop it first\nFailed.\n")
     assert "one" in (site.hb / "services").read_text()
 
 
 def test_removing_a_service_removes_its_state_files(site):
-    """And its directory, where nothing else is in it."""
     site.add("new")
     site.daemon.services["one"].states["n1"] = "FROZEN_STOP"
     directory = site.top / "tree/services/new"
@@ -140,14 +130,12 @@ def test_removing_a_service_removes_its_state_files(site):
 
 
 def test_removing_agent_service_is_refused_with_pointer_to_its_file(site):
-    """The services file does not name it, so there is nothing to remove there."""
     code, shown = site.run("-r", "agents")
     assert code == 255
     assert "declared in the file of agents" in shown
 
 
 def test_a_service_can_be_removed_without_a_daemon(site):
-    """As with OpenHA; the daemon reads the file when it starts."""
     site.daemon.is_up = False
     assert site.run("-r", "one") == (0, "Remove of service one done\nDone.\n")
 

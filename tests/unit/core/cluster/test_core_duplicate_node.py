@@ -134,7 +134,6 @@ def test_booted_node_starts_only_after_three_heartbeats_without_a_clone_in_its_s
 
 
 def test_node_broadcasts_its_name_while_checking_for_duplicate_node():
-    """So that others hear that there is one more machine of this name."""
     state, _ = begun()
     state, effects = run(state, TIMEOUT_S - 0.1)
     calls = [effect.beat for effect in only(effects, fx.SendNameQuery)]
@@ -153,14 +152,12 @@ def test_node_broadcasts_its_name_while_checking_for_duplicate_node():
     ids=["restarted", "guarded", "with the C program", "new"],
 )
 def test_node_that_needs_no_duplicate_node_check_sends_heartbeats_at_once(event):
-    """What runs would be taken over, or ended, for want of beats; those of a new node are older than all."""
     state, _ = begun(**event)
     _, effects = run(state, 1.1)
     assert only(effects, fx.SendNow)
 
 
 def test_duplicate_node_check_is_shorter_if_a_service_already_runs_locally():
-    """It runs here, so this is the machine that the others know; unless one is heard."""
     state, _ = begun(avail=Avail.UP)
     state, effects = run(state, SHORT_CHECK_SHARE * TIMEOUT_S - 0.1)
     assert only(effects, fx.SendNow) == []
@@ -169,7 +166,6 @@ def test_duplicate_node_check_is_shorter_if_a_service_already_runs_locally():
 
 
 def test_peer_acks_for_heartbeats_we_never_sent_reveal_duplicate_node():
-    """The peer acknowledges newer and newer beats in our name, and we have not said a word."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100)
     assert rule(state) == "T2", "these may have been our own, before the power failed"
@@ -182,7 +178,6 @@ def test_peer_acks_for_heartbeats_we_never_sent_reveal_duplicate_node():
 
 
 def test_node_starts_using_its_name_once_duplicate_node_is_silent_for_timeout():
-    """Above all that was said in this name."""
     state, _ = begun()
     for at, number in ((0.5, 100), (1.0, 101)):
         state, _ = tell(state, at, number, incarnation=BEFORE + 3)
@@ -194,7 +189,6 @@ def test_node_starts_using_its_name_once_duplicate_node_is_silent_for_timeout():
 
 
 def test_duplicate_check_continues_while_peer_still_hears_or_expects_a_node_with_our_name():
-    """Our own last beats stand still there until they are too old, and so does a promise to be back."""
     state, _ = begun()
     for tenth in range(1, 80):
         state, effects = tell(state, tenth / 10, 100)
@@ -204,7 +198,6 @@ def test_duplicate_check_continues_while_peer_still_hears_or_expects_a_node_with
 
 
 def test_duplicate_check_ends_once_peer_reports_our_node_name_as_silent():
-    """Its present daemon heard us, and does not for the timeout: a booting node adds next to nothing."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100, hears=False)
     state, effects = run(state, SHORT_CHECK_SHARE * TIMEOUT_S + 0.1)
@@ -212,7 +205,7 @@ def test_duplicate_check_ends_once_peer_reports_our_node_name_as_silent():
 
 
 def test_peer_that_never_heard_our_name_does_not_end_duplicate_check():
-    """It has just begun as well: another machine may stand still for a moment."""
+    """The peer has just started too, and a duplicate may have stalled for a moment."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 0, hears=False, holds=b"")
     _, effects = run(state, TIMEOUT_S - 0.1)
@@ -220,7 +213,6 @@ def test_peer_that_never_heard_our_name_does_not_end_duplicate_check():
 
 
 def test_duplicate_check_timer_of_link_starts_only_when_its_listener_is_up():
-    """A network that comes later than the daemon has told nothing yet."""
     state, _ = begun(wait_for_peer_s=90.0)
     line = state.config.links_from("deb1")[0].id
     state, _ = step(state, OwnLinkListening(line, is_listening=False), NOW + 0.1)
@@ -234,7 +226,6 @@ def test_duplicate_check_timer_of_link_starts_only_when_its_listener_is_up():
 
 
 def test_duplicate_check_ends_eventually_without_any_network():
-    """It waits as long as it would for a peer."""
     state, _ = begun(wait_for_peer_s=20.0)
     state, _ = step(
         state, OwnLinkListening(state.config.links_from("deb1")[0].id, is_listening=False), NOW + 0.1
@@ -244,7 +235,6 @@ def test_duplicate_check_ends_eventually_without_any_network():
 
 
 def test_write_by_another_machine_to_our_disk_heartbeat_area_reveals_duplicate_node():
-    """It runs services, though no network reaches it."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
     state, _ = step(state, OwnLinkListening(slot, is_listening=True), NOW + 0.1)
@@ -281,7 +271,6 @@ def test_node_that_cannot_read_its_slot_believes_a_peer_that_misses_the_duplicat
 
 
 def test_duplicate_check_waits_out_restart_grace_period_found_in_own_disk_heartbeat():
-    """The original's daemon restarts: its services run on, and nobody beats."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
     state, _ = step(state, OwnLinkListening(slot, True, restarting_for_s=30.0), NOW + 0.1)
@@ -292,7 +281,6 @@ def test_duplicate_check_waits_out_restart_grace_period_found_in_own_disk_heartb
 
 
 def test_daemon_asked_to_stop_during_duplicate_check_exits_at_once():
-    """Nobody can acknowledge a farewell that was not said."""
     state, _ = begun()
     _, effects = step(state, DaemonStopping(StopKind.RESTART), NOW + 1.0)
     assert only(effects, fx.Exit)
@@ -308,7 +296,6 @@ def original(own=State.STARTED, **peer):
 
 
 def test_original_node_learns_of_duplicate_from_peer_and_keeps_running():
-    """What runs there stays, and the operator learns why there is an alarm."""
     state = original()
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], sees_duplicate=True))
     assert (after.instances["svc1"].state, after.dup_check, after.duplicates.seen_at) == (
@@ -326,7 +313,6 @@ def test_original_node_learns_of_duplicate_from_peer_and_keeps_running():
 
 
 def test_duplicate_check_probe_bearing_name_of_running_peer_reveals_a_clone_of_that_peer():
-    """A peer that was switched on calls, too: its next beat is of another life."""
     state = original()
     link = state.config.links_from("deb2")[0].id
     state, _ = step(state, DuplicateNodeDetected(link), NOW)
@@ -340,7 +326,6 @@ def test_duplicate_check_probe_bearing_name_of_running_peer_reveals_a_clone_of_t
 
 
 def test_duplicate_check_probe_from_peer_never_heard_before_counts_as_sign_of_life():
-    """Both boot: the one that is done first must not take the other for dead. A call may be sent again."""
     link = make_config().links_from("deb2")[0].id
     for heard, since in ((False, NOW), (True, 0.0)):
         state, _ = step(original(heard=heard, liveness=Liveness.UNKNOWN), DuplicateNodeDetected(link), NOW)
@@ -348,7 +333,6 @@ def test_duplicate_check_probe_from_peer_never_heard_before_counts_as_sign_of_li
 
 
 def test_replayed_duplicate_check_probes_delay_takeover_only_briefly():
-    """A peer that was never heard and only ever calls is not about to speak."""
     state = original(own=State.STOPPED, heard=False, liveness=Liveness.UNPROVEN, silent_from=NOW)
     link = state.config.links_from("deb2")[0].id
     silent_at = None
@@ -364,7 +348,6 @@ def test_replayed_duplicate_check_probes_delay_takeover_only_briefly():
 
 @pytest.mark.parametrize(("own", "is_silent"), [(State.STOPPED, True), (State.STARTED, False)])
 def test_outdated_duplicate_node_without_services_stops_sending_heartbeats(own, is_silent):
-    """The peer had acknowledged us in this life: no store was lost."""
     state = original(own, ack=PeerAck(150))
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
     assert (after.dup_check is not None) is is_silent
@@ -374,7 +357,6 @@ def test_outdated_duplicate_node_without_services_stops_sending_heartbeats(own, 
 
 @pytest.mark.parametrize("purpose", [Purpose.FORCE_STOP, Purpose.PROBE])
 def test_duplicate_node_stops_sending_heartbeats_even_while_status_probe_is_pending(purpose):
-    """A copy whose check hangs for a minute would speak on, and outdo the machine that runs the services."""
     look = RunningAction(41, ActionVerb.VERIFY, purpose, State.STOPPED, NOW)
     state = original(State.START_FAILED, ack=PeerAck(150))
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], action=look)})
@@ -384,7 +366,6 @@ def test_duplicate_node_stops_sending_heartbeats_even_while_status_probe_is_pend
 
 
 def test_node_running_services_raises_alarm_when_its_disk_heartbeat_is_overwritten():
-    """Both write there: whoever runs nothing gives way."""
     config = make_config(links=("net", "dio"))
     slot = config.lease_links["deb1"].id
     for own, is_silent in ((State.STARTED, False), (State.STOPPED, True)):
@@ -439,10 +420,6 @@ WRITTEN = SlotWrite(sequence=3, began_at=NOW - 0.2, verified_at=NOW - 0.1)
 def test_higher_sequence_number_in_own_disk_heartbeat_just_after_boot_suggests_duplicate_node(
     looked_at, written, listens
 ):
-    """A copy began to speak as the look ended: both would start services. Later it was a lost store.
-
-    Unless the disk has taken none of our words yet: then the copy could not hear them.
-    """
     config = make_config(links=("dio",))
     parts = {"duplicates": DuplicateSigns(check_ended_at=looked_at), "last_write": written}
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), **parts)
@@ -455,7 +432,6 @@ def test_higher_sequence_number_in_own_disk_heartbeat_just_after_boot_suggests_d
 
 
 def test_restarted_idle_daemon_checks_for_duplicate_node_before_writing_disk_heartbeat():
-    """Somebody may have taken the place of this node while its daemon was down."""
     config = make_config(links=("net", "dio"))
     state = make_node(
         config, [make_instance(State.STOPPED)], make_peer(config), duplicates=DuplicateSigns(check_done=False)
@@ -481,7 +457,6 @@ def test_start_that_is_typed_during_the_name_check_waits_and_is_refused_if_a_clo
 
 
 def test_start_that_is_typed_during_the_name_check_succeeds_after_it():
-    """The peer is heard once and then stays silent, so this node starts the service."""
     state, _ = tell(begun()[0], 0.1, 7, hears=False)
     state, _ = command(state, Verb.START, now=NOW + 0.2)
     state, effects = run(state, 4 * TIMEOUT_S)

@@ -90,7 +90,6 @@ def wait_for_question(state):
 
 
 def test_silent_node_is_fenced_before_its_service_starts_locally():
-    """The peer has the first turn, so the order comes one turn later, and once."""
     state, question = wait_for_question(node())
     assert (question.node, question.status_only) == ("deb2", False)
     state, effects = tick(state)
@@ -150,7 +149,6 @@ def test_waiting_node_takes_over_at_once_if_peer_is_off_already():
 
 
 def test_peer_that_has_power_is_no_alarm_while_node_waits_for_its_turn():
-    """The device works, and gets the order when the turn begins."""
     state, effects = tick(node())
     (query,) = queries(effects)
     state, effects = step(state, FenceResult(query.token, "deb2", False, "on", is_on=True), NOW + 1.0)
@@ -181,7 +179,7 @@ def test_daemon_that_has_announced_its_exit_gives_no_order():
 
 
 def test_node_running_the_service_also_fences_silent_peer():
-    """Else that one, which let it go first, would do the same to it."""
+    """Otherwise the peer, which waited for this node's turn, would fence this node."""
     state, effects = tick(node(State.STARTED, State.STOPPED, position=0))
     (question,) = asked(effects)
     assert question.node == "deb2"
@@ -193,13 +191,11 @@ def test_node_running_the_service_also_fences_silent_peer():
     "goodbye", [{"left_until": NOW - 50.0}, {"promise": RestartPromise(60.0, NOW - 1.0)}]
 )
 def test_active_node_does_not_fence_peer_whose_daemon_stopped_cleanly(goodbye):
-    """It is being halted, or an administrator is at work on it."""
     _state, effects = tick(node(ours=State.STARTED, theirs=State.STOPPED, **goodbye), DELAY_S)
     assert asked(effects) == []
 
 
 def test_failed_fence_device_is_retried_in_own_turns_only_and_nothing_starts():
-    """The service stays where it is, with an alarm. Between the turns the device is only asked."""
     state = node(position=0)
     ordered_after_s = []
     alarms = []
@@ -228,7 +224,6 @@ def test_node_that_peer_never_acknowledged_only_queries_its_power_state(heard):
 
 
 def test_booting_node_starts_service_at_once_if_peer_is_powered_off():
-    """One of two is back after a power cut: its device says at once that the other one is not."""
     config = make_config(policies=Policies(wait_for_peer_s=90.0))
     config = replace(config, fenced=frozenset({"deb2"}))
     peer = make_peer(
@@ -242,7 +237,6 @@ def test_booting_node_starts_service_at_once_if_peer_is_powered_off():
 
 
 def test_node_is_not_fenced_if_its_heartbeats_resume_before_our_turn():
-    """It came back while this node let it go first."""
     state, _effects = tick(node())
     state, _effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
     state, effects = tick(state)
@@ -252,7 +246,6 @@ def test_node_is_not_fenced_if_its_heartbeats_resume_before_our_turn():
 
 
 def test_fence_request_is_cancelled_when_node_is_heard_again():
-    """It has booted, and a slow device would switch it off once more; what is done already is said."""
     state, question = wait_for_question(node())
     state, effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
     assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
@@ -267,7 +260,7 @@ def test_fence_request_is_cancelled_when_node_is_heard_again():
 
 
 def test_fence_request_is_cancelled_when_requesting_node_was_stalled():
-    """What arrived meanwhile has not been read: nobody says that the other one was heard."""
+    """Heartbeats that arrived during the stall have not been read yet."""
     state, question = wait_for_question(node())
     _state, effects = step(state, Ticked(), state.step_at + TIMEOUT_S)
     assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
@@ -285,7 +278,6 @@ def test_fence_result_received_while_local_node_was_stalled_starts_no_service():
 
 
 def test_fence_request_is_cancelled_when_operator_confirms_node_dead():
-    """He has pulled its plug, and will put it back."""
     state, question = wait_for_question(node())
     vouched = PeerConfirmedDead(1, "deb2", "root", "I pulled its plug")
     _state, effects = step(state, vouched, state.step_at + 0.1)
@@ -293,14 +285,12 @@ def test_fence_request_is_cancelled_when_operator_confirms_node_dead():
 
 
 def test_completed_fence_request_is_not_cancelled():
-    """Its answer ends it."""
     state, question = wait_for_question(node())
     _state, effects = told(state, question, is_off=True)
     assert only(effects, fx.CancelFencing) == []
 
 
 def test_operator_confirming_node_dead_allows_takeover_without_fence_device():
-    """The one way around a device that is broken."""
     state, _question = wait_for_question(node())
     _state, effects = step(
         state, PeerConfirmedDead(1, "deb2", "root", "I pulled its plug"), state.step_at + 0.1
@@ -313,7 +303,6 @@ def test_operator_confirming_node_dead_allows_takeover_without_fence_device():
     [(0.0, 0.0, 20.0), (2.0, 2.0, 20.0), (3.0, 40.0, 20.0), (23.0, 40.0, 60.0), (41.0, 41.0, 60.0)],
 )
 def test_node_that_is_late_waits_for_its_next_turn(late_s, first_s, second_s):
-    """It was stalled, or its device has failed: the peer's order may be under way."""
     assert wait_s(node(position=0), late_s) == pytest.approx(first_s)
     assert wait_s(node(position=1), late_s) == pytest.approx(second_s)
 

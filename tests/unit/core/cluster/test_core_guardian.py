@@ -58,7 +58,7 @@ DEAD = Observation(is_tracked=True)
     ],
 )
 def test_self_fencing_resets_node_unless_all_resources_are_provably_stopped(seen, deeds):
-    """To see nothing is not enough: a launcher may have had systemd begin something."""
+    """Seeing no process is not enough: a start script may have asked systemd to start something."""
     assert deeds_while(*seen) == deeds
 
 

@@ -33,7 +33,6 @@ def told(*journals):
 
 
 def test_outage_during_service_move_is_counted_from_stop_to_end_of_start():
-    """Both journals say the same as each alone."""
     first = [
         change("n1", 10, "STARTING", "STARTED"),
         change("n1", 20, "STARTED", "STOPPING", reason="switch by root"),
@@ -55,7 +54,6 @@ def test_refused_switch_is_not_counted_as_outage():
 
 
 def test_power_cut_is_dated_between_last_journal_entry_and_next_boot():
-    """The node writes every minute that it lives."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
         entry("n1", 50, "alive", Facts()),
@@ -81,7 +79,6 @@ def heard(at_s, before, after, life=1):
     [("U12", 1, "n2 n1 n2", 0), ("U8", 2, "n2 n1 n2", 0), ("U8", 1, "n2 n1", 1)],
 )
 def test_nodes_failing_one_after_the_other_are_not_reported_as_split_brain(rule, life, nodes, doubles):
-    """n1 takes over, loses power, and finds it on n2: a split brain only if n2's run can have lasted."""
     records = [
         heard(10, "STARTING", "STARTED"),
         entry("n1", 30, "peer", Facts("n2", before="alive", after=SILENT, seconds=10.0)),
@@ -112,7 +109,6 @@ def test_history_gives_time_range_for_end_of_service_on_peer_after_both_nodes_re
 
 
 def test_stop_on_peer_counts_as_planned_if_service_was_turned_off():
-    """That node's journal has the reason, but the order is in this one as well."""
     order = entry("n1", 20, "wish", Facts(part="off", who="root"), "web", reason="off by root on n1")
     records = [heard(10, "STARTING", "STARTED"), order, heard(21, "STARTED", "STOPPING")]
     [outage] = histories([records])["web"].outages
@@ -120,7 +116,6 @@ def test_stop_on_peer_counts_as_planned_if_service_was_turned_off():
 
 
 def test_clock_skew_between_nodes_is_derived_from_heartbeats():
-    """The wall clock of n2 is 40 s ahead; a beat of n1 says what the clock of n1 showed as it was sent."""
     first = [
         entry("n1", 0, "node", Facts(after=BOOTED, life=1)),
         change("n1", 20, "STARTED", "STOPPING"),
@@ -172,8 +167,6 @@ def test_outage_that_began_with_a_crash_is_not_blamed_on_the_operator_who_then_s
 
 
 def test_resource_restart_appears_in_history_without_move():
-    """As docs/restarts.md shows it: when it was found down, for how long, and by which rule."""
-
     def look(at_s, state, text, rule="M4"):
         record = entry("n1", at_s, "monitor", Facts(part="app#1", after=state), "web", rule=rule)
         return replace(record, text=text)

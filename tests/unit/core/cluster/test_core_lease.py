@@ -104,7 +104,6 @@ def drained(state, slot, now, effects):
 
 
 def test_verified_disk_write_renews_lease_counted_from_when_write_began():
-    """The age counts from before the write; the guardian hears of it."""
     state, effects = step(running(), SlotWritten(OWN_SLOT, 7, 200, NOW + 0.9), NOW + 1.0)
     assert state.lease.until == NOW + 0.9 + HOLD_S
     assert only(effects, fx.ArmGuardian)[0].until == state.lease.until
@@ -120,13 +119,11 @@ def test_verified_disk_write_renews_lease_counted_from_when_write_began():
     ids=["another slot", "an earlier life", "another disk"],
 )
 def test_lease_is_renewed_only_by_own_disk_heartbeat_written_by_current_daemon(event):
-    """Anything else says nothing of our lease."""
     state, _ = step(running(), event, NOW + 1.0)
     assert state.lease.until == NOW + HOLD_S
 
 
 def test_acknowledged_heartbeat_renews_lease_from_its_send_time():
-    """Not from when the acknowledgement came."""
     state = running(
         peer_liveness=Liveness.ALIVE, sent_beats=(Sent(198, NOW - 1.5), Sent(200, NOW)), sequence=200
     )
@@ -137,7 +134,6 @@ def test_acknowledged_heartbeat_renews_lease_from_its_send_time():
 
 
 def test_an_older_acknowledgement_never_shortens_the_lease():
-    """What renewed it last was newer."""
     state = running(peer_liveness=Liveness.ALIVE, sent_beats=(Sent(150, NOW - 2.0), Sent(200, NOW)))
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=160)
     after, _ = receive(state, beat, NOW + 0.1)
@@ -145,7 +141,6 @@ def test_an_older_acknowledgement_never_shortens_the_lease():
 
 
 def test_lease_expiry_stops_local_services():
-    """L1, with the evidence; the guardian knows that this daemon does it."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     assert announced(effects) is State.STOPPING
     (action,) = only(effects, fx.RunAction)
@@ -160,7 +155,7 @@ def test_lease_expiry_stops_local_services():
 
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
 def test_daemon_begins_no_service_stop_after_self_fencing_deadline_has_passed(share, verb):
-    """A daemon wakes late: nobody would end that stop before the peer may start it."""
+    """The peer may start the service before such a stop has ended."""
     _state, effects = step(running(), Ticked(), NOW + share * TIMEOUT_S)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
@@ -168,20 +163,18 @@ def test_daemon_begins_no_service_stop_after_self_fencing_deadline_has_passed(sh
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
 @pytest.mark.parametrize("typed", [Verb.STOP, Verb.FREEZE_STOP])
 def test_operator_stop_after_self_fencing_deadline_only_probes_service_status(typed, share, verb):
-    """The daemon reads his command before it looks at its lease."""
     state, _ = step(running(), Ticked(), NOW)
     _state, effects = command(state, typed, NOW + share * TIMEOUT_S)
     assert [action.verb for action in only(effects, fx.RunAction)] == [verb]
 
 
 def test_timer_is_set_for_lease_expiry():
-    """Nobody needs to wake the core for it."""
     _, effects = step(running(next_beat_at=NOW + 100.0), Ticked(), NOW + 0.1)
     assert only(effects, fx.ArmTimer)[0].at <= NOW + HOLD_S
 
 
 def test_events_queued_during_node_pause_do_not_renew_expired_lease():
-    """The write that is told of on waking may be older than the other's claim."""
+    """The write that is reported after the pause may be older than the peer's claim."""
     events = (SlotWritten(OWN_SLOT, 7, 200, NOW + HOLD_S - 0.1),)
     state, effects = steps(running(), events, NOW + HOLD_S + 0.5)
     assert announced(effects) is State.STOPPING
@@ -189,7 +182,6 @@ def test_events_queued_during_node_pause_do_not_renew_expired_lease():
 
 
 def test_expired_lease_is_renewed_only_after_services_stopped():
-    """Until then nothing is started here either."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 220, NOW + HOLD_S + 0.1), NOW + HOLD_S + 0.2)
@@ -204,7 +196,6 @@ def test_expired_lease_is_renewed_only_after_services_stopped():
 
 
 def test_disk_writes_made_while_services_stop_renew_lease_once_they_have_stopped():
-    """The next turn may start the service again: a lease of long ago would end it at once, for ever."""
     now = NOW + HOLD_S
     state, effects = step(running(), Ticked(), now)
     (action,) = only(effects, fx.RunAction)
@@ -221,7 +212,6 @@ def test_disk_writes_made_while_services_stop_renew_lease_once_they_have_stopped
 
 @pytest.mark.parametrize(("links", "is_dead"), [(("net",), False), (("net",), True), (("net", "dio"), True)])
 def test_without_disk_peer_acks_received_while_services_stop_renew_lease(links, is_dead):
-    """The service starts again behind a stop of any length, and is not ended in the same turn."""
     made = make_config(links=links)
     peer = make_peer(made, [make_entry(State.STARTED, 2)], Liveness.UNKNOWN, confirmed_dead=is_dead)
     own = make_instance(State.STARTED, epoch=3, highest_epoch=3)
@@ -240,7 +230,6 @@ def test_without_disk_peer_acks_received_while_services_stop_renew_lease(links, 
 
 
 def test_nothing_starts_while_own_lease_is_expired():
-    """The other node allows the start, but our own leave has run out: the next beat renews it."""
     made = config()
     peer = settled(make_peer(made, [make_entry(State.STOPPED)], Liveness.ALIVE))
     old = Lease(NOW - 1, NOW - 1 - HOLD_S, "its slot")
@@ -255,7 +244,6 @@ def test_nothing_starts_while_own_lease_is_expired():
 
 
 def test_stop_action_killed_by_guardian_process_counts_as_success_if_resources_are_down():
-    """It kills actions that take too long; what matters is that nothing runs."""
     state, effects = step(running(), Ticked(), NOW + HOLD_S)
     (action,) = only(effects, fx.RunAction)
     ended = ActionFinished(
@@ -270,7 +258,6 @@ def test_stop_action_killed_by_guardian_process_counts_as_success_if_resources_a
     [(Avail.DOWN, State.STOPPED), (Avail.UP, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
 def test_stop_action_killed_by_guardian_process_is_followed_by_status_probe(avail, state):
-    """The guardian stops the instance itself: a verify waits for that, and says what is true."""
     ending, _ = step(running(), Ticked(), NOW + HOLD_S)
     killed = ActionFinished(
         "svc1", ending.instances["svc1"].action.action_id, ActionVerb.STOP, ActionResult.FAILED, Avail.UNKNOWN
@@ -322,7 +309,6 @@ def stop_failed(purpose):
     ],
 )
 def test_service_found_down_after_failed_stop_becomes_stopped(news):
-    """The other node could not start it while it was held here: nobody would ever start it again."""
     state = stop_failed(Purpose.LEASE)
     state, effects = step(state, news, NOW + 0.2)
     (action,) = only(effects, fx.RunAction)
@@ -334,7 +320,6 @@ def test_service_found_down_after_failed_stop_becomes_stopped(news):
 @pytest.mark.parametrize("verified", [True, False])
 @pytest.mark.parametrize(("after_s", "state"), [(0.5, State.STOPPED), (30.0, State.START_FAILED)])
 def test_start_action_killed_by_guardian_process_is_retried(after_s, state, verified):
-    """It was killing what ran before, also of an earlier daemon; on a node alone nobody else starts it."""
     node = running(state=State.STOPPING)
     before = replace(node.instances["svc1"], verified=verified)
     node = replace(node, instances={"svc1": before})
@@ -351,7 +336,6 @@ def test_start_action_killed_by_guardian_process_is_retried(after_s, state, veri
 
 
 def test_failed_operator_stop_is_not_retried_automatically():
-    """Whoever looks after it decides what becomes of it; it needs no lease when nothing of it is held."""
     state = stop_failed(Purpose.OPERATOR)
     assert guarded_services(state)
     told = GuardianActed(("svc1",), "the guardian has stopped svc1 in 4.7 s", alarm=False)
@@ -363,7 +347,6 @@ def test_failed_operator_stop_is_not_retried_automatically():
 
 
 def test_lease_expiry_cancels_running_start_and_stops_service():
-    """STARTING counts as running."""
     state = running(state=State.STARTING)
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW - 1)
     starting = replace(state.instances["svc1"], action=action)
@@ -377,7 +360,6 @@ def test_lease_expiry_cancels_running_start_and_stops_service():
 
 
 def test_without_lease_disk_self_fencing_deadline_is_extended_by_each_sent_heartbeat():
-    """The guardian then watches that this daemon lives, and nothing else."""
     made = make_config()
     instance = make_instance(State.STARTED)
     state = make_node(made, [instance], make_peer(made, liveness=Liveness.UNKNOWN), next_beat_at=NOW)
@@ -389,7 +371,6 @@ def test_without_lease_disk_self_fencing_deadline_is_extended_by_each_sent_heart
 
 
 def test_service_stopped_by_guardian_becomes_stopped_despite_late_lease_renewal():
-    """It acted on a renewal that came late: nobody would start the service again."""
     state = running(NOW + 2 * HOLD_S)
     acted = GuardianActed(("svc1",), "not renewed for 0.2 s of 0.3 s: the guardian stops svc1")
     state, effects = step(state, acted, NOW)
@@ -406,7 +387,6 @@ def test_service_stopped_by_guardian_becomes_stopped_despite_late_lease_renewal(
 
 @pytest.mark.parametrize("state", [State.STOPPED, State.FROZEN_STOP, State.STOP_FAILED])
 def test_guardian_report_about_already_stopped_service_is_only_logged(state):
-    """There is nothing left to stop: a line in the journal, no action, the same state."""
     after, effects = step(running(state=state), GuardianActed(("svc1",), "it killed them"), NOW)
     assert after.instances["svc1"].state is state
     assert not only(effects, fx.RunAction)
@@ -414,7 +394,6 @@ def test_guardian_report_about_already_stopped_service_is_only_logged(state):
 
 
 def test_successful_stop_by_guardian_process_is_logged_without_alarm():
-    """It is no alarm, and no reason to act."""
     event = GuardianActed(("svc1",), "the guardian has stopped svc1 in 0.1 s", alarm=False)
     after, effects = step(running(), event, NOW)
     assert after.instances["svc1"].state is State.STARTED
@@ -422,7 +401,6 @@ def test_successful_stop_by_guardian_process_is_logged_without_alarm():
 
 
 def test_heartbeats_renew_lease_when_all_peers_are_confirmed_dead():
-    """An operator vouched: no disk is needed, but the guardian watches that this daemon lives."""
     state = running()
     peer = replace(state.peers["deb2"], confirmed_dead=True)
     state = replace(state, peers={"deb2": peer}, next_beat_at=NOW + 1.0)
@@ -432,7 +410,6 @@ def test_heartbeats_renew_lease_when_all_peers_are_confirmed_dead():
 
 
 def test_start_after_peer_is_confirmed_dead_is_not_cancelled_by_earlier_lease_expiry():
-    """The disk hangs here, which is why an operator was asked: the word itself renews it."""
     state = replace(idle(), lease=Lease(NOW - 100.0, NOW - 103.0, "its slot"))
     state, effects = step(state, PeerConfirmedDead(1, "deb2", "root", "seen dead"), NOW + 0.1)
     assert announced(effects) is State.STARTING
@@ -440,7 +417,6 @@ def test_start_after_peer_is_confirmed_dead_is_not_cancelled_by_earlier_lease_ex
 
 
 def test_lease_can_be_disabled_in_config():
-    """Networks and disks then carry beats only."""
     assert config(lease=LeasePolicy.NO).lease_links == {}
     assert set(config().lease_links) == {"deb1", "deb2"}
 
@@ -473,7 +449,6 @@ def with_timeout(state, timeout_s, now):
 
 
 def test_reduced_heartbeat_timeout_shortens_own_lease_before_peers_are_told():
-    """Who hears of it counts with it from then on; the guardian hears of it before the beat goes out."""
     state, effects = with_timeout(running(), 1.0, NOW + 0.1)
     assert state.lease.until == pytest.approx(NOW + 0.1 + END_SHARE * 1.0)
     kinds = [type(effect) for effect in effects]
@@ -484,7 +459,6 @@ def test_reduced_heartbeat_timeout_shortens_own_lease_before_peers_are_told():
 
 @pytest.mark.parametrize("by", ["acknowledgement", "slot"])
 def test_longer_timeout_applies_from_first_heartbeat_that_announces_it(by):
-    """A contender that has not read it counts with the one before, the guardian too."""
     state, effects = with_timeout(running(peer_liveness=Liveness.ALIVE), 50.0, NOW + 0.1)
     (order,) = only(effects, fx.ArmGuardian) or [state.guarded]
     assert (order.until, order.timeout_s) == (NOW + HOLD_S, TIMEOUT_S)
@@ -502,7 +476,6 @@ def test_longer_timeout_applies_from_first_heartbeat_that_announces_it(by):
 
 
 def test_restarted_daemon_keeps_previous_timeout_for_inherited_self_fencing_deadline():
-    """It was made longer meanwhile, and nobody has heard of that yet."""
     made = make_config(links=LINKS, timeout_s=50.0)
     stored = Stored(6, {"svc1": StoredInstance(State.STARTED, 9, 3, 3)})
     event = DaemonStarted(made, stored, False, NOW + 1.0, TIMEOUT_S, (("svc1", "svc1"),))
@@ -543,7 +516,6 @@ def acknowledging(made, sequence, digest):
 
 
 def test_service_in_maintenance_acknowledged_by_all_peers_survives_lease_expiry():
-    """It was stored before: a daemon that is killed then leaves it alone, too."""
     state = frozen(freeze_seq=199)
     beat = acknowledging(state.config, 199, table_digest(make_beat_table(State.FROZEN_START)))
     state, effects = receive(state, beat, NOW + 0.1)
@@ -554,7 +526,6 @@ def test_service_in_maintenance_acknowledged_by_all_peers_survives_lease_expiry(
 
 
 def test_service_in_maintenance_needs_lease_if_peer_acknowledged_only_an_earlier_state():
-    """While the store fails a beat repeats what was announced before, with the newest sequence."""
     before = running(peer_liveness=Liveness.ALIVE)
     before, effects = step(before, Ticked(), NOW + 1.0)
     (announcement,) = only(effects, fx.SendNow)
@@ -566,7 +537,7 @@ def test_service_in_maintenance_needs_lease_if_peer_acknowledged_only_an_earlier
 
 
 def test_service_in_maintenance_needs_lease_until_newly_added_node_acknowledges_it():
-    """It would take over what it does not know to be frozen: until it acknowledges, the lease counts."""
+    """That node would take over a service that it does not know to be frozen."""
     state = frozen(freeze_seq=150, lease_exempt=True)
     wider = make_config(links=LINKS, nodes=("deb1", "deb2", "deb3"))
     state, effects = step(state, ConfigurationChanged(wider), NOW + 0.1)
@@ -589,7 +560,6 @@ def test_service_in_maintenance_stops_at_lease_expiry_if_peers_may_take_over_fro
 
 
 def test_unfreeze_is_refused_while_node_has_no_valid_lease():
-    """It would be ended at once; the words say what to do."""
     state = replace(frozen(lease_exempt=True), lease=Lease(NOW - 1.0, NOW - 4.0, "its slot"))
     after, effects = command(state, Verb.UNFREEZE)
     assert reply_code(effects) is ExitCode.REFUSED
@@ -613,7 +583,6 @@ def verified(state, effects, now, avail=Avail.UP):
 
 
 def test_restarted_daemon_inherits_self_fencing_deadline_and_services_keep_running():
-    """Its first beat leaves at once, and the services run on."""
     state, effects = begin(NOW + 2.0)
     assert only(effects, fx.ArmGuardian)[0].until == NOW + 2.0
     assert only(effects, fx.SendNow)
@@ -631,20 +600,17 @@ def test_restarted_daemon_stops_services_if_inherited_lease_is_unknown_or_expire
 
 
 def test_first_heartbeat_of_new_daemon_ends_restart_grace_period():
-    """From the first beat on, silence is silence: the peer drops the promise, too."""
     state, _ = begin(NOW + 50.0)
     assert state.lease.until == NOW + HOLD_S
 
 
 def test_restarted_daemon_without_lease_disk_adopts_running_services():
-    """There is nothing better to go by; a double start heals."""
     state, effects = begin(None, links=("net",))
     state, _ = verified(state, effects, NOW + 0.1)
     assert state.instances["svc1"].state is State.STARTED
 
 
 def test_service_in_acknowledged_maintenance_still_needs_no_lease_after_daemon_restart():
-    """The record says that every peer knew of it."""
     state, effects = begin(None, State.FROZEN_START, lease_exempt=True)
     state, _ = verified(state, effects, NOW + 0.1)
     assert state.instances["svc1"].state is State.FROZEN_START
@@ -652,7 +618,7 @@ def test_service_in_acknowledged_maintenance_still_needs_no_lease_after_daemon_r
 
 
 def test_newly_found_running_service_is_not_stopped_before_first_lease_renewal():
-    """A service that is new here: how fast the agent answers must not decide whether it is ended."""
+    """The speed of the agent's answer must not decide whether a new service is stopped."""
     state, effects = begin(None, State.FROZEN_STOP)
     state, effects = verified(state, effects, NOW + 0.05)
     assert state.instances["svc1"].state is State.FROZEN_START
@@ -664,7 +630,6 @@ def test_newly_found_running_service_is_not_stopped_before_first_lease_renewal()
 
 
 def test_guardian_keeps_watching_service_while_agent_cannot_list_services():
-    """This daemon lives and renews the lease: the guardian must not end what runs."""
     made = make_config(links=LINKS, services=())
     guarded = (("svc1", "svc1"),)
     event = DaemonStarted(made, Stored(6), False, NOW + 2.0, TIMEOUT_S, guarded)
@@ -678,10 +643,6 @@ def test_guardian_keeps_watching_service_while_agent_cannot_list_services():
 
 
 def test_guardian_keeps_watching_service_while_its_file_is_unreadable():
-    """A typing error in one of two files, then a restart: the guardian keeps its deadline for both.
-
-    The record of the one that cannot be read stays in the store, and it is taken up again with it.
-    """
     made = make_config(links=LINKS, services=("db", "web"))
     torn = replace(made, services={"db": made.services["db"]})
     records = {name: StoredInstance(State.STARTED, 3, 5, 5) for name in ("db", "web")}
@@ -716,7 +677,6 @@ def test_guardian_keeps_watching_service_while_its_file_is_unreadable():
 
 
 def test_after_stored_state_is_lost_guardian_watches_service_until_its_status_is_probed():
-    """No record says that it runs; a deadline that has passed ends it as soon as it is seen."""
     made = make_config(links=LINKS)
     event = DaemonStarted(made, Stored(), False, NOW + 2.0, TIMEOUT_S, (("svc1", "svc1"), ("gone", "gone")))
     begun, effects = step(new_node(made), event, NOW)
@@ -748,7 +708,6 @@ def test_shutdown_heartbeat_announces_restart_grace_period_even_if_storing_state
 
 
 def test_shutdown_heartbeat_is_sent_again_when_restart_grace_period_changes():
-    """The configuration changed while the first one was on its way: that one was of another time."""
     state, first = restarting(running(peer_liveness=Liveness.ALIVE))
     longer = Policies(wait_for_peer_s=0.0, restart_within_s=600.0)
     state, effects = step(state, ConfigurationChanged(make_config(links=LINKS, policies=longer)), NOW + 0.11)
@@ -764,7 +723,6 @@ def test_shutdown_heartbeat_is_sent_again_when_restart_grace_period_changes():
 
 
 def test_taking_lease_reads_peer_disk_heartbeat_writes_own_and_rereads_before_service_starts():
-    """The whole claim: nothing is asked twice, nothing waits."""
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
     assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
     sequence = only(effects, fx.SendNow)[0].beat.sequence
@@ -788,7 +746,6 @@ def written(began_at, known_at, sequence=200):
 
 
 def test_taking_lease_needs_only_one_disk_read_after_regular_heartbeat_write():
-    """Each beat is a write: the peer, if it lives, sees our slot change. A takeover waits for one look."""
     _, effects = step(written(NOW - 0.5, NOW - 0.4), Ticked(), NOW)
     assert announced(effects) is State.STARTING
     (action,) = only(effects, fx.RunAction)
@@ -801,7 +758,6 @@ def test_taking_lease_needs_only_one_disk_read_after_regular_heartbeat_write():
     ids=["the same beat", "of an earlier release", "a beat that no network brought", "much later"],
 )
 def test_peer_lease_expiry_is_counted_from_its_last_disk_heartbeat(sequence, seen_s, is_one):
-    """It shows the last beat a little later than the network: the lease counts from before both."""
     made = config()
     peer = make_peer(made, [make_entry(State.STARTED, 3)], now=NOW - TIMEOUT_S)
     state = make_node(made, [make_instance(State.STOPPED)], peer, lease=Lease(NOW + 1, NOW, "its slot"))
@@ -814,7 +770,7 @@ def test_peer_lease_expiry_is_counted_from_its_last_disk_heartbeat(sequence, see
 
 @pytest.mark.parametrize("digest", [b"other", None], ids=["it lives", "it is silent"])
 def test_taking_lease_rereads_peer_disk_heartbeat_if_own_write_is_newer_than_last_read(digest):
-    """Two nodes that both look first and write then would both see nothing change. No claim is written."""
+    """If two nodes both read first and wrote afterwards, neither would see a change."""
     state, effects = step(written(NOW - 0.5, NOW - 0.05), Ticked(), NOW)
     assert rule_of(state) == "U11"
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
@@ -831,7 +787,6 @@ def test_taking_lease_writes_to_disk_again_if_own_last_write_is_too_old():
 
 
 def test_regular_disk_heartbeat_followed_by_a_read_is_enough_to_take_lease():
-    """The look that follows is behind it: nothing more is asked, and nothing written."""
     before = replace(written(NOW - 0.5, NOW - 0.4), peers=idle(slot=seen(NOW - TIMEOUT_S)).peers)
     state, effects = step(before, Ticked(), NOW)
     assert only(effects, fx.RunAction) == []
@@ -846,7 +801,6 @@ def test_disk_write_announcing_shorter_timeout_does_not_count_for_taking_lease()
 
 
 def test_disk_write_from_before_lease_acquisition_began_does_not_complete_it():
-    """Only the claim's own write, or a later one, carries it."""
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
     sequence = only(effects, fx.SendNow)[0].beat.sequence
     state, effects = step(state, SlotWritten(OWN_SLOT, 7, sequence - 1, NOW + 0.01), NOW + 0.02)
@@ -854,7 +808,6 @@ def test_disk_write_from_before_lease_acquisition_began_does_not_complete_it():
 
 
 def test_taking_lease_rereads_peer_disk_heartbeat_if_last_read_is_too_old():
-    """What was seen long ago is asked for again."""
     state, effects = step(idle(slot=seen(NOW - TIMEOUT_S)), Ticked(), NOW)
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
     state, effects = drained(state, seen(NOW + 0.01), NOW + 0.02, effects)
@@ -879,7 +832,6 @@ def claimed():
     ids=["other content", "seen anew", "torn", "unreadable"],
 )
 def test_taking_lease_fails_if_peer_disk_heartbeat_changed_or_is_unreadable(slot, word):
-    """Nothing is started; the reason is said once, and it is tried again."""
     state, effects = claimed()
     state, effects = drained(state, slot, NOW + 0.04, effects)
     assert state.instances["svc1"].state is State.STOPPED
@@ -892,7 +844,7 @@ def test_taking_lease_fails_if_peer_disk_heartbeat_changed_or_is_unreadable(slot
 
 @pytest.mark.parametrize("heard", [True, False], ids=["heard", "known from an earlier daemon"])
 def test_no_takeover_if_peer_disk_heartbeat_never_changed_while_peer_was_alive(heard):
-    """The node writes to another disk of the same name. One that moved in its last life is its last word."""
+    """That node writes to another disk with the same name."""
     life = 4
     for written_in, rule in ((life - 1, "U13"), (life, "U11")):
         slot = replace(seen(NOW - 0.1), incarnation=written_in)
@@ -910,7 +862,6 @@ def test_no_takeover_if_peer_disk_heartbeat_never_changed_while_peer_was_alive(h
 
 
 def test_heartbeat_from_peer_cancels_attempt_to_take_its_lease():
-    """It lives, on whatever link it is heard; rule 3 decides then."""
     state, effects = claimed()
     beat = make_beat(state.config, [make_entry(State.STARTED, 3)])
     state, _ = receive(state, beat, NOW + 0.03)
@@ -920,7 +871,6 @@ def test_heartbeat_from_peer_cancels_attempt_to_take_its_lease():
 
 
 def test_stall_of_local_node_cancels_attempt_to_take_peer_lease():
-    """What was seen before it says nothing of now."""
     state, _ = claimed()
     state, _ = step(state, Ticked(), NOW + 3.0)
     assert state.peers["deb2"].claim is None
@@ -928,7 +878,6 @@ def test_stall_of_local_node_cancels_attempt_to_take_peer_lease():
 
 
 def test_taking_lease_fails_if_disk_does_not_answer():
-    """It is given up after half the timeout, with the reason."""
     state, _ = claimed()
     for tenth in range(1, 40):
         state, _ = step(state, Ticked(), NOW + 0.02 + tenth / 10)
@@ -944,7 +893,6 @@ def test_taking_lease_fails_if_disk_does_not_answer():
     ids=["changed lately", "its own T is larger"],
 )
 def test_takeover_waits_until_peer_lease_has_surely_expired(peer_slot):
-    """A timer is set for the moment at which it has."""
     state, effects = step(idle(slot=peer_slot), Ticked(), NOW)
     assert rule_of(state) == "U9"
     until = peer_slot.unchanged_since + max(TIMEOUT_S, peer_slot.longest_timeout_s)
@@ -952,7 +900,6 @@ def test_takeover_waits_until_peer_lease_has_surely_expired(peer_slot):
 
 
 def test_service_in_maintenance_on_silent_peer_is_not_taken_over():
-    """The peer froze it started and has not said otherwise: an operator must vouch."""
     made = config()
     peer = make_peer(made, [], Liveness.UNKNOWN, maintenance=frozenset({"svc1"}), slot=seen(NOW - 0.1))
     state, effects = step(idle(peer=peer), Ticked(), NOW)
@@ -961,13 +908,11 @@ def test_service_in_maintenance_on_silent_peer_is_not_taken_over():
 
 
 def test_operator_confirming_peer_dead_allows_takeover_without_taking_its_lease():
-    """The one audited way."""
     _, effects = step(idle(), PeerConfirmedDead(99, "deb2", "root", "seen dead"), NOW)
     assert announced(effects) is State.STARTING
 
 
 def test_takeover_requested_by_operator_still_takes_peer_lease_first():
-    """takeover = ask: the command begins a claim, and is answered with its outcome."""
     state = idle(slot=seen(NOW - 0.1), takeover=TakeoverPolicy.ASK)
     assert rule_of(state) == "U7"
     state, effects = command(state, Verb.START)
@@ -982,7 +927,6 @@ def test_takeover_requested_by_operator_still_takes_peer_lease_first():
 
 
 def test_node_booting_alone_stops_waiting_for_peer_once_peer_lease_expires():
-    """The slot has not changed for T since the first look: nobody lives there."""
     made = make_config(links=LINKS, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
     peer = replace(peer, slot=seen(NOW - 0.1, unchanged_since=NOW - 5.9))
@@ -998,7 +942,6 @@ def test_node_booting_alone_stops_waiting_for_peer_once_peer_lease_expires():
     ],
 )
 def test_node_booting_alone_reports_that_it_waits_for_peer_lease(links, end):
-    """With a lease it is not wait_for_peer."""
     made = make_config(links=links, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
     state = make_node(made, [make_instance(State.STOPPED)], peer, started_at=NOW - 6.0)

@@ -86,7 +86,6 @@ def liveness(state):
 
 
 def test_peer_state_becomes_unknown_after_all_links_are_silent_for_timeout():
-    """Not before, and exactly then."""
     state, _, _ = wait(node(), TIMEOUT_S - 0.01)
     assert liveness(state) is Liveness.ALIVE
     state, _, _ = wait(node(), TIMEOUT_S)
@@ -95,7 +94,6 @@ def test_peer_state_becomes_unknown_after_all_links_are_silent_for_timeout():
 
 @pytest.mark.parametrize("living", range(3))
 def test_peer_is_alive_while_one_link_delivers_heartbeats(living):
-    """Any one of three is enough, for however long the others are silent."""
     state, now, sequence = node(LINKS), NOW, 60
     for _ in range(30):
         now, sequence = now + 1.0, sequence + 1
@@ -106,7 +104,6 @@ def test_peer_is_alive_while_one_link_delivers_heartbeats(living):
 
 
 def test_each_link_has_its_own_timeout():
-    """A listener is DOWN after its own timeout, the peer after that of its last one."""
     state = node(("net", "dio"))
     peer = state.peers["deb2"]
     first, second = peer.links.values()
@@ -131,7 +128,6 @@ def test_heartbeat_gap_near_timeout_is_logged_once_a_day_or_when_it_is_a_new_max
 
 
 def test_queued_heartbeats_are_read_before_peer_is_declared_silent():
-    """Silence counts only when everything already received has been processed, on all links."""
     state = node(("net", "dio"))
     now = NOW + TIMEOUT_S
     state, effects = step(replace(state, step_at=now), Ticked(), now)
@@ -146,7 +142,6 @@ def test_queued_heartbeats_are_read_before_peer_is_declared_silent():
 
 @pytest.mark.parametrize("told_s", [0.0, 2 * TIMEOUT_S])
 def test_peer_times_out_after_longest_link_timeout_whichever_link_was_heard_last(told_s):
-    """What runs there ends within that, also where the network with that timeout has been cut for days."""
     state = node(("net", "unicast"))
     peer = state.peers["deb2"]
     first, second = peer.links.values()
@@ -191,7 +186,6 @@ def test_links_expiring_together_are_handled_in_one_step(later_s, slot_timeout_s
 
 
 def test_heartbeat_found_in_queue_keeps_peer_alive():
-    """What a listener hands over when asked counts like any other beat."""
     state = node()
     now = NOW + TIMEOUT_S
     state, _ = step(replace(state, step_at=now), Ticked(), now)
@@ -201,7 +195,6 @@ def test_heartbeat_found_in_queue_keeps_peer_alive():
 
 
 def test_unresponsive_link_listener_counts_as_silent_link():
-    """A hung disk delays a takeover by a quarter of a second at most."""
     state = node()
     now = NOW + TIMEOUT_S
     state, effects = step(replace(state, step_at=now), Ticked(), now)
@@ -211,7 +204,6 @@ def test_unresponsive_link_listener_counts_as_silent_link():
 
 
 def test_late_reply_to_earlier_receive_queue_check_does_not_mark_peer_silent():
-    """Each silence is asked about anew."""
     state = node()
     now = NOW + TIMEOUT_S
     state, effects = step(replace(state, step_at=now), Ticked(), now)
@@ -227,7 +219,6 @@ def test_late_reply_to_earlier_receive_queue_check_does_not_mark_peer_silent():
     ids=["not known", "a moment ago", "the clock was set back", "the clock was set forward"],
 )
 def test_peer_timeout_counts_from_arrival_of_heartbeat(said_s, counts_s):
-    """Not from when a busy node got to it; what its listener says is believed within bounds."""
     state, now = node(), NOW + 1.0
     link = state.config.links_from("deb2")[0]
     at = None if said_s is None else now + said_s
@@ -236,7 +227,6 @@ def test_peer_timeout_counts_from_arrival_of_heartbeat(said_s, counts_s):
 
 
 def test_link_error_counts_as_peer_silence_after_timeout():
-    """An error is noted for people; the age of the last beat decides as before."""
     state = node()
     link = state.config.links_from("deb2")[0]
     after, effects = step(state, LinkFailed(link.id, "no such device"), NOW)
@@ -247,7 +237,6 @@ def test_link_error_counts_as_peer_silence_after_timeout():
 
 
 def test_peer_liveness_is_decided_by_remaining_link_when_other_link_is_unavailable():
-    """What is not there brings nothing: the peer is silent on the link that was listened to."""
     state = node(("net", "unicast"))
     link = state.config.links_from("deb2")[0]
     state, _ = step(state, LinkFailed(link.id, "interface eth0 does not exist"), NOW)
@@ -255,7 +244,6 @@ def test_peer_liveness_is_decided_by_remaining_link_when_other_link_is_unavailab
 
 
 def test_peer_is_not_declared_silent_while_another_program_occupies_our_heartbeat_port():
-    """Beats may arrive there, whatever the other link does: silence counts from when somebody listens."""
     state = node(("net", "unicast"))
     link = state.config.links_from("deb2")[1]
     state, _ = step(state, LinkFailed(link.id, "Address already in use", is_deaf=True), NOW)
@@ -283,7 +271,6 @@ def refuse(state, now, seconds, link=0, hears=False):
 
 @pytest.mark.parametrize("heard", [False, True])
 def test_undecryptable_heartbeats_count_as_sign_of_life(heard):
-    """Whether it was understood before, and has another key since, or never: nothing of it starts here."""
     state, now = refuse(node(heard=heard), NOW, 3 * TIMEOUT_S)
     assert liveness(state) is Liveness.NOT_UNDERSTOOD
     assert state.instances["svc1"].state is State.STOPPED
@@ -300,7 +287,6 @@ def test_undecryptable_heartbeats_count_as_sign_of_life(heard):
 
 
 def test_undecryptable_heartbeats_among_valid_ones_are_not_attributed_to_peer():
-    """A copy of the cluster with a key of its own, on the same address, holds no takeover."""
     state, now = refuse(node(), NOW, 2 * TIMEOUT_S, hears=True)
     assert liveness(state) is Liveness.ALIVE
     assert liveness(refuse(state, now, 2 * TIMEOUT_S)[0]) is Liveness.UNKNOWN
@@ -310,7 +296,6 @@ def test_undecryptable_heartbeats_among_valid_ones_are_not_attributed_to_peer():
 
 
 def test_key_mismatch_is_detected_again_after_briefly_valid_heartbeats():
-    """What came before beats that are understood was its own, and so is what comes after them."""
     state, now = refuse(node(), NOW, 2 * TIMEOUT_S)
     beat = make_beat(state.config, [make_entry(State.STARTED)], state.peers["deb2"].sequence + 1)
     state, _ = receive(state, beat, now)
@@ -325,7 +310,7 @@ def test_disk_lease_decides_peer_liveness_despite_undecryptable_network_heartbea
 
 
 def test_replayed_heartbeats_from_before_daemon_restart_are_no_sign_of_life():
-    """Who recorded them may send them again; a peer whose store was lost is told that its numbers are old."""
+    """An attacker who has recorded heartbeats can send them again."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, sequence=60)}))
     old = make_beat(state.config, [make_entry(State.STARTED)], sequence=60, us=state.incarnation)
     state, effects = receive(state, old, NOW + 0.1)
@@ -337,7 +322,6 @@ def test_replayed_heartbeats_from_before_daemon_restart_are_no_sign_of_life():
 
 
 def test_heartbeat_from_unknown_node_is_ignored():
-    """Unknown senders, and links that are not theirs, change nothing."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPED)])
     own_link = state.config.links_from("deb1")[0].id
@@ -366,7 +350,6 @@ def test_older_heartbeat_on_another_link_proves_liveness_but_updates_no_service_
 
 @pytest.mark.parametrize("links", [(0, 1), (1, 0)], ids=["the network first", "the slot first"])
 def test_same_heartbeat_on_two_links_counts_from_first_arrival(links):
-    """A disk brings the same beat a little later: the silence of both counts from its first arrival."""
     state = node(("net", "dio"))
     beat = make_beat(state.config, [make_entry(State.STARTED)], 62)
     for link, at in zip(links, (NOW, NOW + 0.008)):
@@ -375,7 +358,6 @@ def test_same_heartbeat_on_two_links_counts_from_first_arrival(links):
 
 
 def test_changed_service_states_of_peer_are_acknowledged_at_once():
-    """Nobody waits for a period: the acknowledgement goes out in the same step."""
     state = node()
     _, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPING, sequence=2)]))
     (sent,) = only(effects, fx.SendNow)
@@ -384,14 +366,12 @@ def test_changed_service_states_of_peer_are_acknowledged_at_once():
 
 
 def test_unchanged_heartbeat_triggers_no_immediate_reply():
-    """Two nodes at rest send one beat an interval each, and nothing more."""
     state = node()
     _, effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
     assert only(effects, fx.SendNow) == []
 
 
 def test_heartbeat_is_not_acknowledged_until_its_service_states_are_received():
-    """An acknowledgement means processed, states included."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPED, sequence=2)])
     after, _ = receive(state, replace(beat, table=None))
@@ -403,7 +383,6 @@ def test_heartbeat_is_not_acknowledged_until_its_service_states_are_received():
 
 
 def test_heartbeat_lists_links_on_which_peer_is_heard():
-    """One-way links are shown as such on the other side."""
     state = node(LINKS)
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED, sequence=9)]), NOW + 4.0, 2)
     state, effects, _ = wait(state, 2.0, NOW + 4.0)
@@ -414,7 +393,6 @@ def test_heartbeat_lists_links_on_which_peer_is_heard():
 
 
 def test_service_start_counters_from_peer_are_stored_before_they_are_acknowledged():
-    """The highest epoch seen, not only held, is persisted."""
     state = node()
     entry = make_entry(State.STARTED, epoch=4, sequence=2, highest_epoch=9)
     after, effects = receive(state, make_beat(state.config, [entry]))
@@ -423,7 +401,6 @@ def test_service_start_counters_from_peer_are_stored_before_they_are_acknowledge
 
 
 def test_configuration_mismatch_is_reported_once():
-    """An alarm, and never a reason to hold a takeover."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STARTED)], config_digest=b"other   ")
     state, effects = receive(state, beat)
@@ -433,7 +410,6 @@ def test_configuration_mismatch_is_reported_once():
 
 
 def test_service_states_are_resent_until_peer_acknowledges_them():
-    """A steady beat carries a digest only to a peer that knows the table."""
     state = node()
     state, effects, _ = wait(state, 2.2)
     assert {sent.with_table for sent in only(effects, fx.SendNow)} == {True}
@@ -476,7 +452,6 @@ def deaf_peer(state, seconds):
 
 
 def test_peer_that_does_not_receive_our_heartbeats_still_counts_as_alive():
-    """No takeover, an alarm: silence one way is no silence."""
     state, effects = deaf_peer(node(), 12)
     assert liveness(state) is Liveness.ONE_WAY
     assert only(effects, fx.RunAction) == []
@@ -484,13 +459,11 @@ def test_peer_that_does_not_receive_our_heartbeats_still_counts_as_alive():
 
 
 def test_one_lost_heartbeat_does_not_mark_link_as_one_way():
-    """The peer must have missed us for our own timeout."""
     state, _ = deaf_peer(node(), 4)
     assert liveness(state) is Liveness.ALIVE
 
 
 def test_a_peer_heard_again_after_a_cut_is_alive_at_once():
-    """How long it was not heard says nothing of whether it hears us now: no alarm for a moment."""
     state, _, now = wait(node(), 20.0)
     beat = make_beat(state.config, [make_entry(State.STARTED, sequence=2)], 80, hears=False)
     state, effects = receive(state, beat, now)
@@ -502,7 +475,6 @@ def test_a_peer_heard_again_after_a_cut_is_alive_at_once():
 
 
 def test_permission_to_start_expires_counted_from_send_time_of_our_acknowledged_heartbeat():
-    """0.6 of the timeout after the beat of ours that the peer last heard on a link."""
     state = replace(node(), sent_beats=(Sent(190, NOW - 2.0), Sent(200, NOW - 1.0)))
     beat = make_beat(state.config, [make_entry(State.STARTED)], acked=195)
     after, _ = receive(state, beat)
@@ -518,13 +490,11 @@ def test_permission_to_start_expires_by_timeout_of_peer_if_that_is_shorter_than_
 
 
 def test_recorded_heartbeat_send_time_is_never_later_than_real_one():
-    """Times are kept coarsely: a look-up errs to the safe side."""
     state = replace(node(), sent_beats=(Sent(10, 1.0), Sent(20, 2.0)))
     assert [sent_at(state, sequence) for sequence in (9, 10, 19, 20, 99)] == [None, 1.0, 1.0, 2.0, 2.0]
 
 
 def test_ack_that_lists_no_working_link_grants_no_start_permission():
-    """A peer that hears us on no link may count us out already."""
     state = node()
     after, _ = receive(state, make_beat(state.config, [make_entry(State.STARTED)], acked=200, hears=False))
     assert after.peers["deb2"].trusted_until == 0.0
@@ -534,7 +504,6 @@ def test_ack_that_lists_no_working_link_grants_no_start_permission():
 
 
 def test_new_incarnation_number_of_restarted_peer_is_stored_before_it_is_acknowledged():
-    """What it said in its earlier life is forgotten: offers, tables, permissions."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], sequence=1, incarnation=4)
     after, effects = receive(state, beat)
@@ -544,7 +513,6 @@ def test_new_incarnation_number_of_restarted_peer_is_stored_before_it_is_acknowl
 
 
 def test_node_that_lost_stored_state_picks_incarnation_number_above_what_peer_has_seen():
-    """A peer accepted beats that this life never sent: they must not be sent again."""
     state = node()
     said = make_beat(state.config, [make_entry(State.STARTED)], us=12, acked=7, hears=False)
     after, effects = receive(state, said)
@@ -587,7 +555,6 @@ def test_node_raises_incarnation_number_above_that_found_in_own_disk_heartbeat()
 
 
 def test_higher_sequence_number_in_own_disk_heartbeat_forces_new_incarnation_number():
-    """Both lives began with 1, and the first was longer: its numbers must not be sent again."""
     state = node()
     after, _ = step(state, SlotFound(OWN_SLOT, 7, state.sequence + 1), NOW)
     assert (after.incarnation, after.sequence) == (8, 1)
@@ -595,7 +562,6 @@ def test_higher_sequence_number_in_own_disk_heartbeat_forces_new_incarnation_num
 
 @pytest.mark.parametrize("found", [(7, 0), (7, 50), (6, 9999), (1, 1)])
 def test_own_disk_heartbeat_with_current_or_older_sequence_number_changes_nothing(found):
-    """A sender that begins anew after a reload finds our own words."""
     state = node()
     assert state.sequence >= 50
     after, effects = step(state, SlotFound(OWN_SLOT, *found), NOW)
@@ -608,7 +574,6 @@ def test_own_disk_heartbeat_with_current_or_older_sequence_number_changes_nothin
 
 
 def test_own_disk_heartbeat_is_not_mistaken_for_peer_heartbeat():
-    """It acknowledges nothing, renews no lease, makes nobody alive; what was acknowledged is void."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, [make_entry(State.STOPPED)], Liveness.UNKNOWN)
     peer = replace(peer, ack=PeerAck(40, NOW - 3, b"x"), trusted_until=NOW + 1, claim=Claim(NOW - 1, NOW))
@@ -628,7 +593,6 @@ def test_own_disk_heartbeat_is_not_mistaken_for_peer_heartbeat():
 
 
 def test_own_disk_heartbeat_overwritten_by_duplicate_node_raises_one_alarm():
-    """As over a network: once it is a store that was lost, twice it is another machine."""
     state = node()
     state, _ = step(state, SlotFound(OWN_SLOT, 12, 1), NOW)
     soon, effects = step(state, SlotFound(OWN_SLOT, 14, 1), NOW + 1)
@@ -644,7 +608,6 @@ def test_own_disk_heartbeat_overwritten_by_duplicate_node_raises_one_alarm():
 
 
 def test_outdated_own_disk_heartbeat_and_newer_peer_ack_do_not_imply_duplicate_node():
-    """The disk missed the last life: each source is believed once before a name is in doubt."""
     state = node()
     state, _ = step(state, SlotFound(OWN_SLOT, 8, 1), NOW)
     known = make_beat(state.config, [make_entry(State.STOPPED)], us=12, acked=7, hears=False)
@@ -654,7 +617,6 @@ def test_outdated_own_disk_heartbeat_and_newer_peer_ack_do_not_imply_duplicate_n
 
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEFT])
 def test_shutdown_heartbeat_must_be_acknowledged_again_after_incarnation_number_changes(phase):
-    """Else an acknowledgement of any beat would count as one of the last word, or none would."""
     state = replace(
         node(), phase=phase, last_seq=50, shutdown=Shutdown(phase_until=NOW + 5), unconfirmed_from=50
     )
@@ -663,7 +625,6 @@ def test_shutdown_heartbeat_must_be_acknowledged_again_after_incarnation_number_
 
 
 def test_maintenance_state_is_announced_again_after_incarnation_number_changes():
-    """What peers know of a frozen instance counts from a beat that they can acknowledge."""
     config = make_config()
     frozen = make_instance(State.FROZEN_START, freeze_seq=50)
     state = make_node(config, [frozen], make_peer(config, [make_entry(State.STOPPED)]))
@@ -672,14 +633,12 @@ def test_maintenance_state_is_announced_again_after_incarnation_number_changes()
 
 
 def test_own_disk_heartbeat_is_ignored_until_daemon_has_loaded_its_stored_state():
-    """Its store is read first."""
     state = new_node(make_config())
     after, _ = step(state, SlotFound(OWN_SLOT, 12, 900), NOW)
     assert after.incarnation == 0
 
 
 def test_node_that_lost_stored_state_asks_peer_again_for_permission_to_start_service():
-    """The old stamp would be settled by acknowledgements of another life."""
     config = make_config()
     state = make_node(
         config, [make_instance(State.START_READY)], make_peer(config, [make_entry(State.STOPPED)])
@@ -703,21 +662,18 @@ def booted(wait_for_peer_s, stored=None):
 
 
 def test_peer_is_not_declared_silent_until_one_timeout_after_daemon_start():
-    """Whatever was stored: nothing is known at boot."""
     state, _, _ = wait(booted(0.0), TIMEOUT_S - 0.01)
     assert liveness(state) is Liveness.UNPROVEN
     assert liveness(wait(booted(0.0), TIMEOUT_S)[0]) is Liveness.UNKNOWN
 
 
 def test_peer_not_heard_since_daemon_start_gets_longer_startup_wait():
-    """wait_for_peer counts from the daemon's start."""
     state, _, now = wait(booted(90.0), 89.9)
     assert liveness(state) is Liveness.WAITING
     assert liveness(wait(state, 0.1, now)[0]) is Liveness.UNKNOWN
 
 
 def test_peer_heard_since_daemon_start_gets_only_normal_timeout():
-    """Heard once, its silence is judged by the timeout."""
     state = booted(90.0)
     beat = make_beat(state.config, [], sequence=1, incarnation=1, us=0)
     state, _ = receive(state, beat, NOW + 1.0)
@@ -735,7 +691,6 @@ def promised(within_s=30.0):
 
 
 def test_peer_restart_grace_period_is_stored_before_it_is_acknowledged():
-    """A duration, counted from its receipt."""
     state, effects = promised()
     assert effects[0].stored.peers["deb2"].restarting_for_s == 30.0
     assert len(only(effects, fx.SendNow)) == 1
@@ -743,14 +698,12 @@ def test_peer_restart_grace_period_is_stored_before_it_is_acknowledged():
 
 
 def test_silent_peer_is_waited_for_until_its_restart_grace_period_ends():
-    """Neither earlier nor later."""
     state, _, now = wait(promised()[0], 29.9)
     assert liveness(state) is Liveness.RESTARTING
     assert liveness(wait(state, 0.1, now)[0]) is Liveness.UNKNOWN
 
 
 def test_restart_grace_period_ends_with_first_regular_heartbeat():
-    """The daemon is back: its next silence counts from its beats."""
     state, _ = promised()
     beat = make_beat(state.config, [make_entry(State.STARTED)], sequence=1, incarnation=4)
     state, effects = receive(state, beat, NOW + 2.0)
@@ -759,7 +712,6 @@ def test_restart_grace_period_ends_with_first_regular_heartbeat():
 
 
 def test_stored_restart_grace_period_of_peer_starts_over_when_our_daemon_restarts():
-    """It does not know how much of it was used up."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, 30.0)}))
     state, _, now = wait(state, 29.9)
     assert liveness(state) is Liveness.RESTARTING
@@ -770,7 +722,6 @@ def test_stored_restart_grace_period_of_peer_starts_over_when_our_daemon_restart
 
 
 def test_peer_maintenance_state_is_stored_before_it_is_acknowledged():
-    """So that the promise survives a restart of this node's daemon."""
     state = node()
     after, effects = receive(state, make_beat(state.config, [make_entry(State.FROZEN_START, sequence=2)]))
     assert effects[0].stored.peers["deb2"].maintenance == ("svc1",)
@@ -780,7 +731,6 @@ def test_peer_maintenance_state_is_stored_before_it_is_acknowledged():
 
 
 def test_stored_peer_maintenance_state_survives_daemon_restart():
-    """The peer is not heard: what it said last, as stored, stands."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, 0.0, ("svc1",))}))
     assert state.peers["deb2"].maintenance == frozenset({"svc1"})
 
@@ -795,7 +745,6 @@ def last_word(state, now=NOW, sequence=60, **rest):
 
 
 def test_shutdown_heartbeat_of_peer_with_recent_ack_permits_service_start_at_once():
-    """The peer left cleanly: nothing of it runs, and it heard us just now."""
     state, effects = last_word(node(), acked=200)
     assert liveness(state) is Liveness.LEFT
     assert state.instances["svc1"].state is State.STARTING
@@ -803,14 +752,12 @@ def test_shutdown_heartbeat_of_peer_with_recent_ack_permits_service_start_at_onc
 
 
 def test_shutdown_heartbeat_of_peer_with_old_ack_does_not_shorten_takeover_timeout():
-    """Found in a slot, or taken from a queue after a pause: full timeout."""
     state, _ = last_word(replace(node(), step_at=NOW + 3.0), NOW + 3.0, acked=200)
     assert liveness(state) is Liveness.ALIVE
     assert state.instances["svc1"].state is State.START_READY
 
 
 def test_permission_to_start_given_by_shutdown_heartbeat_of_peer_expires():
-    """After 0.6 of the timeout it permits nothing any more, and silence is not yet proven."""
     config = make_config(services=())
     state = make_node(config, [], make_peer(config))
     state, _ = receive(state, make_beat(config, [], left=True, acked=200))
@@ -821,7 +768,6 @@ def test_permission_to_start_given_by_shutdown_heartbeat_of_peer_expires():
 
 
 def test_permission_from_shutdown_heartbeat_of_peer_stays_valid_while_services_keep_starting():
-    """Some wait behind others for minutes, and the node that left starts nothing unasked in its next life."""
     state, effects = last_word(node(), acked=200)
     [action] = only(effects, fx.RunAction)
     state, _, now = wait(state, 20 * TIMEOUT_S)
@@ -833,7 +779,6 @@ def test_permission_from_shutdown_heartbeat_of_peer_stays_valid_while_services_k
 
 @pytest.mark.parametrize("takeover_frozen", [False, True])
 def test_a_service_that_the_leaving_node_could_not_stop_is_not_started_elsewhere(takeover_frozen):
-    """Neither at once nor after any timeout: an operator confirms the node dead."""
     state = node()
     policies = Policies(wait_for_peer_s=0.0, takeover_frozen=takeover_frozen)
     state = replace(state, config=replace(state.config, policies=policies))
@@ -845,7 +790,6 @@ def test_a_service_that_the_leaving_node_could_not_stop_is_not_started_elsewhere
 
 
 def test_failed_stop_on_leaving_node_is_stored_separately_from_maintenance_state():
-    """Both are kept for the next daemon, until that node says otherwise."""
     config = make_config(services=("svc1", "svc2"))
     state = make_node(config, [], make_peer(config))
     entries = [make_entry(State.STOP_FAILED), make_entry(State.FROZEN_START, service="svc2")]
@@ -861,7 +805,6 @@ def test_failed_stop_on_leaving_node_is_stored_separately_from_maintenance_state
 
 
 def test_long_gap_in_event_loop_counts_as_local_stall_and_restarts_peer_timeout():
-    """This node did not run: what it did not hear meanwhile is no silence of the peer."""
     state, effects = step(node(), Ticked(), NOW + 100.0)
     assert "stall" in [j.kind for j in only(effects, fx.Journal)]
     assert liveness(state) is Liveness.UNPROVEN
@@ -871,13 +814,11 @@ def test_long_gap_in_event_loop_counts_as_local_stall_and_restarts_peer_timeout(
 
 
 def test_stall_reported_by_event_loop_restarts_peer_timeout():
-    """The process ran late although its timer was in time."""
     state, _ = step(node(), StallDetected(7.0), NOW)
     assert liveness(wait(state, TIMEOUT_S - 0.1)[0]) is not Liveness.UNKNOWN
 
 
 def test_after_local_stall_own_states_are_marked_unconfirmed_until_peer_acknowledges_them():
-    """The daemon keeps announcing the true state, marked."""
     state = node(own=State.STARTED, peer_state=State.STOPPED)
     state, effects = step(state, Ticked(), NOW + 100.0)
     woken = only(effects, fx.SendNow)[0].beat
@@ -891,7 +832,6 @@ def test_after_local_stall_own_states_are_marked_unconfirmed_until_peer_acknowle
 
 
 def test_shutdown_heartbeat_of_peer_read_before_local_stall_permits_no_start_after_it():
-    """A permission does not keep while a node sleeps."""
     state = node(peer_state=State.STOP_FAILED)
     beat = make_beat(state.config, [make_entry(State.STOP_FAILED)], left=True, acked=200)
     state, _ = receive(state, beat)
@@ -907,7 +847,6 @@ def test_shutdown_heartbeat_of_peer_read_before_local_stall_permits_no_start_aft
     ("timeout_s", "beats"), [(60.0, 60.5), (10.0, 10.5), (9.0, 9.5), (4.0, 9.5), (2.0, 9.5), (0.2, 9.5)]
 )
 def test_timer_is_set_for_next_heartbeat_interval(timeout_s, beats):
-    """The timer that core arms is the next beat's, or an earlier change."""
     config = make_config(timeout_s=timeout_s)
     interval_s = timeout_s / beats
     assert config.beat_interval_s == pytest.approx(interval_s)
@@ -919,7 +858,6 @@ def test_timer_is_set_for_next_heartbeat_interval(timeout_s, beats):
 
 @pytest.mark.parametrize(("timeouts_s", "beats"), [((2.0, 10.0), 45.5), ((4.0, 4.5), 10.5), ((), None)])
 def test_heartbeat_interval_is_chosen_so_longest_timeout_expires_between_two_heartbeats(timeouts_s, beats):
-    """The shortest says how many beats there are at least, the longest when the node is dead."""
     interval_s = beat_interval_for(timeouts_s)
     if beats is None:
         assert interval_s == 1.0
@@ -929,7 +867,6 @@ def test_heartbeat_interval_is_chosen_so_longest_timeout_expires_between_two_hea
 
 
 def test_node_without_services_answers_peer_heartbeat_at_once():
-    """So that the acknowledgement, and the lease that it renews, is as young as it can be."""
     config = make_config(timeout_s=10.0)
     peer = make_peer(config, [make_entry(State.STARTED)])
     state = make_node(config, [make_instance(State.STOPPED)], peer)
@@ -949,7 +886,6 @@ def test_node_without_services_answers_peer_heartbeat_at_once():
 
 
 def test_node_with_services_keeps_its_own_heartbeat_interval():
-    """Its beats are those that are answered; two that answered each other would only make noise."""
     config = make_config(timeout_s=10.0)
     state = make_node(config, [make_instance(State.STARTED)], make_peer(config, [make_entry(State.STOPPED)]))
     beat = make_beat(config, [make_entry(State.STOPPED)], sequence=60)
@@ -969,7 +905,6 @@ def test_acks_for_heartbeats_from_before_peer_restart_are_not_sent_to_restarted_
 
 
 def test_peer_maintenance_state_is_kept_until_restarted_peer_reports_the_service():
-    """A daemon that still asks its agent has not said otherwise."""
     world = World((make_config(NODES[0]), make_config(NODES[1])))
     for name in NODES:
         world.boot(name)

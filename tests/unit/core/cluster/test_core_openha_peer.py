@@ -77,7 +77,6 @@ def listen(state, said, start, seconds, link_id=NET):
 
 
 def test_openha_peer_counts_as_alive_while_its_packets_arrive():
-    """No dialogue is asked for: never one-way, and unknown when all its links are silent."""
     state, effects = hear(fresh(), State.STARTED)
     peer = state.peers["deb2"]
     assert (peer.liveness, peer.is_openha) == (Liveness.ALIVE, True)
@@ -88,7 +87,6 @@ def test_openha_peer_counts_as_alive_while_its_packets_arrive():
 
 
 def test_repeated_openha_packet_is_no_sign_of_life():
-    """Delivered twice, or replayed: neither clock nor process nor a state has moved."""
     state, _ = hear(fresh(), State.STOPPED, elapsed=5)
     state, _ = hear(state, State.STOPPED, NOW + 1.0, elapsed=5)
     assert state.peers["deb2"].links[NET].heard_at == NOW
@@ -104,7 +102,6 @@ def test_openha_state_change_within_same_second_is_noticed():
 
 
 def test_openha_packets_do_not_change_our_heartbeat_interval():
-    """It acknowledges nothing and keeps no lease: nobody follows it, and it gets our beats at our pace."""
     state, _ = hear(fresh(State.FROZEN_STOP), State.STARTED)
     state, effects = step(state, Ticked(), NOW + 1.0)
     assert len(only(effects, fx.SendNow)) == 1
@@ -114,7 +111,6 @@ def test_openha_packets_do_not_change_our_heartbeat_interval():
 
 
 def test_unknown_services_and_nodes_in_openha_packet_are_ignored():
-    """Nothing from the wire makes a service."""
     state, _ = hear(fresh(), State.STARTED, service="unheard-of")
     assert dict(state.peers["deb2"].table) == {}
     before = fresh()
@@ -125,7 +121,6 @@ def test_unknown_services_and_nodes_in_openha_packet_are_ignored():
 
 
 def test_with_openha_peer_service_starts_five_seconds_after_announcing_intent_to_start():
-    """As in C, without an acknowledgement."""
     state, effects = hear(fresh(), State.STOPPED)
     assert rule_of(state) == "N2"
     assert only(effects, fx.SendNow)[0].beat.table[0].state is State.START_READY
@@ -134,7 +129,6 @@ def test_with_openha_peer_service_starts_five_seconds_after_announcing_intent_to
 
 
 def test_timer_is_set_for_end_of_five_second_start_delay():
-    """Nobody needs to beat for it."""
     state, _ = hear(fresh(), State.STOPPED)
     state, effects = hear(replace(state, next_beat_at=NOW + 100.0), State.STOPPED, NOW + OFFER_WAIT_S - 0.3)
     assert only(effects, fx.ArmTimer)[0].at == NOW + OFFER_WAIT_S
@@ -142,7 +136,6 @@ def test_timer_is_set_for_end_of_five_second_start_delay():
 
 @pytest.mark.parametrize("said", [State.STARTING, State.STARTED, State.STOPPING, State.START_FAILED])
 def test_pending_start_is_cancelled_when_openha_peer_changes_service_state(said):
-    """It goes first, or it failed: not ours to start."""
     state, _ = hear(fresh(), State.STOPPED)
     state, begun = listen(state, State.STOPPED, NOW, 3.0)
     state, _ = hear(state, said, NOW + 3.5)
@@ -151,7 +144,6 @@ def test_pending_start_is_cancelled_when_openha_peer_changes_service_state(said)
 
 
 def test_five_second_start_delay_restarts_at_each_peer_state_change():
-    """A rollback, or a freeze: the C program's monitor may be about to begin again."""
     state, _ = hear(fresh(), State.STOPPED)
     state, begun = listen(state, State.STOPPED, NOW, 3.0)
     state, _ = hear(state, State.FROZEN_STOP, NOW + 3.5)
@@ -167,13 +159,11 @@ def test_pending_start_waits_one_extra_timeout_when_only_disk_link_to_openha_pee
 
 
 def test_unknown_service_state_on_openha_peer_permits_no_start():
-    """OpenHA starts against it; what does not say where it stands is no leave for us."""
     state, _ = hear(fresh(), State.UNKNOWN)
     assert rule_of(state) == "S6"
 
 
 def test_maintenance_on_openha_peer_is_distinguished_from_its_intent_to_start():
-    """One number for both: after STARTED it is a freeze, and so it is when it stands too long."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
     assert state.peers["deb2"].table["svc1"].state is State.FROZEN_START
@@ -186,7 +176,6 @@ def test_maintenance_on_openha_peer_is_distinguished_from_its_intent_to_start():
 
 
 def test_openha_packet_never_stops_local_service():
-    """Its word is not authentic: a double start is an alarm, whoever has which role."""
     for own in (State.STARTED, State.STARTING, State.FROZEN_START):
         state, effects = hear(fresh(own), State.STARTED)
         assert rule_of(state) == "H3"
@@ -194,7 +183,6 @@ def test_openha_packet_never_stops_local_service():
 
 
 def test_openha_packets_are_ignored_while_peer_sends_native_heartbeats():
-    """A node that was moved to our daemon; nobody can talk it back by forging structures."""
     state, _ = hear(fresh(), State.STARTED)
     beat = make_beat(state.config, [make_entry(State.STOPPED)], us=7, acked=0)
     state, _ = receive(state, beat, NOW + 1.0)
@@ -205,7 +193,6 @@ def test_openha_packets_are_ignored_while_peer_sends_native_heartbeats():
 
 
 def test_peer_switching_back_to_openha_is_not_declared_dead():
-    """Its structures were heard while its native beats fell silent: they count at that very moment."""
     made = config()
     state = make_node(made, [make_instance(State.FROZEN_STOP)], make_peer(made, [make_entry(State.STOPPED)]))
     seen = []
@@ -219,7 +206,6 @@ def test_peer_switching_back_to_openha_is_not_declared_dead():
 
 
 def test_service_of_silent_openha_peer_is_taken_over_at_timeout():
-    """No five seconds: nobody is there to be asked."""
     state, _ = hear(fresh(), State.STARTED)
     for tenth in range(1, int(TIMEOUT_S * 10)):
         state, effects = step(state, Ticked(), NOW + tenth / 10)
@@ -230,7 +216,6 @@ def test_service_of_silent_openha_peer_is_taken_over_at_timeout():
 
 
 def test_service_in_maintenance_on_silent_openha_peer_is_not_taken_over():
-    """Its operator's maintenance, as on a native node; the C program itself would take it over."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
     for tenth in range(11, int(TIMEOUT_S * 10) + 20):
@@ -240,7 +225,6 @@ def test_service_in_maintenance_on_silent_openha_peer_is_not_taken_over():
 
 
 def test_peer_maintenance_ends_when_its_openha_packet_reports_other_state():
-    """It was frozen started, moved to the C program and unfrozen there: its silence is a takeover."""
     state = fresh()
     peer = replace(state.peers["deb2"], maintenance=frozenset({"svc1", "other"}))
     state, effects = hear(replace(state, peers={"deb2": peer}), State.STARTED)
@@ -252,7 +236,6 @@ def test_peer_maintenance_ends_when_its_openha_packet_reports_other_state():
 
 
 def test_lease_is_disabled_when_a_peer_may_run_openha():
-    """It knows none: a claim would prove nothing."""
     assert not config(("net", "dio")).lease_links
     assert make_config(links=("net", "dio")).lease_links
 
@@ -266,7 +249,6 @@ def test_daemon_restart_does_not_wait_for_ack_from_openha_peer():
 
 
 def test_stalled_node_treats_its_states_as_confirmed_once_openha_peer_is_heard():
-    """Nobody is there who could acknowledge a beat sent after waking."""
     state, _ = hear(fresh(State.STARTED), State.STOPPED)
     state, _ = step(state, StallDetected(1.0), NOW + 1.0)
     assert state.unconfirmed_from is not None
@@ -309,7 +291,6 @@ def test_maintenance_that_openha_peer_would_ignore_gives_warning_and_keeps_self_
 
 
 def test_self_fencing_covers_service_again_once_openha_peer_unfreezes_it():
-    """From then on it would start it."""
     state, _ = frozen_against(State.FROZEN_STOP)
     state, effects = hear(state, State.STOPPED, NOW + 1.0)
     assert guarded(effects) == (("svc1", "svc1"),)

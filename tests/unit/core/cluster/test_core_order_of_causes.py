@@ -61,10 +61,6 @@ CAUSES = {
 @pytest.mark.parametrize("links", list(LINKS.values()), ids=list(LINKS))
 @pytest.mark.parametrize("order", list(itertools.permutations(CAUSES, 2)), ids=" then ".join)
 def test_service_ends_in_same_state_whichever_of_two_stop_causes_comes_first(links, order):
-    """It ends once: by a stop; or by the guardian, where the lease is over long since.
-
-    When the other node was heard for a timeout it is stopped here, ready for a takeover.
-    """
     state, now, ends = node(links), NOW, []
     for cause in order:
         now += 0.1

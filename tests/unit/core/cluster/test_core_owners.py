@@ -61,7 +61,6 @@ def started(effects):
 
 @pytest.mark.parametrize("there", [State.STARTED, State.FROZEN_START, State.STARTING, State.STOPPING])
 def test_service_is_not_started_while_it_runs_on_a_node_missing_from_its_local_node_list(there):
-    """Its file was edited on one node before the other: that is no stop."""
     state, effects = node([make_entry(there, 4)])
     assert state.instances["svc1"].state is State.STOPPED
     assert not started(effects)
@@ -70,20 +69,17 @@ def test_service_is_not_started_while_it_runs_on_a_node_missing_from_its_local_n
 
 @pytest.mark.parametrize("liveness", [Liveness.UNPROVEN, Liveness.RESTARTING, Liveness.ONE_WAY])
 def test_service_that_ran_on_node_outside_its_node_list_waits_until_that_node_is_proven_dead(liveness):
-    """As for any node of the file."""
     _, effects = node([make_entry(State.STARTED, 4)], liveness=liveness)
     assert not started(effects)
 
 
 def test_two_nodes_each_configured_as_only_node_negotiate_before_starting_service():
-    """One of the two offers, and starts by the other's leave."""
     state, effects = node([make_entry(State.STOPPED)])
     assert state.instances["svc1"].state is State.START_READY
     assert not started(effects)
 
 
 def test_single_node_service_starts_at_once_without_lease():
-    """A service of one node waits for nobody who says that he does not have it."""
     state, effects = node()
     assert started(effects)
     assert not needs_lease(state, state.instances["svc1"])
@@ -91,7 +87,6 @@ def test_single_node_service_starts_at_once_without_lease():
 
 @pytest.mark.parametrize("entries", [(), (make_entry(State.STOPPED),)], ids=["nowhere else", "there, too"])
 def test_service_needs_lease_once_another_node_could_run_it(entries):
-    """That one may take it over when it hears nothing of this node."""
     state, _ = node(entries, own=State.STARTED, links=LEASED)
     assert needs_lease(state, state.instances["svc1"]) is bool(entries)
     assert bool(summary_of(state).guarded) is bool(entries)
@@ -111,7 +106,6 @@ def begun(links=LEASED, record=None):
 
 
 def test_service_is_not_started_while_a_peer_has_not_been_heard_since_daemon_start():
-    """Which services that node has was known to the daemon before, and may have changed since."""
     state, effects = begun()
     assert state.phase is Phase.RUNNING
     assert not started(effects)
@@ -119,14 +113,12 @@ def test_service_is_not_started_while_a_peer_has_not_been_heard_since_daemon_sta
 
 
 def test_service_starts_once_peer_reports_that_it_does_not_have_the_service():
-    """Its first beat is enough."""
     state, _ = begun()
     _, effects = receive(state, make_beat(state.config, us=state.incarnation), NOW + 0.2)
     assert started(effects)
 
 
 def test_incomplete_service_list_from_starting_peer_permits_no_start():
-    """Its table lacks what its agent was not asked about yet."""
     state, _ = begun()
     looking = make_beat(state.config, us=state.incarnation, partial=True)
     state, effects = receive(state, looking, NOW + 0.2)
@@ -137,7 +129,6 @@ def test_incomplete_service_list_from_starting_peer_permits_no_start():
 
 
 def test_daemon_marks_announced_service_list_incomplete_while_querying_agent():
-    """And no longer."""
     config = make_config()
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
     assert make_our_beat(state).partial
@@ -145,7 +136,6 @@ def test_daemon_marks_announced_service_list_incomplete_while_querying_agent():
 
 
 def test_node_whose_daemon_never_ran_does_not_block_service_start():
-    """It was added to the cluster, and is still being installed: what runs elsewhere does not wait for it."""
     state, _ = begun()
     blank = SlotView(NOW + 9.0, NOW + 9.0, b"", "never written", is_blank=True)
     peer = replace(state.peers["deb2"], slot=blank)
@@ -167,7 +157,6 @@ def copied_here(liveness=Liveness.UNKNOWN):
 
 
 def test_lease_does_not_permit_takeover_from_node_running_service_without_lease():
-    """It does not know that another node has its service, and goes on when all paths are lost."""
     state = copied_here()
     instance = replace(state.instances["svc1"], verified=True, action=None, state=State.STOPPED, freeze=None)
     assert matching_rule(state, instance, NOW).id == "U20"
@@ -179,7 +168,6 @@ def test_lease_does_not_permit_takeover_from_node_running_service_without_lease(
 
 
 def test_lease_does_not_permit_takeover_from_node_not_heard_since_daemon_start():
-    """It may have the service alone, and nobody here remembers that: no earlier daemon had it."""
     config = alone(make_config(links=LEASED))
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
     assert state.instances["svc1"].uninformed == frozenset({"deb2"})
@@ -187,7 +175,6 @@ def test_lease_does_not_permit_takeover_from_node_not_heard_since_daemon_start()
 
 
 def test_peer_counts_as_running_service_without_lease_until_it_learns_of_second_node():
-    """From then on that one has it under its lease."""
     state, _ = begun(record=StoredInstance(State.STOPPED, 3, 2, 2, uninformed_peers=("deb2",)))
     assert state.instances["svc1"].uninformed == frozenset({"deb2"})
     entries = [make_entry(State.STARTED, 2)]
@@ -199,7 +186,6 @@ def test_peer_counts_as_running_service_without_lease_until_it_learns_of_second_
 
 
 def test_peer_whose_service_file_lists_both_nodes_is_assumed_to_use_lease():
-    """A file that comes late to the second of its nodes holds nobody up."""
     config = make_config(links=LEASED)
     peer = make_peer(config, [make_entry(State.STARTED, 4)], Liveness.UNKNOWN, config_digest=config.digest)
     state = make_node(replace(config, services={}), (), peer)
@@ -212,7 +198,7 @@ def test_peer_whose_service_file_lists_both_nodes_is_assumed_to_use_lease():
 
 @pytest.mark.parametrize("is_final", [False, True])
 def test_running_service_stays_managed_if_file_is_gone_at_daemon_start(is_final):
-    """Else nobody would tell the other node that it may run here still, which would start it."""
+    """Otherwise the peer would not learn that the service may still run here, and would start it."""
     config = make_config(services=("svc2",))
     records = {"svc1": StoredInstance(State.STARTED, 3, 2, 2), "svc2": StoredInstance(State.STOPPED, 3, 2, 2)}
     event = DaemonStarted(
@@ -227,7 +213,6 @@ def test_running_service_stays_managed_if_file_is_gone_at_daemon_start(is_final)
 
 
 def test_stopped_service_is_forgotten_when_its_file_is_removed():
-    """Nor is anything kept that a boot has ended."""
     config = make_config(services=("svc2",))
     for record, booted in ((State.STOPPED, False), (State.STARTED, True)):
         records = {"svc1": StoredInstance(record, 3, 2, 2)}
@@ -236,7 +221,6 @@ def test_stopped_service_is_forgotten_when_its_file_is_removed():
 
 
 def test_forgetting_running_service_marks_announced_service_list_incomplete():
-    """The other node, whose file may name it alone, does not start it for that."""
     config = make_config(services=("svc2",))
     state = make_node(config, [make_instance(State.STOPPED, "svc2")], make_peer(config))
     assert not make_our_beat(state).partial

@@ -108,7 +108,6 @@ def taking_over(problem="", life=THEIR_LIFE):
 
 
 def test_poison_pill_is_resent_until_acknowledged():
-    """From the beat on that announces the start; an acknowledgement of an earlier one is none."""
     state, effects = taking_over()
     assert state.instances["svc1"].state is State.STARTING
     assert says_so(effects) == [True]
@@ -126,7 +125,6 @@ def test_poison_pill_is_resent_until_acknowledged():
 
 
 def test_no_poison_pill_is_sent_without_acquiring_peer_lease():
-    """Asking for it is no word that it was had."""
     state, effects = taking_over(problem="torn")
     assert state.instances["svc1"].state is State.STOPPED
     assert state.peers["deb2"].acquired is None
@@ -134,7 +132,6 @@ def test_no_poison_pill_is_sent_without_acquiring_peer_lease():
 
 
 def test_poison_pill_targets_peer_incarnation_number_found_in_its_disk_heartbeat():
-    """A daemon that began after the other node had fallen silent knows it from the slot alone."""
     state, _ = taking_over(life=THEIR_LIFE + 2)
     assert state.peers["deb2"].acquired.incarnation == THEIR_LIFE + 2
 
@@ -148,10 +145,6 @@ def test_heartbeat_repeating_old_states_also_carries_poison_pill():
 
 @pytest.mark.parametrize("is_read", [True, False])
 def test_restarted_daemon_sends_stored_poison_pill_only_after_peer_stays_silent(is_read):
-    """One that lives is heard by then, and the record was old. After a boot nothing of what ran then runs.
-
-    A slot that cannot be read shows no silence: the other node may have lived, and taken over, meanwhile.
-    """
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
     booted, _ = step(new_node(made), DaemonStarted(made, stored, booted=True), NOW)
@@ -173,7 +166,6 @@ def test_restarted_daemon_sends_stored_poison_pill_only_after_peer_stays_silent(
 
 
 def test_outdated_stored_poison_pill_is_never_sent():
-    """The store had failed since: the other node lives, and is heard before it has been silent for long."""
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
     state, effects = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
@@ -187,7 +179,6 @@ def test_outdated_stored_poison_pill_is_never_sent():
 
 
 def test_node_resuming_from_suspend_gets_poison_pill_from_restarted_peer_daemon():
-    """It wakes before it has been silent for the timeout since: its numbers say that it has not lived."""
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE, sequence=60)})
     made = config()
     for sequence, is_told in ((61, True), (90, False)):
@@ -224,7 +215,6 @@ def test_force_start_sends_no_poison_pill():
 
 
 def test_poison_pill_stops_services_at_once_despite_valid_lease():
-    """The stop begins, and the guardian's deadlines are all over: it kills in the same moment."""
     state, effects = receive(node(), word(node()))
     assert state.instances["svc1"].state is State.STOPPING
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
@@ -236,7 +226,6 @@ def test_poison_pill_stops_services_at_once_despite_valid_lease():
 
 
 def test_after_poison_pill_lease_is_not_renewed_until_all_services_stopped():
-    """Then it is as any other: what the other node stops may be started here."""
     state, _ = receive(node(), word(node()))
     state, _ = receive(state, word(state, taken=False, sequence=61, acked=200), NOW + 0.5)
     assert state.lease.is_expired
@@ -252,7 +241,6 @@ def test_after_poison_pill_lease_is_not_renewed_until_all_services_stopped():
     ids=["stopped", "frozen stopped", "maintenance that the other node leaves alone"],
 )
 def test_poison_pill_spares_services_that_need_no_lease(state, instance):
-    """A node that crashed, or was cut off and ended all in time, hears the word, too."""
     before = node(state, policies={"resets_at_once": True}, **instance)
     after, effects = receive(before, word(before, theirs=State.STOPPED))
     assert after.instances["svc1"].state is not State.STOPPING
@@ -261,7 +249,6 @@ def test_poison_pill_spares_services_that_need_no_lease(state, instance):
 
 
 def test_poison_pill_stops_service_in_maintenance_on_node_restored_from_old_snapshot():
-    """It was handed over, and this machine put back to a snapshot of before: both write."""
     before = node(State.FROZEN_START, lease_exempt=True)
     after, effects = receive(before, word(before))
     assert after.instances["svc1"].state is State.STOPPING
@@ -269,7 +256,6 @@ def test_poison_pill_stops_service_in_maintenance_on_node_restored_from_old_snap
 
 
 def test_poison_pill_resets_node_by_watchdog_before_any_further_heartbeat_or_service_stop():
-    """Whoever comes after the boot reads why in what was stored."""
     before = node(policies={"resets_at_once": True})
     state, effects = receive(before, word(before))
     kinds = [type(effect) for effect in effects]
@@ -284,7 +270,6 @@ def test_poison_pill_resets_node_by_watchdog_before_any_further_heartbeat_or_ser
 
 
 def test_note_of_node_reset_is_removed_from_stored_state_when_reset_is_refused():
-    """A boot later on has other reasons."""
     before = node(policies={"resets_at_once": True})
     state, _ = receive(before, word(before))
     state, effects = step(state, NodeNotReset("", "this node is a container"), NOW + 0.1)
@@ -293,7 +278,6 @@ def test_note_of_node_reset_is_removed_from_stored_state_when_reset_is_refused()
 
 
 def test_poison_pill_does_not_reset_node_that_already_noticed_its_lease_loss():
-    """Its lease had run out by its own clock: what was begun then is ended, now without delay."""
     before = node(
         State.STOPPING,
         Lease(NOW - 1.0, NOW - 4.0, "its slot", is_expired=True),
@@ -309,14 +293,12 @@ def test_poison_pill_does_not_reset_node_that_already_noticed_its_lease_loss():
 
 
 def test_poison_pill_in_out_of_order_heartbeat_is_ignored():
-    """A slot may show what a network has overtaken."""
     state, _ = receive(node(), word(node(), taken=False, theirs=State.STOPPED, sequence=62))
     state, _ = receive(state, word(node(), sequence=61), NOW + 0.1, link=1)
     assert state.instances["svc1"].state is State.STARTED
 
 
 def test_when_both_nodes_took_over_from_each_other_later_takeover_wins():
-    """Its peer woke, and has not read yet that it was taken over from: what that one says is of before."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, theirs=State.STOPPED, acked=199))
     assert state.instances["svc1"].state is State.STARTED
@@ -329,7 +311,6 @@ def test_when_both_nodes_took_over_from_each_other_later_takeover_wins():
 
 
 def test_own_poison_pill_is_dropped_when_peer_took_our_lease_later():
-    """Our own word is older, and is not said any more: the peer would end what it has started since."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, taken=False, theirs=State.STOPPED, acked=199))
     assert state.peers["deb2"].acquired is not None, "it has not heard us"
@@ -339,7 +320,6 @@ def test_own_poison_pill_is_dropped_when_peer_took_our_lease_later():
 
 
 def test_repeated_poison_pill_spares_services_started_after_first_one():
-    """The other node has had our lease, and leaves: its last word is leave to start, and is repeated."""
     before = node(State.STOPPED)
     leaves = replace(word(before, theirs=State.STOPPED, acked=200), left=True)
     state, _ = receive(before, leaves)
@@ -352,7 +332,6 @@ def test_repeated_poison_pill_spares_services_started_after_first_one():
 
 @pytest.mark.parametrize("was_guarded", [False, True])
 def test_poison_pill_spares_service_started_manually_before_daemon(was_guarded):
-    """The node had crashed, and was booted without its daemon; the other one has not heard it since."""
     made = config()
     record = StoredInstance(State.STARTED, 4, 3, 3, "", "", "")
     guarded = (("svc1", "svc1"),) if was_guarded else ()
@@ -372,7 +351,6 @@ def test_poison_pill_spares_service_started_manually_before_daemon(was_guarded):
 
 
 def test_poison_pill_from_peer_that_has_since_restarted_overrides_ours():
-    """The peer was dead when its lease was had, has booted, and has had ours while we stood still."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, effects = receive(before, word(before, incarnation=THEIR_LIFE + 1, sequence=5))
     assert state.instances["svc1"].state is State.STOPPING
@@ -383,7 +361,6 @@ def test_poison_pill_from_peer_that_has_since_restarted_overrides_ours():
 
 
 def test_both_nodes_show_alarm_about_poison_pill_for_one_hour():
-    """Whoever is called for it finds who took over, and when."""
     woken, _ = receive(node(), word(node()))
     (alarm,) = takeovers(AlarmInput(woken, NOW + 60.0))
     assert "deb2 had taken over" in alarm.line
@@ -397,7 +374,6 @@ def test_both_nodes_show_alarm_about_poison_pill_for_one_hour():
 
 
 def test_poison_pill_is_one_flag_bit_that_older_releases_ignore():
-    """The head has the same bytes but for one bit."""
     beat = replace(make_beat(config()), table=None)
     told = replace(beat, acks=(replace(beat.acks[0], lease_acquired=True),))
     plain, marked = encode_head(beat), encode_head(told)
@@ -411,12 +387,10 @@ def test_poison_pill_is_one_flag_bit_that_older_releases_ignore():
     "peer", [StoredPeer(4, acquired_incarnation=4), StoredPeer(4, has_reset_us=True), StoredPeer(4)]
 )
 def test_poison_pill_survives_storing_and_reloading_state(peer):
-    """In the store that every release reads."""
     stored = Stored(5, {}, {"deb2": peer})
     assert decode_copy(encode_copy(stored, 1, copy_size_for(1))).stored == stored
 
 
 def test_status_shows_poison_pill_as_reason_until_service_has_stopped():
-    """Until it has ended."""
     state, _ = receive(node(), word(node()))
     assert rule_ids(state, NOW) == {"O3"}

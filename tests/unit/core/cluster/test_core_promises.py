@@ -58,7 +58,6 @@ def liveness(state):
 
 
 def test_restart_grace_period_found_in_peer_disk_heartbeat_counts_from_when_it_was_read():
-    """Our record of it was lost: neither earlier nor later than if it had just been given."""
     state, effects = found(booted(), NOW + 1.0)
     assert effects[0].stored.peers["deb2"].restarting_for_s == WITHIN_S
     assert liveness(wait(state, NOW + 1.0 + WITHIN_S - 0.1)) is Liveness.RESTARTING
@@ -66,7 +65,6 @@ def test_restart_grace_period_found_in_peer_disk_heartbeat_counts_from_when_it_w
 
 
 def test_journal_shows_remaining_restart_grace_period_of_peer_and_how_to_skip_it():
-    """A node may have died long ago, behind that word."""
     _, effects = found(booted())
     [entry] = [e for e in only(effects, fx.Journal) if e.kind == "peer" and "promised" in e.text]
     assert "30 s from now on" in entry.reason
@@ -74,7 +72,6 @@ def test_journal_shows_remaining_restart_grace_period_of_peer_and_how_to_skip_it
 
 
 def test_rereading_peer_disk_heartbeat_does_not_extend_restart_grace_period():
-    """A reload looks at the slot for the first time again."""
     state, _ = found(booted())
     state = wait(state, NOW + 20.0)
     state, _ = found(state, NOW + 20.0)
@@ -83,13 +80,11 @@ def test_rereading_peer_disk_heartbeat_does_not_extend_restart_grace_period():
 
 @pytest.mark.parametrize("sequence", [SEQUENCE, SEQUENCE + 1])
 def test_restart_grace_period_that_ended_under_previous_daemon_is_ignored(sequence):
-    """That path to the disk failed, and the slot was left behind."""
     state, _ = found(booted(StoredPeer(LIFE, sequence=sequence)))
     assert liveness(wait(state, NOW + TIMEOUT_S)) is Liveness.UNKNOWN
 
 
 def test_confirming_peer_dead_permanently_ends_its_restart_grace_period():
-    """Somebody has seen the node."""
     state, _ = found(booted())
     state, _ = step(state, PeerConfirmedDead(1, "deb2", "root", "its plug is in my hand"), NOW + 7.0)
     assert liveness(state) is Liveness.UNKNOWN
@@ -98,7 +93,6 @@ def test_confirming_peer_dead_permanently_ends_its_restart_grace_period():
 
 
 def test_restart_grace_period_found_in_peer_disk_heartbeat_cancels_taking_its_lease():
-    """The disk answered late."""
     state = wait(booted(), NOW + 2 * TIMEOUT_S)
     assert liveness(state) is Liveness.UNKNOWN
     claimed = replace(state.peers["deb2"], claim=Claim(NOW + 2 * TIMEOUT_S, NOW + 3 * TIMEOUT_S))

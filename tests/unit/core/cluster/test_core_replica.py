@@ -58,7 +58,6 @@ def given_up(state):
     ("seen", "why"), [(None, "nobody has looked"), (OLD, "its data here are old"), (WHOLE, ""), (CUT, "")]
 )
 def test_service_is_not_started_on_outdated_or_unknown_disk_replica(seen, why):
-    """The other node is off: the lease is claimed for a whole copy alone."""
     state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN)
     instance = state.instances["svc1"]
     assert obstacle(state.config.services["svc1"], instance).startswith(why)
@@ -66,7 +65,6 @@ def test_service_is_not_started_on_outdated_or_unknown_disk_replica(seen, why):
 
 
 def test_outdated_replica_and_its_recovery_are_announced_to_peer():
-    """The other node hears at once, and so does who wants it started here."""
     state, effects = step(node(State.STOPPED), OLD, NOW)
     assert (entry_of(effects).file_digest, entry_of(effects).problem) == (
         COPY_IS_OLD,
@@ -80,7 +78,6 @@ def test_outdated_replica_and_its_recovery_are_announced_to_peer():
 
 
 def test_outdated_replica_reports_time_when_it_first_fell_behind():
-    """As long as it lacks something, whatever that is; who begins with an old copy cannot know it."""
     state, _ = step(node(State.STOPPED), replace(OLD, wall="2026-12-22 03:12"), NOW)
     state, effects = step(state, ReplicaReported("svc1", "7 % are copied", wall="2026-12-22 03:20"), NOW)
     assert entry_of(effects).problem == "7 % are copied, since 2026-12-22 03:12"
@@ -89,7 +86,6 @@ def test_outdated_replica_reports_time_when_it_first_fell_behind():
 
 
 def test_switch_to_node_with_outdated_replica_is_refused():
-    """It is refused with the reason; the service runs on."""
     unable = make_entry(State.STOPPED, epoch=3, file_digest=COPY_IS_OLD, problem="its data here are old")
     state = node(State.STARTED, table={"svc1": unable})
     state, effects = command(state, Verb.SWITCH)
@@ -99,7 +95,6 @@ def test_switch_to_node_with_outdated_replica_is_refused():
 
 
 def test_local_replica_is_marked_outdated_when_peer_runs_service_after_replication_disconnects():
-    """A word from before is none: that node may have died with the connection, and this copy is whole."""
     state, _ = step(node(State.STOPPED, CUT, State.STARTED), Ticked(), NOW)
     assert not given_up(state)
     heard = node(State.STOPPED, CUT, State.STARTED)
@@ -114,7 +109,6 @@ def test_local_replica_is_marked_outdated_when_peer_runs_service_after_replicati
 
 
 def test_replica_forced_up_to_date_is_marked_outdated_while_peer_runs_service():
-    """The disk has noted the other copy as old. Where that runs nothing, the forced one may be used."""
     forced = ReplicaReported("svc1", is_behind=True)
     state, _ = step(node(State.STOPPED, forced), Ticked(), NOW)
     assert not given_up(state)
@@ -144,13 +138,11 @@ def test_replica_is_marked_outdated_if_own_lease_expired_since_disconnect(seen, 
 
 
 def test_timer_is_set_for_lease_expiry_while_replication_is_disconnected():
-    """The timer is armed for it as long as the copies are apart."""
     _state, effects = step(node(State.STOPPED, CUT), Ticked(), NOW)
     assert only(effects, fx.ArmTimer)[0].at <= NOW + 2.0
 
 
 def test_replica_in_use_is_never_marked_outdated():
-    """Whoever runs the service waits for a proof."""
     state = node(State.STARTED, replace(CUT, connected_at=None))
     state, _ = step(state, Ticked(), NOW)
     assert not given_up(state)
@@ -165,7 +157,6 @@ def silent(**claim):
 
 
 def test_active_node_takes_lease_of_silent_peer_before_writing_without_replication():
-    """Nothing starts for that: its writes wait for it."""
     state, _ = step(silent(), Ticked(), NOW)
     assert state.peers["deb2"].claim is not None
 
@@ -194,12 +185,10 @@ def test_expired_peer_lease_permits_unreplicated_writes_only_if_read_after_disco
     ],
 )
 def test_peer_silence_alone_does_not_permit_unreplicated_writes(state, theirs, rest, answer):
-    """Silence alone is none, and nothing is while it is not known what runs here."""
     assert write_permit(node(state, CUT, theirs, **rest), "svc1", NOW) is answer
 
 
 def test_peer_reporting_outdated_replica_permits_unreplicated_writes_only_if_sent_after_disconnect():
-    """Its copy may have been old before, and whole again since."""
     told = {"svc1": make_entry(State.STOPPED, file_digest=COPY_IS_OLD, problem="old")}
     state = node(State.STARTED, CUT, table=told)
     assert write_permit(state, "svc1", NOW) is MayWrite.NONE
@@ -212,7 +201,6 @@ def test_peer_reporting_outdated_replica_permits_unreplicated_writes_only_if_sen
 
 
 def test_replica_reports_are_ignored_for_single_node_or_unreplicated_service():
-    """What is told of it changes nothing."""
     made = make_config()
     state = make_node(made, [make_instance(State.STOPPED)], make_peer(made))
     after, _effects = step(state, OLD, NOW)
@@ -220,7 +208,6 @@ def test_replica_reports_are_ignored_for_single_node_or_unreplicated_service():
 
 
 def test_service_started_from_possibly_outdated_replica_may_not_write_unreplicated():
-    """Nobody saw in time that the copies were apart."""
     late = node(State.STARTING, replace(CUT, connected_at=None), liveness=Liveness.LEFT)
     assert write_permit(late, "svc1", NOW) is MayWrite.NOT_WANTED
 
@@ -234,7 +221,6 @@ def test_service_started_from_possibly_outdated_replica_may_not_write_unreplicat
     ],
 )
 def test_disk_counts_as_replicated_even_if_service_file_names_one_node(theirs, liveness, expected):
-    """The other node is to be retired: it may still have the service, by a file of its own."""
     before = node(State.STARTED, CUT, theirs or State.STOPPED, liveness=liveness)
     alone = replace(before.config.services["svc1"], nodes=("deb1",))
     state = replace(before, config=replace(before.config, services={"svc1": alone}))

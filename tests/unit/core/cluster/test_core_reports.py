@@ -41,7 +41,6 @@ def node(state, **fields):
     ids=str,
 )
 def test_repeated_identical_status_report_changes_no_state(state, flag):
-    """A turn with it is one in which time alone passed."""
     kept_back = 0
     for known, told in itertools.product(Avail, Avail):
         before = node(state, resources=known, **flag)
@@ -53,7 +52,6 @@ def test_repeated_identical_status_report_changes_no_state(state, flag):
 
 
 def test_status_report_is_never_dropped_if_it_changed_or_an_action_is_running():
-    """Only a repetition in quiet times may be dropped."""
     up = ResourcesReported("svc1", Avail.UP)
     assert not needs_processing(node(State.STARTED, resources=Avail.UP), up)
     assert needs_processing(node(State.STARTED, resources=Avail.DOWN), up)

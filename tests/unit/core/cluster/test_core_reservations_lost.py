@@ -58,7 +58,6 @@ def ended(state, effects, verb=ActionVerb.STOP, outcome=ActionResult.DONE):
 
 
 def test_lost_scsi_reservation_stops_service_and_disks_are_not_reserved_again():
-    """By row K1; then it stays away, the alarm says why, and an operator who knows better has to insist."""
     state, effects = step(node(), TAKEN, NOW)
     assert announced(effects) is State.STOPPING
     assert [entry.rule for entry in only(effects, fx.Journal)] == ["", "K1"]
@@ -72,7 +71,6 @@ def test_lost_scsi_reservation_stops_service_and_disks_are_not_reserved_again():
 
 
 def test_lost_reservation_keeps_service_blocked_though_peer_has_not_timed_out_yet():
-    """It took the disks after its own timeout, a moment before this node's: nothing came from it since."""
     state = node()
     state = replace(state, peers={"deb2": make_peer(state.config, liveness=Liveness.ALIVE)})
     state, effects = step(state, TAKEN, NOW)
@@ -83,7 +81,6 @@ def test_lost_reservation_keeps_service_blocked_though_peer_has_not_timed_out_ye
 
 
 def test_operator_freeze_stays_in_effect_when_peer_releases_scsi_reservation():
-    """Its disks bring it back no more than anything else does."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = step(node(State.FROZEN_START, freeze=freeze), TAKEN, NOW)
     assert announced(effects) is State.STOPPING
@@ -102,7 +99,6 @@ def away(liveness=Liveness.UNKNOWN, entries=(), **rest):
 
 
 def test_operator_freeze_of_service_blocked_by_lost_reservation_is_recorded():
-    """It is FROZEN_STOP already; but it must not start here once the other node is heard."""
     state, effects = command(away(), Verb.FREEZE_STOP)
     assert reply_code(effects) is ExitCode.DONE
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)]))
@@ -123,7 +119,6 @@ def freeze_and_thaw_in_the_agent(state):
 
 @pytest.mark.parametrize("freeze_and_lift", [freeze_and_unfreeze, freeze_and_thaw_in_the_agent])
 def test_unfreeze_keeps_service_blocked_while_peer_holds_reservation(freeze_and_lift):
-    """No freeze gives them back; it starts once nobody has them."""
     state, _ = freeze_and_lift(away())
     assert rule_ids(state, NOW) == {"K4"}
     state, _ = step(state, DisksReleased("svc1", 3), NOW + 1)
@@ -131,7 +126,6 @@ def test_unfreeze_keeps_service_blocked_while_peer_holds_reservation(freeze_and_
 
 
 def test_reservation_lost_while_service_was_off_blocks_start_when_it_is_turned_on():
-    """The wish ended it in a cut of all networks, in which the other node may have started it."""
     before = node()
     reserving = replace(before.config.services["svc1"], reserves=True)
     before = replace(before, config=replace(before.config, services={"svc1": reserving}))
@@ -142,7 +136,6 @@ def test_reservation_lost_while_service_was_off_blocks_start_when_it_is_turned_o
 
 
 def test_unfreeze_reports_that_peer_holds_disk_reservation():
-    """Who insists has it started."""
     frozen, _ = command(away(), Verb.FREEZE_STOP)
     _, effects = command(frozen, Verb.UNFREEZE)
     assert "FROZEN_STOP still: another node has its disks" in only(effects, fx.Reply)[0].text
@@ -151,7 +144,6 @@ def test_unfreeze_reports_that_peer_holds_disk_reservation():
 
 
 def test_confirming_peer_dead_clears_lost_reservation_flag_of_frozen_service():
-    """The freeze is the operator's, and all that keeps the service."""
     state, _ = command(away(), Verb.FREEZE_STOP)
     state, _ = step(state, PeerConfirmedDead(7, "deb2", "joe", "its plug is pulled"), NOW + 1)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -167,7 +159,6 @@ def test_lost_reservation_blocks_service_until_peer_is_heard_or_releases_the_dis
 
 
 def test_service_with_lost_reservation_starts_after_peer_is_confirmed_dead():
-    """Every takeover waits for that word. One that was given before the disks were taken does not count."""
     made = away()
     made = replace(made, peers={"deb2": replace(made.peers["deb2"], confirmed_dead=True)})
     state, _ = step(made, Ticked(), NOW)
@@ -178,7 +169,6 @@ def test_service_with_lost_reservation_starts_after_peer_is_confirmed_dead():
 
 
 def test_lost_reservation_blocks_start_until_both_silent_nodes_are_confirmed_dead():
-    """Either may have taken the disks; the alarm names who is left, and a command for that one alone."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
     instance = away().instances["svc1"]
     peers = {name: make_peer(made, liveness=Liveness.UNKNOWN, node=name) for name in made.peers}
@@ -192,7 +182,6 @@ def test_lost_reservation_blocks_start_until_both_silent_nodes_are_confirmed_dea
 
 
 def test_confirming_node_dead_no_longer_clears_lost_reservation_once_node_is_heard_again():
-    """Behind an operator's freeze, too: what he unfreezes stays away until that node is called dead anew."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
     frozen = replace(away().instances["svc1"], freeze=Freeze("joe", "", "", disks_lost=TAKEN.detail))
     peers = {name: make_peer(made, liveness=Liveness.UNKNOWN, node=name) for name in made.peers}
@@ -205,7 +194,6 @@ def test_confirming_node_dead_no_longer_clears_lost_reservation_once_node_is_hea
 
 
 def test_confirm_dead_command_is_not_suggested_for_node_that_sends_heartbeats():
-    """It does not hear this one, and would be taken for dead."""
     for liveness, is_told in ((Liveness.ONE_WAY, False), (Liveness.UNKNOWN, True)):
         texts = [alarm.line for alarm in alarms(AlarmInput(away(liveness), NOW)) if alarm.service == "svc1"]
         assert [("confirm-dead" in text, "hbmgr links" in text) for text in texts] == [(is_told, True)]
@@ -213,7 +201,6 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_sends_heartbeats():
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START, Verb.UNFREEZE])
 def test_start_refusal_mentions_lost_disk_reservation(verb):
-    """Not to unfreeze it: the other node may live, and would lose it."""
     state, effects = command(away(), verb, NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
     (reply,) = only(effects, fx.Reply)
@@ -223,7 +210,6 @@ def test_start_refusal_mentions_lost_disk_reservation(verb):
 
 
 def test_service_is_taken_over_normally_once_peer_releases_reservation():
-    """The start has failed on the node that nobody hears here; old news are not meant."""
     state, _ = step(away(), DisksReleased("svc1", 2), NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
     state, effects = step(state, DisksReleased("svc1", 3), NOW)
@@ -241,7 +227,6 @@ def test_service_is_taken_over_normally_once_peer_releases_reservation():
     ],
 )
 def test_service_moves_back_from_node_where_its_start_failed(failed, held, own):
-    """By agreement, and where nothing of it is left there; else somebody has to look."""
     state = away(Liveness.ALIVE)
     beat = make_beat(state.config, [make_entry(failed, epoch=5, resources_up=held)])
     state, _ = receive(state, beat)
@@ -250,7 +235,6 @@ def test_service_moves_back_from_node_where_its_start_failed(failed, held, own):
 
 @pytest.mark.parametrize(("reserves", "end"), [(True, State.FROZEN_STOP), (False, State.STARTING)])
 def test_stalled_node_checks_scsi_reservations_before_reserving_disks_again(reserves, end):
-    """It may have lost them before it looked: the order of the two changes nothing."""
     state = node()
     service = replace(state.config.services["svc1"], reserves=reserves)
     state = replace(state, config=replace(state.config, services={"svc1": service}))
@@ -272,7 +256,6 @@ STOPS = [
 @pytest.mark.parametrize(("purpose", "verb"), STOPS, ids=lambda value: value.value)
 @pytest.mark.parametrize("is_heard", [True, False])
 def test_reservations_are_checked_after_any_stop_if_peer_may_hold_them(purpose, verb, is_heard):
-    """It took this node for dead while the stop ran here, and nobody has told."""
     action = RunningAction(41, verb, purpose, State.STOPPED, NOW - 1)
     made = make_config()
     made = replace(made, services={"svc1": replace(made.services["svc1"], reserves=True)})
@@ -288,7 +271,6 @@ def test_reservations_are_checked_after_any_stop_if_peer_may_hold_them(purpose, 
 
 
 def test_node_that_takes_our_reservation_is_no_longer_considered_dead():
-    """Nobody asks for its lease then: two nodes that are called dead by each other would go on for ever."""
     made = make_config(links=("net", "dio"))
     peer = make_peer(made, liveness=Liveness.UNKNOWN, confirmed_dead=True)
     instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
@@ -300,7 +282,6 @@ def test_node_that_takes_our_reservation_is_no_longer_considered_dead():
 
 @pytest.mark.parametrize("first", [TAKEN, None])
 def test_lost_scsi_reservation_does_not_block_service_if_cluster_has_a_lease(first):
-    """The other node is asked for its lease before anything starts here, whichever rule ended it."""
     made = make_config(links=("net", "dio"))
     lease = Lease(until=NOW + 1, renewed_at=NOW, renewed_by="")
     instance = make_instance(State.STARTED, epoch=3, highest_epoch=3)
@@ -342,13 +323,11 @@ def test_reservation_is_retaken_from_unknown_host_at_most_three_times(links):
 
 
 def test_reservation_taken_by_peer_does_not_count_as_taken_by_unknown_host():
-    """It has taken the service over, however often the networks are cut."""
     state = lost_to(make_entry(State.STARTING, epoch=5), ("net",), (NOW - 120, NOW - 60))
     assert state.instances["svc1"].freeze.who == BY_WATCH
 
 
 def test_lost_reservation_cancels_running_start_and_stops_service():
-    """The disks went while its programs were still starting."""
     action = RunningAction(41, ActionVerb.START, Purpose.RULE, State.STARTED, NOW - 1)
     state, effects = step(node(State.STARTING, action=action), TAKEN, NOW)
     assert [effect.action_id for effect in only(effects, fx.CancelAction)] == [41]
@@ -359,7 +338,6 @@ def test_lost_reservation_cancels_running_start_and_stops_service():
 
 
 def test_stale_report_of_lost_reservation_does_not_stop_restarted_service():
-    """Old news, and news of what does not run here, change nothing."""
     state, _ = step(node(), replace(TAKEN, epoch=2), NOW)
     assert state.instances["svc1"].state is State.STARTED
     for own in set(State) - HAS_DISKS:
@@ -369,7 +347,6 @@ def test_stale_report_of_lost_reservation_does_not_stop_restarted_service():
 
 
 def test_repeated_report_of_lost_reservation_is_journaled_once():
-    """As long as the stop runs, the disks are another node's at every look."""
     state, _ = step(node(), TAKEN, NOW)
     again, effects = step(state, TAKEN, NOW + 0.5)
     assert not only(effects, fx.Journal)
@@ -377,7 +354,6 @@ def test_repeated_report_of_lost_reservation_is_journaled_once():
 
 
 def test_lost_reservation_is_remembered_across_freeze_off_and_on_commands():
-    """Frozen by an operator, then off, unfrozen and on: it has not been given the disks back meanwhile."""
     state = away()
     for verb in (Verb.FREEZE_STOP, Verb.OFF, Verb.UNFREEZE, Verb.ON):
         state, _ = command(state, verb)
@@ -385,7 +361,6 @@ def test_lost_reservation_is_remembered_across_freeze_off_and_on_commands():
 
 
 def test_service_frozen_after_failed_stop_stays_blocked_by_lost_reservation_on_unfreeze():
-    """The other node may have taken its disks meanwhile, as behind any other end."""
     state = node(State.STOP_FAILED)
     service = replace(state.config.services["svc1"], reserves=True)
     state = replace(state, config=replace(state.config, services={"svc1": service}))
@@ -397,7 +372,6 @@ def test_service_frozen_after_failed_stop_stays_blocked_by_lost_reservation_on_u
 
 
 def test_unfreeze_does_not_mention_lost_reservation_once_peer_is_heard_again():
-    """The two agree on who runs it."""
     state, _ = command(away(), Verb.FREEZE_STOP)
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)]))
     state, effects = command(state, Verb.UNFREEZE, NOW + 1)
@@ -408,7 +382,6 @@ def test_unfreeze_does_not_mention_lost_reservation_once_peer_is_heard_again():
 
 
 def test_reserved_disks_count_as_free_when_service_has_no_other_node():
-    """The one that took them is out of the service's nodes: it can neither be heard nor called dead."""
     state = away()
     service = replace(state.config.services["svc1"], nodes=("deb1",))
     state = replace(state, config=replace(state.config, services={"svc1": service}))
@@ -419,7 +392,6 @@ def test_reserved_disks_count_as_free_when_service_has_no_other_node():
 
 
 def test_manually_restarted_service_is_not_blocked_by_earlier_lost_reservation():
-    """Somebody started it by hand beside a daemon that was down, which found it so, and frozen."""
     freeze = Freeze("joe", "work on it", "", disks_lost=TAKEN.detail)
     state, effects = command(node(State.FROZEN_START, freeze=freeze), Verb.UNFREEZE)
     assert state.instances["svc1"].state is State.STARTED

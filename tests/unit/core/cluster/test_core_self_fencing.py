@@ -102,7 +102,6 @@ def finished(state, avail, outcome=ActionResult.DONE, action=None):
 
 @pytest.mark.parametrize("end", CAUSES)
 def test_self_fencing_stop_does_not_wait_for_status_probe_requested_by_operator(end):
-    """With a program that hangs it takes a minute; its answer then is no matter. The operator is told why."""
     state, _ = command(node(), Verb.FORCE_STOP)
     look = state.instances["svc1"].action
     assert look.verb is ActionVerb.VERIFY
@@ -133,7 +132,6 @@ def test_service_that_guardian_stopped_long_ago_is_probed_and_not_stopped_again(
 
 
 def test_operator_waiting_for_probe_gets_reply_when_stop_fails():
-    """He said that it is stopped, and it is not."""
     state, _ = command(node(), Verb.FORCE_STOP)
     state, _ = the_disks_are_taken(state)
     state, effects = finished(state, Avail.UP, ActionResult.FAILED)
@@ -151,7 +149,6 @@ def starting():
 @pytest.mark.parametrize("is_first", [True, False], ids=["operator first", "operator second"])
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP])
 def test_operator_stop_during_already_cancelled_start_is_applied_only_once(end, is_first, verb):
-    """What he freezes stays frozen, and the next start is not stopped for him."""
     state = starting()
     for is_his in (is_first, not is_first):
         state, _ = command(state, verb, force=True) if is_his else end(state)
@@ -167,7 +164,6 @@ def test_operator_stop_during_already_cancelled_start_is_applied_only_once(end, 
 
 
 def test_leaving_node_still_applies_freeze_that_operator_requested_earlier():
-    """The look whether it may be is not waited for: its start had failed, and may have left something."""
     state, _ = command(node(State.START_FAILED, resources=Avail.MIXED), Verb.FREEZE_STOP)
     state, effects = the_node_leaves(state)
     assert [each.verb for each in only(effects, fx.RunAction)] == [ActionVerb.STOP]
@@ -179,7 +175,6 @@ def test_leaving_node_still_applies_freeze_that_operator_requested_earlier():
 
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FORCE_STOP, Verb.FREEZE_START, Verb.SWITCH])
 def test_second_operator_command_on_busy_service_is_refused_with_reason(verb):
-    """And the first one still gets his answer."""
     state, _ = command(node(), Verb.FORCE_STOP)
     state, effects = command(state, verb)
     (refused,) = only(effects, fx.Reply)

@@ -78,7 +78,6 @@ def sent(effects):
 
 
 def test_daemon_restart_announces_grace_period_and_leaves_services_running():
-    """Never a time; nothing is stopped."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     assert sent(effects).restarting_for_s == 60.0
     assert only(effects, fx.RunAction) == []
@@ -87,7 +86,6 @@ def test_daemon_restart_announces_grace_period_and_leaves_services_running():
 
 
 def test_restarting_daemon_exits_once_peer_acknowledges_grace_period():
-    """The peer has stored the promise before it said so."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     farewell = sent(effects).sequence
     state, effects = acknowledge(state, farewell - 1)
@@ -99,7 +97,6 @@ def test_restarting_daemon_exits_once_peer_acknowledges_grace_period():
 
 
 def test_restarting_daemon_exits_after_timeout_without_acknowledgement():
-    """The ordinary deadline stays, as for a daemon killed without a word."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     seen, now = list(effects), NOW
     while not only(seen, fx.Exit):
@@ -129,14 +126,12 @@ def test_restarting_daemon_waits_until_grace_period_is_written_to_disk_heartbeat
 
 
 def test_restarting_daemon_exits_at_once_when_peer_is_silent():
-    """There is nobody to ask."""
     state = node(make_instance(State.STARTED), liveness=Liveness.UNKNOWN)
     _, effects = ask(state, StopKind.RESTART)
     assert len(only(effects, fx.Exit)) == 1
 
 
 def test_restarting_daemon_waits_while_peer_liveness_is_undecided():
-    """A peer that may live, and may keep an earlier promise of ours, is told of this one."""
     state = node(make_instance(State.STARTED))
     peer = state.peers["deb2"]
     unheard = {i: replace(k, heard_at=None, up=False) for i, k in peer.links.items()}
@@ -148,14 +143,12 @@ def test_restarting_daemon_waits_while_peer_liveness_is_undecided():
 
 
 def test_daemon_restart_cancels_pending_request_to_start_a_service():
-    """This daemon starts nothing any more, and says so."""
     state, effects = ask(node(make_instance(State.START_READY)), StopKind.RESTART)
     assert state.instances["svc1"].state is State.STOPPED
     assert [entry.state for entry in sent(effects).table] == [State.STOPPED]
 
 
 def test_second_shutdown_request_gets_reply_that_daemon_is_already_stopping():
-    """It is answered."""
     state, _ = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     after, effects = ask(state, StopKind.LEAVE, 100)
     assert after.phase is state.phase
@@ -163,7 +156,6 @@ def test_second_shutdown_request_gets_reply_that_daemon_is_already_stopping():
 
 
 def test_every_heartbeat_during_daemon_restart_repeats_grace_period():
-    """One lost beat loses nothing."""
     state, _ = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     _, effects = step(state, Ticked(), NOW + 1.0)
     assert sent(effects).restarting_for_s == 60.0
@@ -173,7 +165,6 @@ def test_every_heartbeat_during_daemon_restart_repeats_grace_period():
 
 
 def test_leaving_node_stops_services_before_announcing_its_shutdown():
-    """All at once, each with its own limit."""
     state = node(make_instance(State.STARTED, "svc1"), make_instance(State.STARTED, "svc2"))
     state, effects = ask(state, StopKind.LEAVE)
     assert [(a.service, a.verb) for a in only(effects, fx.RunAction)] == [
@@ -187,7 +178,6 @@ def test_leaving_node_stops_services_before_announcing_its_shutdown():
 
 
 def test_node_without_running_services_leaves_at_once():
-    """Its last word is its next beat."""
     _, effects = ask(node(make_instance(State.STOPPED)), StopKind.LEAVE)
     assert sent(effects).left
 
@@ -200,7 +190,6 @@ def test_ack_of_older_service_states_does_not_confirm_shutdown_announcement():
 
 
 def test_daemon_exits_only_after_peer_acknowledges_shutdown_announcement():
-    """Then the daemon exits; a beat of before is none."""
     state, effects = ask(node(make_instance(State.FROZEN_STOP)), StopKind.LEAVE)
     farewell = sent(effects).sequence
     state, effects = acknowledge(state, farewell - 1)
@@ -210,7 +199,6 @@ def test_daemon_exits_only_after_peer_acknowledges_shutdown_announcement():
 
 
 def test_leaving_node_tells_peer_about_service_whose_stop_failed():
-    """The peer must not start it."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.LEAVE)
     _, effects = end(state, effects, ActionResult.FAILED, Avail.UP)
     assert sent(effects).left
@@ -231,7 +219,6 @@ def test_leaving_node_tells_peer_about_service_whose_stop_failed():
     ],
 )
 def test_leave_reply_lists_services_that_did_not_stop(outcome, avail, code, end_text):
-    """A package is not removed below a service that would not stop."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.LEAVE)
     state, effects = end(state, effects, outcome, avail)
     _, effects = acknowledge(state, sent(effects).sequence, number=61)
@@ -240,7 +227,6 @@ def test_leave_reply_lists_services_that_did_not_stop(outcome, avail, code, end_
 
 
 def test_leave_stops_service_in_maintenance_and_keeps_it_frozen():
-    """The node goes, and with it what runs on it; the freeze is its operator's."""
     state, effects = ask(node(make_instance(State.FROZEN_START)), StopKind.LEAVE)
     state, effects = end(state, effects)
     assert [entry.state for entry in sent(effects).table] == [State.FROZEN_STOP]
@@ -260,7 +246,6 @@ def test_node_leave_cancels_running_start_and_stops_service():
 
 
 def test_leave_finishes_within_time_limit_even_if_stop_hangs():
-    """A stop that never ends does not hold the machine: LEFT says in which state it is."""
     state, effects = ask(node(make_instance(State.STARTED), leave_within_s=4.0), StopKind.LEAVE)
     for tenths in range(5, 40, 5):
         assert not [beat for beat in only(effects, fx.SendNow) if beat.beat.left]
@@ -272,7 +257,6 @@ def test_leave_finishes_within_time_limit_even_if_stop_hangs():
 
 
 def test_no_service_starts_after_node_has_announced_its_shutdown():
-    """It is the last of this incarnation, whatever the peer then says or does not say."""
     state, _ = ask(node(make_instance(State.STOPPED)), StopKind.LEAVE)
     now, ran = NOW, []
     for _ in range(20):
@@ -288,7 +272,6 @@ def test_no_service_starts_after_node_has_announced_its_shutdown():
 
 @pytest.mark.parametrize("kind", StopKind)
 def test_shutdown_announcement_waits_until_status_of_every_service_is_probed(kind):
-    """A last word with half a table, or none, would be a lie or a riddle."""
     config = make_config()
     kept = Stored(3, {"svc1": StoredInstance(State.STOPPED, 1, 1, 1)})
     state, effects = step(new_node(config), DaemonStarted(config, kept, False), NOW)

@@ -28,7 +28,7 @@ def may(given, now, action_id=7, begin_by=NOW + 1.0):
 
 
 def test_takeover_from_silent_peer_may_begin_while_own_lease_is_valid():
-    """Each beat renews that; a thousand starts take longer than one lasts."""
+    """A thousand starts take longer than one lease lasts."""
     before = leave(StartPermit(silent=frozenset({"deb2"})), Liveness.UNKNOWN)
     given = leave(before, Liveness.UNKNOWN, UNTIL + 2.0)
     assert (may(given, UNTIL + 1.0), may(given, UNTIL + 3.0)) == (True, False)
@@ -37,7 +37,6 @@ def test_takeover_from_silent_peer_may_begin_while_own_lease_is_valid():
 
 @pytest.mark.parametrize("now", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT])
 def test_queued_starts_lose_permission_when_silent_peer_returns(now):
-    """It may have the service, or think so; with it alive the start is decided anew."""
     before = StartPermit(UNTIL, silent=frozenset({"deb2"}))
     given = leave(before, now, trusted_until=UNTIL, left_until=UNTIL)
     assert (may(given, NOW), may(given, NOW, FIRST_ID)) == (False, True)
@@ -46,7 +45,6 @@ def test_queued_starts_lose_permission_when_silent_peer_returns(now):
 
 
 def test_start_permission_from_peer_lasts_as_long_as_its_ack_is_valid():
-    """Until then it cannot have taken us for dead; a peer that leaves in order permits as much."""
     before = leave(StartPermit(), Liveness.ALIVE, trusted_until=NOW + 1.0)
     assert not may(before, NOW + 1.5)
     assert may(leave(before, Liveness.ALIVE, trusted_until=NOW + 2.0), NOW + 1.5)
@@ -55,7 +53,6 @@ def test_start_permission_from_peer_lasts_as_long_as_its_ack_is_valid():
 
 
 def test_start_permission_based_only_on_peer_silence_expires_quickly():
-    """A daemon that hangs does not hear that the peer is back: each turn gives the leave anew."""
     config = make_config()
     state = replace(make_node(config, [], make_peer(config, [], Liveness.UNKNOWN)), step_at=NOW)
     given = renew_permit(StartPermit(silent=frozenset({"deb2"})), state, FIRST_ID)
@@ -63,7 +60,7 @@ def test_start_permission_based_only_on_peer_silence_expires_quickly():
 
 
 def test_stop_may_begin_only_within_the_guardians_time_which_each_renewal_extends():
-    """A thousand stops take longer than one lease; a daemon that stalls renews nothing."""
+    """A thousand stops take longer than one lease lasts."""
     config = make_config(links=("net", "disk"))
     order = GuardOrder(NOW + 3.0, TIMEOUT_S, (("svc1", "svc1"),))
     instances = [make_instance(State.STARTED)]
@@ -81,7 +78,6 @@ def test_stop_may_begin_only_within_the_guardians_time_which_each_renewal_extend
 @pytest.mark.parametrize("verb", [ActionVerb.RESTART, ActionVerb.PREPARE])
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.UNKNOWN])
 def test_action_of_the_monitor_may_begin_as_long_as_the_lease_is_renewed(verb, liveness):
-    """A restart waits a minute for a link. The service runs here already, so it needs no peer's word."""
     action = RunAction("svc1", "svc1", 7, verb, 60.0, begin_by=NOW + 1.0)
     renewed = leave(StartPermit(), liveness, until=NOW + 62.0)
     assert may_begin(renewed, action, NOW + 60.0)

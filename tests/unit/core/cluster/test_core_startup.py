@@ -80,27 +80,23 @@ def adopted(before, booted, avail):
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
 def test_startup_never_announces_service_as_stopped_while_resources_are_up(avail):
-    """Whatever was stored, booted or not."""
     for before, booted in itertools.product(State, (False, True)):
         assert adopted(before, booted, avail) not in PERMISSIVE
 
 
 def test_daemon_startup_never_restores_starting_or_stopping_state():
-    """No start, stop or offer goes on: nobody runs the action, nobody knows the stamp."""
     for case in EVERY:
         transient = (State.STARTING, State.STOPPING, State.START_READY)
         assert adopted(*case) not in transient, case
 
 
 def test_frozen_service_stays_frozen_across_restart_and_boot():
-    """Whatever the agent says, and across a boot."""
     for before, booted, avail in EVERY:
         if before in FROZEN:
             assert adopted(before, booted, avail) in FROZEN
 
 
 def test_daemon_startup_never_freezes_unfrozen_service():
-    """Only an operator freezes."""
     for before, booted, avail in EVERY:
         if before not in FROZEN:
             assert adopted(before, booted, avail) not in FROZEN
@@ -111,7 +107,7 @@ def test_daemon_startup_never_freezes_unfrozen_service():
     [(State.STARTED, State.STOPPED), (State.STOPPED, State.STOPPED), (State.FROZEN_START, State.FROZEN_STOP)],
 )
 def test_resources_activated_by_boot_are_stopped_automatically(before, after):
-    """A reserved disk outlives a power cut, and a boot may activate a volume group: nobody need be called."""
+    """A reservation outlasts a power cut, and a boot may activate a volume group."""
     state, effects = begin(stored(before, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
     assert state.instances["svc1"].state is State.STOPPING
@@ -141,7 +137,6 @@ def test_self_fencing_allows_time_to_stop_resources_that_boot_activated():
 
 
 def test_resources_left_by_boot_that_fail_to_stop_are_left_to_operator():
-    """It is tried once; when nothing of it is held any more it is stopped, and its freeze is kept."""
     state, effects = begin(stored(State.FROZEN_START, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
     (action,) = only(effects, fx.RunAction)
@@ -172,13 +167,11 @@ def test_node_that_may_be_a_clone_stops_no_resources_before_duplicate_check_ends
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.NOT_EVALUATED, Avail.UNKNOWN])
 def test_service_stored_as_running_stays_running_unless_agent_reports_it_down(before, avail):
-    """STARTING counts as running; unknown never moves a service."""
     assert adopted(before, False, avail) is State.STARTED
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
 def test_switch_interrupted_by_daemon_crash_continues_after_restart(avail):
-    """Half of it may be down, and a unit that systemd is stopping is up for moments only."""
     state, effects = answer(*begin(stored(State.STOPPING)), avail)
     assert state.instances["svc1"].state is State.STOPPING
     assert state.instances["svc1"].action.purpose is Purpose.SWITCHOVER
@@ -190,7 +183,6 @@ def test_switch_interrupted_by_daemon_crash_continues_after_restart(avail):
 
 @pytest.mark.parametrize("booted", [False, True])
 def test_requested_freeze_is_kept_when_daemon_restart_interrupts_stop(booted):
-    """Who repairs something must not find it started, here or on the other node."""
     state, effects = step(running(), CommandGiven(1, "svc1", Verb.FREEZE_STOP, reason="repair"), NOW)
     record = only(effects, fx.Persist)[-1].stored.instances["svc1"]
     state, _ = answer(*begin(record, booted=booted), Avail.DOWN)
@@ -200,20 +192,17 @@ def test_requested_freeze_is_kept_when_daemon_restart_interrupts_stop(booted):
 
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
 def test_stored_running_service_found_down_becomes_stopped(before):
-    """The services did not run on."""
     assert adopted(before, False, Avail.DOWN) is State.STOPPED
 
 
 @pytest.mark.parametrize("before", State)
 def test_boot_resets_every_service_state_except_frozen(before):
-    """As in OpenHA, where FROZEN_STOP alone survives a boot; frozen started becomes that, too."""
     expected = State.FROZEN_STOP if before in FROZEN else State.STOPPED
     assert adopted(before, True, Avail.DOWN) is expected
 
 
 @pytest.mark.parametrize("before", [State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP])
 def test_failed_states_survive_daemon_restart(before):
-    """A restart is no repair."""
     assert adopted(before, False, Avail.DOWN) is before
 
 
@@ -228,7 +217,6 @@ def test_failed_states_survive_daemon_restart(before):
     ],
 )
 def test_interrupted_automatic_stop_completes_when_no_resource_is_active(before, avail, booted, ends_as):
-    """The lease had run out, or the node left: no person has to clear that, and a freeze stays."""
     record = stored(before, ends_as=ends_as, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record, booted), avail)
     instance = state.instances["svc1"]
@@ -238,7 +226,6 @@ def test_interrupted_automatic_stop_completes_when_no_resource_is_active(before,
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
 def test_interrupted_automatic_stop_is_probed_again_while_resources_are_still_active(avail):
-    """Also behind a second restart."""
     record = stored(State.STOP_FAILED, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, effects = answer(*begin(record), avail)
     assert state.instances["svc1"].state is State.STOP_FAILED
@@ -248,7 +235,6 @@ def test_interrupted_automatic_stop_is_probed_again_while_resources_are_still_ac
 
 
 def test_maintenance_state_is_kept_when_daemon_restart_interrupts_stop():
-    """The daemon that was ending it died: if it may run on, it is its operator's as before."""
     record = stored(State.STOPPING, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record), Avail.MIXED)
     assert state.instances["svc1"].freeze == Freeze("root", "", "today")
@@ -274,13 +260,11 @@ def test_peer_confirmed_dead_before_restart_permits_no_start_until_daemon_has_li
 
 @pytest.mark.parametrize("before", [State.STOPPED, State.UNKNOWN, State.START_READY])
 def test_stopped_service_becomes_unknown_if_agent_cannot_determine_status(before):
-    """An announced UNKNOWN permits nothing."""
     assert adopted(before, False, Avail.UNKNOWN) is State.UNKNOWN
 
 
 @pytest.mark.parametrize("before", [State.STOPPED, State.START_READY, State.UNKNOWN])
 def test_stopped_service_found_partly_up_is_marked_as_failed_to_stop(before):
-    """Somebody must look."""
     assert adopted(before, False, Avail.MIXED) is State.STOP_FAILED
 
 
@@ -288,7 +272,6 @@ def test_stopped_service_found_partly_up_is_marked_as_failed_to_stop(before):
 
 
 def test_starting_daemon_increments_its_incarnation_number_and_probes_every_service():
-    """Stored first; no beat before the last answer."""
     state, effects = begin(services=("svc1", "svc2"))
     assert (state.incarnation, effects[0].stored.incarnation) == (7, 7)
     assert [(a.service, a.verb) for a in only(effects, fx.RunAction)] == [
@@ -309,14 +292,12 @@ def test_starting_daemon_increments_its_incarnation_number_and_probes_every_serv
 
 
 def test_daemon_without_services_sends_heartbeat_at_once():
-    """There is nothing to ask about."""
     state, effects = begin(services=())
     assert state.phase is Phase.RUNNING
     assert len(only(effects, fx.SendNow)) == 1
 
 
 def test_new_service_begins_frozen_and_stopped():
-    """As the tutorial shows; its operator unfreezes it on each node."""
     state, effects = begin()
     state, effects = answer(state, effects, Avail.DOWN)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -324,14 +305,12 @@ def test_new_service_begins_frozen_and_stopped():
 
 
 def test_new_service_found_running_begins_frozen_and_started():
-    """It is left to run, and announced as running."""
     state, effects = begin()
     state, _ = answer(state, effects, Avail.UP)
     assert state.instances["svc1"].state is State.FROZEN_START
 
 
 def test_service_adopted_after_daemon_restart_keeps_its_start_counters():
-    """It was started with them; it was not started now."""
     state, effects = begin(stored(State.STARTED))
     state, effects = answer(state, effects, Avail.UP)
     instance = state.instances["svc1"]
@@ -350,7 +329,6 @@ def test_state_sequence_number_keeps_growing_across_daemon_restarts(booted, avai
 
 
 def test_user_and_reason_of_freeze_survive_daemon_restart():
-    """It is shown as long as the freeze lasts."""
     record = stored(State.FROZEN_STOP, frozen_by="root", frozen_reason="a disk", frozen_wall="today")
     state, effects = begin(record)
     state, _ = answer(state, effects, Avail.DOWN)
@@ -358,7 +336,6 @@ def test_user_and_reason_of_freeze_survive_daemon_restart():
 
 
 def test_service_stored_as_started_stays_started_if_startup_probe_times_out():
-    """The verify action's end comes in any case."""
     state, effects = begin(stored(State.STARTED))
     (action,) = only(effects, fx.RunAction)
     assert action.limit_s > 0
@@ -368,7 +345,6 @@ def test_service_stored_as_started_stays_started_if_startup_probe_times_out():
 
 
 def test_service_does_not_start_before_its_status_is_probed():
-    """Neither by a rule nor by a verb."""
     state, _ = begin(stored(State.STOPPED))
     state, effects = step(state, Ticked(), NOW + 50.0)
     assert only(effects, fx.RunAction) == []
@@ -378,7 +354,6 @@ def test_service_does_not_start_before_its_status_is_probed():
 
 
 def test_command_received_during_startup_probe_is_answered_afterwards():
-    """A script that unfreezes right after the daemon's start need not try again."""
     state, verifying = begin(stored(State.FROZEN_STOP))
     state, effects = step(state, CommandGiven(99, "svc1", Verb.UNFREEZE), NOW + 0.05)
     assert reply_code(effects) is None
@@ -404,7 +379,6 @@ def changed(state, *names, is_final=False):
 
 
 def test_added_service_is_announced_after_its_status_is_probed():
-    """The others go on meanwhile."""
     state, effects = changed(running(), "svc1", "svc2")
     assert [entry.service for entry in only(effects, fx.SendNow)[0].beat.table] == ["svc1"]
     state, effects = answer(state, effects, Avail.DOWN)
@@ -414,7 +388,6 @@ def test_added_service_is_announced_after_its_status_is_probed():
 
 @pytest.mark.parametrize("here", list(State))
 def test_service_with_removed_file_is_forgotten_only_when_stopped(here):
-    """What runs stays under the lease; it is not started again, and back with its file as it was."""
     before = running(here)
     state, _ = changed(before, "svc2")
     assert ("svc1" in state.instances) == (here not in (State.STOPPED, State.FROZEN_STOP))
@@ -426,7 +399,6 @@ def test_service_with_removed_file_is_forgotten_only_when_stopped(here):
 
 
 def test_service_removed_from_config_by_force_is_forgotten_but_not_stopped():
-    """Nobody cares for it now; the journal says in which state it was."""
     state, effects = changed(running(), "svc2", is_final=True)
     assert "svc1" not in state.instances
     assert [action.service for action in only(effects, fx.RunAction)] == ["svc2"]
@@ -434,7 +406,6 @@ def test_service_removed_from_config_by_force_is_forgotten_but_not_stopped():
 
 
 def test_service_removed_while_running_raises_alarm_until_it_is_configured_again():
-    """It runs on, and a takeover would not know of it."""
     state, _ = changed(running(), "svc2", is_final=True)
     assert state.abandoned == {"svc1": State.STARTED}
     (alarm,) = [a for a in alarms(AlarmInput(state, NOW)) if a.service == "svc1"]
@@ -444,7 +415,6 @@ def test_service_removed_while_running_raises_alarm_until_it_is_configured_again
 
 
 def test_service_renamed_while_running_raises_alarm_until_forced_reload():
-    """Its file is not to come back, and other changes of the files are no word on it."""
     state, _ = changed(running(), "svc2", is_final=True)
     state, _ = changed(state, "svc2")
     (alarm,) = [a for a in alarms(AlarmInput(state, NOW)) if a.service == "svc1"]
@@ -454,7 +424,6 @@ def test_service_renamed_while_running_raises_alarm_until_forced_reload():
 
 
 def test_pending_request_for_removed_service_gets_reply():
-    """Nothing more will ever be known of it here."""
     state, _ = step(running(), CommandGiven(7, "svc1", Verb.STOP), NOW)
     _, effects = changed(state, is_final=True)
     (reply,) = only(effects, fx.Reply)
@@ -462,7 +431,6 @@ def test_pending_request_for_removed_service_gets_reply():
 
 
 def test_added_service_takes_start_counters_that_peer_announced_earlier_into_account():
-    """A start takes one above all seen, and a table that does not change is read once."""
     state = running()
     peer = state.peers["deb2"]
     table = {**peer.table, "svc2": make_entry(State.STOPPED, 8, "svc2", highest_epoch=9)}
@@ -472,7 +440,6 @@ def test_added_service_takes_start_counters_that_peer_announced_earlier_into_acc
 
 
 def test_action_result_of_removed_service_is_ignored():
-    """It may come back under the same name before that."""
     state, _ = changed(running(), is_final=True)
     event = ActionFinished("svc1", 1, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     after, effects = step(state, event, NOW)
@@ -481,7 +448,6 @@ def test_action_result_of_removed_service_is_ignored():
 
 
 def test_known_peer_state_survives_configuration_reload():
-    """Its table, its incarnation and the links that stay; silence begins again where links are new."""
     state = running()
     before = state.peers["deb2"]
     after, _ = step(state, ConfigurationChanged(state.config, has_new_links=True), NOW)
@@ -491,7 +457,6 @@ def test_known_peer_state_survives_configuration_reload():
 
 
 def test_editing_service_does_not_mark_dead_peer_alive():
-    """A dead peer stays dead, and what of it is under way goes on: nobody is told that it is heard again."""
     state = running()
     dead = make_peer(state.config, liveness=Liveness.UNKNOWN)
     state = replace(state, peers={"deb2": dead})
@@ -502,7 +467,6 @@ def test_editing_service_does_not_mark_dead_peer_alive():
 
 
 def test_links_are_added_and_removed_on_configuration_change():
-    """A link that is gone is not listened to; a new one begins unheard."""
     state = running()
     other = make_config(links=("net", "dio"))
     after, _ = step(state, ConfigurationChanged(other), NOW)
@@ -555,10 +519,6 @@ def test_frozen_service_with_undeterminable_status_is_announced_as_unknown():
     ],
 )
 def test_frozen_service_of_unknown_status_is_announced_frozen_once_status_is_known(avail, expected):
-    """Once, when it is verified after a background evaluation, which alone is not believed.
-
-    That one may have looked in the middle of a start that an earlier daemon, or an operator, began.
-    """
     state, effects = begin(stored(State.FROZEN_STOP))
     state, _ = answer(state, effects, Avail.UNKNOWN)
     state, effects = step(state, ResourcesReported("svc1", Avail.DOWN), NOW + 1.0)
@@ -581,7 +541,6 @@ def test_frozen_service_of_unknown_status_is_announced_frozen_once_status_is_kno
     ],
 )
 def test_empty_service_list_at_startup_deletes_no_stored_service_states(booted, avail, expected):
-    """Its agent could not say which there are; else all would be frozen from then on."""
     state, effects = begin(stored(State.STARTED), booted, services=())
     assert effects[0].stored.instances["svc1"].epoch == 3
     state, effects = changed(state, "svc1")
@@ -593,7 +552,6 @@ def test_empty_service_list_at_startup_deletes_no_stored_service_states(booted, 
 
 
 def test_hung_startup_probe_does_not_block_other_services():
-    """The answer is unknown then; what ran counts as running, and the others are announced."""
     state, effects = begin(stored(State.STARTED), services=("svc1", "svc2"))
     hanging, other = only(effects, fx.RunAction)
     event = ActionFinished(other.service, other.action_id, other.verb, ActionResult.DONE, Avail.DOWN)

@@ -28,7 +28,6 @@ def two_nodes(links=("net",)):
 
 
 def test_takeover_with_lease_waits_for_one_read_of_peer_disk_heartbeat():
-    """Its answer says that nothing came, and that nothing was written; and each of our beats is a claim."""
     world = two_nodes(("net", "unicast", "dio"))
     for _ in range(20):
         asked, claimed = [], []
@@ -57,7 +56,6 @@ def test_takeover_with_lease_waits_for_one_read_of_peer_disk_heartbeat():
     ids=["longer where it runs", "shorter on the other"],
 )
 def test_changing_timeout_on_one_node_first_causes_no_false_takeover(first, before_s, after_s):
-    """Who waits for less than the sender's own timeout is sent beats often enough for that."""
     world = World(tuple(make_config(node, timeout_s=before_s) for node in ("deb1", "deb2")))
     for node in world.hosts:
         world.boot(node)
@@ -79,7 +77,6 @@ def heard(world, node):
 
 
 def test_simulated_link_cut_affects_one_direction_and_can_be_healed():
-    """Nothing reaches the listener named; the other direction goes on."""
     world = two_nodes()
     link = world.hosts["deb1"].config.links_from("deb1")[0].id
     before = heard(world, "deb2"), heard(world, "deb1")
@@ -93,7 +90,6 @@ def test_simulated_link_cut_affects_one_direction_and_can_be_healed():
 
 
 def test_network_outage_shorter_than_timeout_causes_no_takeover():
-    """The first beat after it is there before the others are missed, whenever it began."""
     world = two_nodes()
     timeout_s = world.hosts["deb1"].config.longest_timeout_s
     paths = [(world.hosts[n].config.links_from(n)[0].id, o) for n, o in (("deb1", "deb2"), ("deb2", "deb1"))]
@@ -109,7 +105,6 @@ def test_network_outage_shorter_than_timeout_causes_no_takeover():
 
 
 def test_duplicated_and_replayed_heartbeats_are_delivered_once():
-    """A listener hands over only what is newer than the last on its link."""
     world = two_nodes()
     world.on_deliver = lambda link_id, listener, beat: frozenset({0.001, 0.4, 2.5})
     world.run(1.5)
@@ -120,7 +115,6 @@ def test_duplicated_and_replayed_heartbeats_are_delivered_once():
 
 
 def test_out_of_order_heartbeats_are_not_delivered():
-    """The order on a link never goes back."""
     world = two_nodes()
     delays = iter([2.5, 0.001] * 100)
     world.on_deliver = lambda link_id, listener, beat: frozenset({next(delays)})
@@ -132,7 +126,6 @@ def test_out_of_order_heartbeats_are_not_delivered():
 
 
 def test_simulated_packet_loss_drops_heartbeat():
-    """No delay means no copy."""
     world = two_nodes()
     world.on_deliver = lambda link_id, listener, beat: frozenset()
     world.run(0.1)  # what was on its way arrives
@@ -142,7 +135,6 @@ def test_simulated_packet_loss_drops_heartbeat():
 
 
 def test_simulated_power_off_removes_resources_actions_and_heartbeats_in_flight():
-    """Power off: no resource, no action, no beat in flight is left; the store is."""
     world = two_nodes()
     world.faults.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
     world.command("deb1", "svc1", Verb.FREEZE_STOP)
@@ -155,7 +147,6 @@ def test_simulated_power_off_removes_resources_actions_and_heartbeats_in_flight(
 
 
 def test_a_killed_daemon_leaves_its_services_running():
-    """Only the daemon is gone."""
     world = two_nodes()
     world.kill_daemon("deb1")
     world.run(1.0)
@@ -164,7 +155,6 @@ def test_a_killed_daemon_leaves_its_services_running():
 
 
 def test_paused_node_receives_queued_events_on_resume():
-    """Its timer first, then what waited."""
     world = two_nodes()
     sent = [node for _, node, _ in world.beats].count("deb2")
     world.pause("deb2")
@@ -178,7 +168,6 @@ def test_paused_node_receives_queued_events_on_resume():
 
 
 def test_simulator_detects_double_start_independently_of_node_state():
-    """The world knows what runs; a node may not."""
     world = two_nodes()
     for link in world.hosts["deb1"].config.links:
         world.cuts.add((link.id, "deb1" if link.node == "deb2" else "deb2"))
@@ -188,7 +177,6 @@ def test_simulator_detects_double_start_independently_of_node_state():
 
 
 def test_simulated_failed_action_changes_no_resource_and_reports_real_status():
-    """A stop that fails leaves the resources up."""
     world = two_nodes()
     world.faults.failing.add(("deb1", "svc1", ActionVerb.STOP))
     number = world.command("deb1", "svc1", Verb.STOP)
@@ -198,7 +186,6 @@ def test_simulated_failed_action_changes_no_resource_and_reports_real_status():
 
 
 def test_simulated_resources_change_only_by_actions_or_test_script():
-    """A service that dies by itself is reported, and is down."""
     world = two_nodes()
     world.resources("deb1", "svc1", Avail.DOWN)
     assert world.hosts["deb1"].running == set()
@@ -206,7 +193,6 @@ def test_simulated_resources_change_only_by_actions_or_test_script():
 
 
 def test_exited_simulated_daemon_has_no_state_or_timer():
-    """Nothing more is given to it, and its timer is off."""
     world = two_nodes()
     world.stop("deb2", StopKind.RESTART)
     world.run(1.0)
@@ -215,7 +201,6 @@ def test_exited_simulated_daemon_has_no_state_or_timer():
 
 
 def test_simulation_observer_is_called_before_and_after_effects_of_each_step():
-    """What a step asks for, before and after it is performed."""
     world = two_nodes()
     seen = []
     world.on_step = lambda node, effects, performed: seen.append((node, effects, performed))
@@ -241,7 +226,6 @@ def leased(nature=None):
 
 
 def test_simulated_guardian_process_stops_services_when_daemon_hangs():
-    """The daemon alone stands still: the instance ends before the peer has it, and the guardian says so."""
     world = leased()
     acts = []
     world.on_guardian = lambda node, service: acts.append((world.now, node, service))
@@ -256,7 +240,6 @@ def test_simulated_guardian_process_stops_services_when_daemon_hangs():
 
 
 def test_simulated_node_can_crash_between_any_two_side_effects_of_a_step():
-    """What was performed before is so, what stood behind it is not."""
     for effects in range(6):
         world = leased()
         world.hosts["deb1"].crash = Crash(effects, CrashKind.MACHINE)
@@ -268,7 +251,6 @@ def test_simulated_node_can_crash_between_any_two_side_effects_of_a_step():
 
 
 def test_service_state_that_could_not_be_stored_is_not_announced_to_peer():
-    """Until the store works again the last word is repeated, with new sequences."""
     world = leased()
     world.hosts["deb1"].store.fails = True
     world.command("deb1", "svc1", Verb.FREEZE_START)
@@ -282,7 +264,6 @@ def test_service_state_that_could_not_be_stored_is_not_announced_to_peer():
 
 
 def test_every_simulated_node_has_its_own_clock_rate():
-    """Rates differ, and each boot counts from another number; timers are due by the node's own seconds."""
     world = leased(SimSettings(seed=1, rates={"deb1": 1.02, "deb2": 0.98}))
     before = world.local_time("deb1"), world.local_time("deb2")
     world.run(10.0)
@@ -294,7 +275,6 @@ def test_every_simulated_node_has_its_own_clock_rate():
 
 
 def test_no_service_starts_while_guardian_process_does_not_answer():
-    """The start is answered as not begun; nothing runs unguarded."""
     world = leased()
     world.hosts["deb2"].guardian.is_unreachable = True
     world.command("deb1", "svc1", Verb.SWITCH)

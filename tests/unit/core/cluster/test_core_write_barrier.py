@@ -27,7 +27,6 @@ def said(gate, send):
 
 
 def test_heartbeat_is_sent_unchanged_when_no_state_write_is_pending():
-    """With no record under way nothing is held back."""
     gate = WriteBarrier()
     gate.advance(gate.next_write_seq())
     assert gate.beat_to_send(beat(1, State.STARTED)) == beat(1, State.STARTED)
@@ -35,7 +34,6 @@ def test_heartbeat_is_sent_unchanged_when_no_state_write_is_pending():
 
 
 def test_each_stored_state_is_announced_even_when_disk_lags():
-    """Records follow each other faster than they are written: none that was written is passed over."""
     gate = WriteBarrier()
     gate.advance(gate.next_write_seq())
     assert said(gate, beat(1, State.STOPPING)) is State.STOPPING
@@ -70,7 +68,6 @@ def test_shutdown_announcement_is_never_sent_with_outdated_service_states(table,
 
 
 def test_only_service_starts_and_command_replies_wait_for_state_to_be_stored():
-    """Stops, refusals and the end of the daemon never wait for a disk."""
     gate = WriteBarrier()
     first = gate.next_write_seq()
     reply = fx.Reply(5, ExitCode.DONE, "frozen")
@@ -87,7 +84,6 @@ def test_only_service_starts_and_command_replies_wait_for_state_to_be_stored():
 
 
 def test_failed_state_write_blocks_service_starts_but_not_stops():
-    """An older failure settles nothing while a newer record is under way."""
     gate = WriteBarrier()
     first = gate.next_write_seq()
     gate.defer_effect(action(1))
@@ -106,7 +102,6 @@ def test_failed_state_write_blocks_service_starts_but_not_stops():
 
 
 def test_cancelled_start_does_not_begin_when_state_write_completes():
-    """It does not begin later, when its record is written after all."""
     gate = WriteBarrier()
     number = gate.next_write_seq()
     gate.defer_effect(action(1))

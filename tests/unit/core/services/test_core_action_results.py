@@ -78,7 +78,6 @@ def alarms(state):
 
 @pytest.mark.parametrize("outcome", [ActionResult.FAILED, ActionResult.TIMED_OUT])
 def test_failed_stop_counts_as_stopped_when_no_resource_is_active(outcome):
-    """What it left decides, not its exit status; the journal says both."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, outcome, Avail.DOWN, "exit status 1")
     assert (own(state).state, reply_code(effects)) == (State.STOPPED, ExitCode.DONE)
@@ -86,7 +85,6 @@ def test_failed_stop_counts_as_stopped_when_no_resource_is_active(outcome):
 
 
 def test_resource_still_active_after_stop_is_reported_in_reply_and_alarm():
-    """To whoever asked for the stop, and on the status page."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     held = "fs#1 holds /srv/www"
     state, effects = end(state, ActionVerb.STOP, ActionResult.DONE, Avail.MIXED, held)
@@ -100,7 +98,6 @@ def test_resource_still_active_after_stop_is_reported_in_reply_and_alarm():
     [(Avail.DOWN, State.STOPPED), (Avail.MIXED, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
 def test_stop_with_unknown_result_is_followed_by_status_probe(avail, target):
-    """It was ended at its limit: a verify tells what has come of it."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, ActionResult.TIMED_OUT, Avail.UNKNOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
@@ -113,7 +110,6 @@ def test_stop_with_unknown_result_is_followed_by_status_probe(avail, target):
 @pytest.mark.parametrize("failed", [State.STOP_FAILED, State.START_FAILED])
 @pytest.mark.parametrize(("avail", "needs"), [(Avail.MIXED, True), (Avail.DOWN, False)])
 def test_failed_service_needs_lease_until_no_resource_is_active(failed, avail, needs):
-    """An evaluation finds nothing up: only when nothing is held either does it need no lease any more."""
     state, effects = told(node(failed, resources=Avail.MIXED), Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     assert needs_lease(state, own(state))
@@ -123,7 +119,6 @@ def test_failed_service_needs_lease_until_no_resource_is_active(failed, avail, n
 
 
 def test_operator_command_does_not_wait_for_background_status_probe():
-    """The command is what counts now."""
     state, _ = told(node(State.STOP_FAILED, resources=Avail.MIXED), Avail.DOWN)
     state, effects = command(state, Verb.FORCE_STOP)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
@@ -135,7 +130,6 @@ def test_operator_command_does_not_wait_for_background_status_probe():
 
 
 def test_start_waiting_for_readiness_reports_pending_resources_and_time():
-    """STARTING is the truth until it is ready; another node does not start what is announced so."""
     state = node(State.STARTING, action=STARTING)
     state, _ = step(state, StartWaits("svc1", 1, "app#1", NOW + 55.0), NOW)
     assert own(state).state is State.STARTING
@@ -152,7 +146,6 @@ def test_start_waiting_for_readiness_reports_pending_resources_and_time():
     ("verb", "target"), [(Verb.STOP, State.STOPPED), (Verb.FREEZE_STOP, State.FROZEN_STOP)]
 )
 def test_stop_command_interrupts_wait_for_resource_readiness(verb, target):
-    """Without --force: the start action itself has ended."""
     state = node(State.STARTING, action=STARTING)
     assert reply_code(command(state, verb)[1]) is ExitCode.REFUSED
     state, _ = step(state, StartWaits("svc1", 1, "app#1", NOW + 55.0), NOW)
@@ -165,7 +158,6 @@ def test_stop_command_interrupts_wait_for_resource_readiness(verb, target):
 
 
 def test_resource_down_after_ready_timeout_fails_start_and_appears_in_alarm():
-    """The service has failed to start, and the alarm says because of what."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.MIXED, "app#1 is down (exit 1)")
     state, _ = end(state, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
@@ -174,7 +166,7 @@ def test_resource_down_after_ready_timeout_fails_start_and_appears_in_alarm():
 
 
 def test_rolled_back_resource_is_not_blamed_for_failed_start():
-    """Its rollback took the rest down: whoever reads that first looks at the wrong resource."""
+    """The rollback stopped the other resources, so naming them would mislead the operator."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(
         state, ActionVerb.START, ActionResult.FAILED, Avail.DOWN, "exit status 1: SVC1.APP#2 no port"
@@ -192,7 +184,6 @@ def test_no_further_try_is_promised_while_the_peer_runs_the_service():
 
 
 def test_service_with_interrupted_start_counts_as_needing_lease_until_its_status_is_probed():
-    """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, status=1)
     assert own(state).state is State.STOPPING
@@ -210,7 +201,6 @@ def test_service_with_interrupted_start_counts_as_needing_lease_until_its_status
     ],
 )
 def test_failed_start_that_may_have_left_something_is_stopped_and_retried(how):
-    """Nobody has taken it back: it would wait for a person, and the other node could not have it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, effects = end(state, ActionVerb.START, *how, "it hangs")
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.STOP]
@@ -222,7 +212,6 @@ def test_failed_start_that_may_have_left_something_is_stopped_and_retried(how):
 
 @pytest.mark.parametrize("left", ["", "process 12 is left"])
 def test_status_probe_after_killed_start_keeps_failure_reason(left):
-    """The alarm goes on to say what has ended it."""
     health = InstanceHealth(detail="it was killed by SIGKILL")
     state = node(State.START_FAILED, resources=Avail.UNKNOWN, health=health)
     state, effects = told(state, Avail.DOWN)
@@ -233,13 +222,11 @@ def test_status_probe_after_killed_start_keeps_failure_reason(left):
 
 @pytest.mark.parametrize("failed", [State.START_FAILED, State.STOP_FAILED])
 def test_alarm_points_to_journal_when_failure_predates_daemon_restart(failed):
-    """It is in the journal; what is down here now is a consequence."""
     state = node(failed, resources=Avail.MIXED, health=InstanceHealth(DOWN))
     assert " (hbmgr events svc1 tells why)" in alarms(state)[0]
 
 
 def test_start_failed_state_is_cleared_when_all_resources_are_found_up():
-    """Nothing is run for that; part of it is not enough."""
     state = node(State.START_FAILED, resources=Avail.MIXED)
     state, _ = told(state, Avail.UP, whole=False, ailing=DOWN)
     assert own(state).state is State.START_FAILED
@@ -251,7 +238,6 @@ def test_start_failed_state_is_cleared_when_all_resources_are_found_up():
 
 @pytest.mark.parametrize("peer_state", [State.STARTED, State.STARTING, State.STOPPING, State.START_READY])
 def test_failed_start_stays_failed_while_peer_runs_service(peer_state):
-    """Two nodes that call it theirs would have one of them stopped."""
     state, _ = told(node(State.START_FAILED, peer_state, resources=Avail.MIXED), Avail.UP, whole=True)
     assert own(state).state is State.START_FAILED
 
@@ -260,7 +246,6 @@ def test_failed_start_stays_failed_while_peer_runs_service(peer_state):
 
 
 def test_dead_resource_raises_alarm_until_it_is_up_again():
-    """With its name and its own words; the journal has it once."""
     state, effects = told(node(State.STARTED, State.STOPPED), Avail.MIXED, DOWN)
     assert alarms(state)[0].startswith("app#1 is down (exit 1): it runs here, but not all of it; ")
     assert rule_ids(state, NOW) == {"O9"}
@@ -271,7 +256,6 @@ def test_dead_resource_raises_alarm_until_it_is_up_again():
 
 
 def test_resource_of_unknown_status_is_reported_with_its_output():
-    """With what it answered: a launcher without a usable status, a probe that hangs."""
     untold = (ResourceReport("app#1", ProbeStatus.UNKNOWN, "check reports errors (5)"),)
     state, _ = told(node(State.STARTED), Avail.UNKNOWN, untold)
     assert alarms(state)[0].startswith("app#1 cannot tell whether it is up (check reports errors (5)): ")
@@ -279,13 +263,11 @@ def test_resource_of_unknown_status_is_reported_with_its_output():
 
 
 def test_failed_monitored_resource_raises_no_duplicate_alarm():
-    """It is no second alarm."""
     state, _ = told(node(State.STARTED, monitored=["app#1"]), Avail.MIXED, DOWN)
     assert "O1" in rule_ids(state, NOW)
 
 
 def test_status_probe_during_action_neither_raises_nor_clears_resource_alarm():
-    """The alarm neither comes nor goes by it."""
     state, _ = told(node(State.STARTED), Avail.MIXED, DOWN)
     state, _ = step(state, ResourcesReported("svc1", Avail.UP), NOW)
     assert own(state).health.failed_resources == DOWN

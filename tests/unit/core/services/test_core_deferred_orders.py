@@ -62,7 +62,6 @@ def told(state, theirs):
     ],
 )
 def test_command_that_depends_on_peer_waits_for_its_heartbeat(peer, verb, own, theirs, code):
-    """And is then taken in as ever: None is one that goes on."""
     state, effects = command(make_node(CONFIG, [make_instance(own, epoch=1)], peer()), verb)
     assert answers(effects) == []
     assert state.instances["svc1"].state is own
@@ -74,7 +73,6 @@ def test_command_that_depends_on_peer_waits_for_its_heartbeat(peer, verb, own, t
 
 @PEERS
 def test_retry_command_waits_to_learn_whether_start_failed_on_peer(peer):
-    """`nothing of it has failed` is said by who knows."""
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer()), Verb.RETRY)
     assert answers(effects) == []
     state, effects = told(state, State.START_FAILED)
@@ -85,20 +83,17 @@ def test_retry_command_waits_to_learn_whether_start_failed_on_peer(peer):
 @PEERS
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_START, Verb.FREEZE_STOP])
 def test_local_command_does_not_wait_for_peer(peer, verb):
-    """Such as the freeze before a repair."""
     state, _ = command(make_node(CONFIG, [make_instance(State.STARTED)], peer()), verb)
     assert state.instances["svc1"].state in (State.STOPPING, State.FROZEN_START)
 
 
 def test_forced_command_does_not_wait_for_peer():
-    """It overrides what the peer could say."""
     frozen = make_node(CONFIG, [make_instance(State.FROZEN_STOP)], not_heard_yet())
     _, effects = command(frozen, Verb.FORCE_START, force=True)
     assert reply_code(effects) is ExitCode.DONE
 
 
 def test_command_waits_at_most_one_timeout_for_dead_peer():
-    """Then the rules have their usual answer."""
     state = make_node(CONFIG, [make_instance(State.STARTED)], not_heard_yet())
     state, effects = command(state, Verb.SWITCH)
     assert answers(effects) == []
@@ -113,7 +108,6 @@ def test_command_waits_at_most_one_timeout_for_dead_peer():
 
 @pytest.mark.parametrize("phase", [Phase.VERIFYING, Phase.RUNNING])
 def test_confirm_dead_right_after_daemon_start_waits_and_is_refused_if_peer_is_alive(phase):
-    """The one guard against a mistaken word holds from the first moment on: nothing is started."""
     instance = make_instance(State.STOPPED, verified=phase is Phase.RUNNING)
     state = make_node(CONFIG, [instance], not_heard_yet(), phase=phase)
     state, effects = step(state, PeerConfirmedDead(99, "deb2", "root", "I think"), NOW)
@@ -129,7 +123,6 @@ def test_confirm_dead_right_after_daemon_start_waits_and_is_refused_if_peer_is_a
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START])
 @pytest.mark.parametrize("arrives", [True, False])
 def test_command_waits_for_peer_to_load_newly_copied_service_file(verb, arrives):
-    """The peer lives and does not know the service: it reads the file soon, or the answer says so."""
     peer = make_peer(CONFIG, config_digest=b"another ")
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer), verb)
     assert answers(effects) == []
@@ -150,7 +143,6 @@ def test_command_waits_for_peer_to_load_newly_copied_service_file(verb, arrives)
 
 
 def test_newer_operator_command_replaces_one_still_waiting_for_peer():
-    """Who gave up waiting, and froze the service, does not find it declared started a moment later."""
     state = make_node(CONFIG, [make_instance(State.FROZEN_STOP)], not_heard_yet())
     state, _ = command(state, Verb.FORCE_START)
     state, effects = command(state, Verb.FREEZE_STOP)
@@ -163,7 +155,7 @@ def test_newer_operator_command_replaces_one_still_waiting_for_peer():
 
 @pytest.mark.parametrize("is_dead", [True, False])
 def test_confirm_dead_command_after_local_stall_waits_for_queued_heartbeats(is_dead):
-    """Its peer's beats may wait in a queue: by an operator's word alone the service would run twice."""
+    """The peer's heartbeats may wait in a queue, and the service would then run twice."""
     peer = make_peer(CONFIG, [make_entry(State.STARTED, epoch=1)])
     state, _ = step(make_node(CONFIG, [make_instance(State.STOPPED)], peer), Ticked(), NOW + 60)
     state, effects = step(state, PeerConfirmedDead(99, "deb2", "root", "I think"), NOW + 60.01)

@@ -76,7 +76,6 @@ def test_switch_checks_preconditions_before_stopping_service_unless_forced(verb,
 
 
 def test_failed_precondition_refuses_switch_and_service_keeps_running():
-    """No action follows, and the peer can read the reason."""
     state, effects = end(switching(), REFUSED)
     (reply,) = answers(effects)
     assert (reply.code, reply.text) == (ExitCode.REFUSED, f"svc1: {failed_move.RULES['B1']}: a swap file")
@@ -85,7 +84,6 @@ def test_failed_precondition_refuses_switch_and_service_keeps_running():
 
 
 def test_failed_stop_during_switch_is_retried_while_service_stays_in_stopping_state():
-    """The peer gets no permission, and the operator no answer yet."""
     state, effects = end(switching(), BUSY)
     (stop,) = only(effects, fx.RunAction)
     assert (stop.verb, stop.pause_s, stop.checks_first) == (ActionVerb.STOP, failed_move.TRY_GAP_S, False)
@@ -101,7 +99,6 @@ def test_stop_that_needs_an_operator_is_neither_retried_nor_followed_by_a_start(
 
 
 def test_failed_switch_returns_its_error_only_after_service_has_restarted_locally():
-    """The switch has failed, although the service runs."""
     state, effects = last_try(switching())
     assert (announced(effects), verbs(effects), answers(effects)) == (State.STARTED, [ActionVerb.START], [])
     (reply,) = answers(end(state, WELL)[1])
@@ -109,7 +106,6 @@ def test_failed_switch_returns_its_error_only_after_service_has_restarted_locall
 
 
 def test_hung_stop_is_retried_with_short_timeout_and_reported():
-    """Users have waited long enough; but docker may be about to finish that stop."""
     state = switching()
     limit_s = state.config.services["svc1"].stop_limit_s
     state = with_own(state, replace(own(state), since=NOW - limit_s))
@@ -145,7 +141,6 @@ DOUBTS = {
 
 @pytest.mark.parametrize("doubt", DOUBTS)
 def test_service_is_not_restarted_after_failed_stop_if_it_may_run_elsewhere_or_must_stop(doubt):
-    """The stop has failed, as any other."""
     state, effects = last_try(DOUBTS[doubt](switching()))
     assert (own(state).state, verbs(effects)) == (State.STOP_FAILED, [])
 
@@ -156,7 +151,6 @@ def test_service_is_restarted_after_failed_stop_despite_silent_peer_while_lease_
 
 
 def test_node_leave_is_cancelled_if_a_service_does_not_stop():
-    """The daemon goes on, and the command fails."""
     state, _ = last_try(step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)[0])
     state, effects = end(state, WELL)
     assert [(reply.command_id, reply.code) for reply in answers(effects)] == [(7, ExitCode.FAILED)]
@@ -174,7 +168,6 @@ def test_signal_during_a_leave_ends_the_daemon_despite_failed_stop(signal, phase
 
 
 def test_stop_whose_worker_process_was_killed_is_repeated_once():
-    """After the second kill a probe decides."""
     state, _ = command(running(), Verb.FREEZE_STOP, now=NOW - 0.01)
     state, effects = end(state, KILLED)
     assert verbs(effects) == [ActionVerb.STOP]
@@ -182,7 +175,6 @@ def test_stop_whose_worker_process_was_killed_is_repeated_once():
 
 
 def test_service_is_not_restarted_when_stop_ordered_by_resource_monitor_fails():
-    """The service has failed here, so it does not come back."""
     state = switching()
     state = with_own(
         state, replace(own(state), pending_stop=replace(own(state).pending_stop, is_recovery=True))

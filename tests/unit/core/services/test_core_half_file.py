@@ -45,7 +45,6 @@ def verbs(effects):
 
 
 def test_remaining_resources_start_once_partly_copied_service_file_is_complete():
-    """A file that is still incomplete starts nothing."""
     state, effects = change_file(take_over("half"), "more", NOW + 10)
     assert verbs(effects) == []
     state, effects = finish(*change_file(state, "whole", NOW + 11), Avail.MIXED, NOW + 11)
@@ -62,6 +61,5 @@ def test_incomplete_service_file_noticed_after_start_still_causes_resources_to_b
 
 
 def test_editing_file_of_running_service_starts_no_resources():
-    """Nor does the edit that takes it back."""
     state, effects = change_file(take_over("whole"), "edit", NOW + 10)
     assert verbs(effects) == verbs(change_file(state, "whole", NOW + 11)[1]) == []

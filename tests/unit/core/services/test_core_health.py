@@ -34,7 +34,6 @@ def parts(*says, **rest):
     ],
 )
 def test_resource_statuses_decide_whether_service_runs_locally(says, avail, whole):
-    """A warning fails nothing, and alone it tells nothing; whoever cannot tell is no proof of either."""
     health = health_of(parts(*says), was_started=False)
     assert (health.avail, health.all_up) == (avail, whole)
 
@@ -44,20 +43,17 @@ def test_resource_statuses_decide_whether_service_runs_locally(says, avail, whol
 )
 @pytest.mark.parametrize("listed", [parts(NOTHING), parts(DOWN, needed=False), parts(UP, standby=True), []])
 def test_last_action_decides_service_status_when_no_resource_has_status(listed, was_started, avail):
-    """Nor do an optional resource that is down, and one that is always on, say anything of an instance."""
     health = health_of(listed, was_started)
     assert health.avail is avail
     assert health.failed == ()
 
 
 def test_optional_resource_that_is_down_does_not_fail_service():
-    """Beside an application that is up, its file system may be down; it is nothing that ails."""
     health = health_of([ResourceProbe("app#1", UP), ResourceProbe("fs#1", DOWN, needed=False)])
     assert (health.avail, health.all_up, health.failed) == (Avail.UP, True, ())
 
 
 def test_failed_resource_is_reported_with_its_id_and_message():
-    """Down and unable to tell are two things; the first are those that a start waits for."""
     health = health_of(
         [
             ResourceProbe("app#1", DOWN, detail="exit 1"),
@@ -70,14 +66,12 @@ def test_failed_resource_is_reported_with_its_id_and_message():
 
 
 def test_standby_resource_down_counts_as_failure_of_running_service():
-    """It is no sign that the service runs, but the service needs it."""
     health = health_of([ResourceProbe("app#1", UP), ResourceProbe("fs#1", DOWN, standby=True)])
     assert health.avail is Avail.UP
     assert summary(health.failed) == "fs#1 is down"
 
 
 def test_resource_statuses_are_parsed_from_status_document():
-    """Heartbeats, copies and what is disabled are no part of a service."""
     document = {
         "unknown": ["app#2"],
         "resources": {
@@ -109,12 +103,10 @@ def test_resource_statuses_are_parsed_from_status_document():
     ],
 )
 def test_status_document_with_misspelt_key_is_refused(document):
-    """It would otherwise look like a service without a fault."""
     with pytest.raises(UnreadableStatusError, match="its status cannot be read"):
         read_status(document)
 
 
 def test_resource_with_unknown_status_word_does_not_count_as_up():
-    """Another agent may have words that this release lacks."""
     status = read_status({"resources": {"fs#1": {"status": "up"}, "app#1": {"status": "broken"}}})
     assert health_of(status.probes).avail is Avail.UNKNOWN

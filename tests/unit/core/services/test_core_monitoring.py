@@ -69,18 +69,15 @@ def product():
 
 
 def test_monitor_rule_table_is_complete_and_has_no_unreachable_rule():
-    """The table is complete, and no row is hidden behind those above it."""
     assert {rule.id for _, rule in product()} == {rule.id for rule in MONITOR_RULES}
 
 
 def test_monitor_rules_have_unique_ids_and_a_description():
-    """The id shown in the journal finds one row, whose sentence reads as such."""
     assert {rule.id for rule in MONITOR_RULES} == {f"M{n + 1}" for n in range(len(MONITOR_RULES))}
     assert all(len(r.sentence) > 10 and not r.sentence.endswith(".") for r in MONITOR_RULES)
 
 
 def test_monitor_restarts_or_moves_only_for_resource_that_is_down():
-    """Unknown never restarts or moves anything, nor does up; what was stopped in order is started again."""
     for situation, rule in product():
         if situation.answer is ProbeStatus.STOPPED:
             assert rule.verdict is MonitorVerdict.RESTART, situation
@@ -89,7 +86,6 @@ def test_monitor_restarts_or_moves_only_for_resource_that_is_down():
 
 
 def test_service_moves_only_after_restarts_are_used_up_failure_is_confirmed_and_peer_is_ready():
-    """No restart left, a second look, a node that can take it, and a move left."""
     for s, rule in product():
         if rule.verdict in MOVES | {MonitorVerdict.PREPARE}:
             assert s.tries is RestartBudget.SPENT, s
@@ -101,7 +97,6 @@ def test_service_moves_only_after_restarts_are_used_up_failure_is_confirmed_and_
 
 
 def test_failed_resource_that_cannot_be_handled_raises_alarm():
-    """Nobody is left to find out by himself that the database is dead."""
     for s, rule in product():
         if s.answer is ProbeStatus.DOWN and rule.verdict is MonitorVerdict.HOLD:
             assert rule.alarm, s
@@ -186,7 +181,6 @@ def test_resource_moved_manually_to_peer_is_not_restarted_locally():
 
 
 def test_resource_that_is_up_is_never_restarted_or_moved():
-    """A report of up is no news."""
     state, effects = tell(running_node(watched_config()), UP, UP)
     assert actions(effects) == []
     assert state.instances["svc1"].state is State.STARTED
@@ -194,7 +188,6 @@ def test_resource_that_is_up_is_never_restarted_or_moved():
 
 
 def test_list_of_services_to_monitor_is_sent_to_daemon_only_once():
-    """What runs here and has monitored resources is evaluated more often; when it ends, no more."""
     state, effects = tell(running_node(watched_config()), UP, UP)
     assert only(effects, fx.WatchServices) == [fx.WatchServices((("svc1", "svc1"),))]
     state, effects = command(state, Verb.STOP)
@@ -202,7 +195,6 @@ def test_list_of_services_to_monitor_is_sent_to_daemon_only_once():
 
 
 def test_service_without_monitored_resources_is_not_watched():
-    """Nothing is journaled, watched or done."""
     config = make_config()
     state, effects = tell(running_node(config), DOWN, DOWN)
     assert actions(effects) == []
@@ -211,7 +203,6 @@ def test_service_without_monitored_resources_is_not_watched():
 
 
 def test_failure_is_confirmed_by_second_probe_before_move():
-    """One answer is not enough; an evaluation is asked for at once, and the second one decides."""
     state, effects = tell(running_node(watched_config()), DOWN)
     assert actions(effects) == []
     assert only(effects, fx.ProbeService) == [fx.ProbeService("svc1", "svc1")]
@@ -227,7 +218,6 @@ def test_failure_is_confirmed_by_second_probe_before_move():
 
 @pytest.mark.parametrize("between", [UP, UNKNOWN])
 def test_only_consecutive_down_reports_confirm_resource_failure(between):
-    """What was up, or unknown, in between is looked at twice again."""
     state, effects = tell(running_node(watched_config()), DOWN, between, DOWN)
     assert actions(effects) == []
     state, effects = tell(state, DOWN)
@@ -235,7 +225,6 @@ def test_only_consecutive_down_reports_confirm_resource_failure(between):
 
 
 def test_unknown_resource_status_raises_alarm_and_moves_nothing():
-    """However often the agent says that it cannot tell."""
     _, effects = tell(running_node(watched_config()), *[UNKNOWN] * 20)
     assert actions(effects) == []
     alarms = [e for e in only(effects, fx.Journal) if e.kind == "alarm"]
@@ -243,14 +232,12 @@ def test_unknown_resource_status_raises_alarm_and_moves_nothing():
 
 
 def test_resource_missing_from_report_is_unknown():
-    """An evaluation that timed out names no resource."""
     state, _ = step(running_node(watched_config()), ResourcesReported("svc1", Avail.UNKNOWN), NOW)
     [(_, row)] = matched_rules(state, state.instances["svc1"], NOW)
     assert row.id == "M2"
 
 
 def test_resource_is_restarted_before_service_is_moved():
-    """Each is an action of its own; the answer after it decides what follows."""
     state, effects = tell(running_node(watched_config(restarts=2)), DOWN)
     [restart] = only(effects, fx.RunAction)
     assert (restart.verb, restart.rid, restart.attempt) == (ActionVerb.RESTART, "app#1", "1/2")
@@ -281,7 +268,6 @@ def test_restart_that_never_began_does_not_count_against_limit(outcome):
 
 
 def test_deliberately_stopped_resource_is_restarted_and_never_moves_service():
-    """An upgrade stops a database: it waits for that, and `restart = 0` is about failures."""
     state, effects = tell(running_node(watched_config()), *[UPGRADING] * 9)
     assert actions(effects) == []
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M18"]
@@ -295,7 +281,6 @@ def test_deliberately_stopped_resource_is_restarted_and_never_moves_service():
 
 
 def test_resource_stopped_again_right_after_restart_counts_as_down():
-    """Nobody stops it then: it does not start."""
     state, _ = tell(running_node(watched_config()), STOPPED)
     state, _ = finish(state)
     state, effects = tell(state, STOPPED)
@@ -303,7 +288,6 @@ def test_resource_stopped_again_right_after_restart_counts_as_down():
 
 
 def test_status_taken_before_resource_restart_triggers_no_second_restart():
-    """After a restart nothing is done before somebody has looked."""
     state, _ = tell(running_node(watched_config(restarts=3)), DOWN)
     state, _ = finish(state, now=NOW + 0.2)
     state, effects = step(state, Ticked(), NOW + 1.9)
@@ -326,7 +310,6 @@ def test_restart_count_resets_after_its_time_window():
 
 
 def test_restarts_reported_by_svcmgr_are_counted():
-    """`svcmgr resource monitor` tells what it restarted: the daemon does not begin anew."""
     state, effects = tell(running_node(watched_config(restarts=5)), DOWN, spent=True)
     assert actions(effects) == []
     state, effects = tell(state, DOWN)
@@ -334,7 +317,6 @@ def test_restarts_reported_by_svcmgr_are_counted():
 
 
 def test_most_severe_resource_failure_decides_monitor_action():
-    """The database is unknown, and the file system down: the file system decides."""
     rids = ("fs#1", "app#1", "app#2")
     state = running_node(watched_config(rids=rids))
     for _ in range(2):
@@ -362,7 +344,6 @@ def test_most_severe_resource_failure_decides_monitor_action():
     ],
 )
 def test_service_moves_only_to_live_peer_where_it_is_stopped_and_not_frozen(state, liveness, taker):
-    """Nobody but a node that is heard, hears us, and has it stopped and not frozen."""
     node = running_node(watched_config(), state, liveness=liveness)
     assert best_readiness(node, "svc1", NOW) is taker
 
@@ -375,7 +356,6 @@ def test_service_is_not_moved_to_peer_that_has_not_acknowledged_recently():
 
 
 def test_failed_service_stays_until_peer_can_take_it():
-    """The reason is an alarm, once; it is looked at again when the peer says otherwise."""
     state, effects = tell(running_node(watched_config(), State.FROZEN_STOP), DOWN, DOWN, DOWN)
     assert actions(effects) == []
     assert [e.rule for e in only(effects, fx.Journal) if e.kind == "alarm"] == ["M9"]
@@ -388,7 +368,6 @@ def test_failed_service_stays_until_peer_can_take_it():
 
 
 def test_failed_service_stays_on_node_once_move_limit_is_reached():
-    """The monitor of this node has used up max_moves."""
     config = watched_config(action=MonitorAction.SWITCH, moves_max=1)
     state = running_node(config)
     moved = replace(state.instances["svc1"].monitored, moves=(NOW - 10.0,))
@@ -410,7 +389,6 @@ def with_moves(config, own=(), theirs=0):
     ("own", "theirs", "moves"), [(1, 0, True), (0, 1, True), (1, 1, False), (0, 2, False)]
 )
 def test_move_limit_counts_moves_made_by_both_nodes_together(own, theirs, moves):
-    """Each node announces the moves of its own monitor."""
     _, effects = tell(with_moves(watched_config(moves_max=2), (NOW - 10.0,) * own, theirs), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.STOP] * moves
 
@@ -448,7 +426,6 @@ def test_stored_move_time_survives_daemon_restart_and_is_reset_by_boot(booted, n
 
 
 def test_move_older_than_window_is_dropped_from_heartbeat_and_stored_state():
-    """This needs no event: the service is stopped here, and the node that runs it waits for a move."""
     config = watched_config(move_window_s=60.0)
     instance = make_instance(State.STOPPED, monitored=MonitoredResources(moves=(NOW - 59.7, NOW - 5.0)))
     state = make_node(config, [instance], make_peer(config, [make_entry(State.STARTED)]))
@@ -461,7 +438,6 @@ def test_move_older_than_window_is_dropped_from_heartbeat_and_stored_state():
 
 
 def test_monitor_moves_service_like_an_operator_switch_without_freezing_it():
-    """It holds back until the other node has it; nothing is frozen."""
     state, effects = tell(running_node(watched_config(action=MonitorAction.SWITCH)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.STOP]
     state, _ = finish(state, verb=ActionVerb.STOP, avail=Avail.DOWN)
@@ -473,7 +449,6 @@ def test_monitor_moves_service_like_an_operator_switch_without_freezing_it():
 
 @pytest.mark.parametrize("action", [MonitorAction.REBOOT, MonitorAction.CRASH])
 def test_failed_node_reset_is_requested_again_after_new_probes_confirm_failure(action):
-    """A node that cannot be reset tries again after two more looks, as often as it may move."""
     state, effects = tell(running_node(watched_config(action=action)), DOWN, DOWN)
     [reset] = only(effects, fx.ResetNode)
     assert reset.crashes is (action is MonitorAction.CRASH)
@@ -488,7 +463,6 @@ def test_failed_node_reset_is_requested_again_after_new_probes_confirm_failure(a
 
 
 def test_pre_monitor_command_runs_before_service_moves():
-    """Its end, good or bad, lets the service move."""
     state, effects = tell(running_node(watched_config(prepares=True)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.PREPARE]
     state, effects = finish(state, ActionResult.FAILED, verb=ActionVerb.PREPARE)
@@ -500,7 +474,6 @@ def test_pre_monitor_command_runs_before_service_moves():
 
 @pytest.mark.parametrize("state", [State.FROZEN_START, State.STARTING, State.STOPPED, State.START_FAILED])
 def test_only_service_in_started_state_is_monitored(state):
-    """A frozen service is left alone."""
     node = running_node(watched_config(restarts=2))
     node = replace(node, instances={"svc1": make_instance(state)})
     _, effects = tell(node, DOWN, DOWN, DOWN)
@@ -517,7 +490,6 @@ def test_only_service_in_started_state_is_monitored(state):
     ],
 )
 def test_operator_command_cancels_resource_restart(verb, after):
-    """It is cancelled, once; the command is carried out when it has ended."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     state, effects = command(state, verb)
     assert len(only(effects, fx.CancelAction)) == 1
@@ -530,7 +502,6 @@ def test_operator_command_cancels_resource_restart(verb, after):
 
 
 def test_command_that_changes_nothing_is_answered_after_resource_restart_finishes():
-    """`unfreeze` of what is STARTED is done, and the resource is watched on."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     state, _ = command(state, Verb.UNFREEZE)
     state, effects = finish(state, ActionResult.TIMED_OUT, NOW + 0.1)
@@ -539,7 +510,6 @@ def test_command_that_changes_nothing_is_answered_after_resource_restart_finishe
 
 
 def test_split_brain_resolution_cancels_resource_restart():
-    """This side yields: the restart is cancelled, then the service stops."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     peer = replace(state.peers["deb2"], table={"svc1": make_entry(State.STARTED, 9, sequence=2)})
     state = replace(state, peers={"deb2": peer})
@@ -552,7 +522,6 @@ def test_split_brain_resolution_cancels_resource_restart():
 
 
 def test_resource_restart_cannot_begin_after_lease_expiry():
-    """Storing and waiting may take long: from the lease's deadline on it is not begun."""
     config = watched_config(restarts=1, links=("net", "dio"))
     state = running_node(config)
     lease = replace(state.lease, until=NOW + 2.0, renewed_at=NOW - 1.0)
@@ -564,7 +533,6 @@ def test_resource_restart_cannot_begin_after_lease_expiry():
 
 
 def test_resource_failure_state_is_reset_when_service_is_stopped_and_started():
-    """What was down before says nothing of the new run; the moves go on to count."""
     state, _ = tell(running_node(watched_config()), DOWN)
     state, _ = command(state, Verb.STOP)
     watching = state.instances["svc1"].monitored
@@ -605,7 +573,6 @@ NO_LINK = ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", DOWN, 
 
 
 def test_ip_address_lost_with_link_is_restored_once_even_without_restarts_left():
-    """If that start does not bring it back, the service moves."""
     state, _ = step(running_node(watched_config()), NO_LINK, NOW)
     state, effects = tell(state, DOWN)
     assert actions(effects) == [ActionVerb.RESTART]
@@ -632,7 +599,6 @@ def graces(effects):
 
 
 def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_freeze():
-    """Only a probe after the wait confirms the fault."""
     config = watched_config(restarts=2)
     end = NOW + config.longest_timeout_s
     state, _ = step(running_node(config), NO_LINK, NOW)
@@ -662,7 +628,6 @@ def test_peer_must_have_had_its_link_for_one_timeout():
 
 
 def test_flapping_link_restarts_and_moves_nothing():
-    """Each return of the link begins the wait again."""
     config = watched_config(restarts=1)
     state = running_node(config)
     for index, event in enumerate([NO_LINK, NO_LINK, report(UP)] * 3):
@@ -693,7 +658,6 @@ def test_stated_action_and_grace_hold_for_a_lost_link():
 
 
 def test_stated_wait_for_a_link_is_obeyed():
-    """The file has `ready_timeout` and `restart` for the address."""
     config = watched_config()
     monitoring = Monitoring((Monitored("app#1", 2, link_wait_s=120.0),))
     config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
@@ -706,7 +670,6 @@ def test_stated_wait_for_a_link_is_obeyed():
     ("cause", "end"), [(Cause.DISK_LOST, State.STOPPED), (Cause.GIVEN_UP, State.FROZEN_STOP)]
 )
 def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
-    """The node is frozen only if the kernel cannot show the end of the fault."""
     config = watched_config(rids=("fs#1",))
     reports = (ResourceReport("fs#1", DOWN, "gone", cause),)
     event = ResourcesReported("svc1", Avail.MIXED, reports, failed=reports, has_lost_storage=True)
@@ -720,7 +683,6 @@ def test_programs_without_any_file_system_get_one_timeout_to_end(cause, end):
 
 
 def test_planned_stop_keeps_its_whole_time_until_an_operator_forces_it():
-    """The forced stop is repeated once, and a retry does not begin the long wait again."""
     state, effects = command(running_node(watched_config()), Verb.STOP)
     assert graces(effects) == [None]
     state, _ = command(state, Verb.STOP, force=True)

@@ -57,7 +57,6 @@ EVERYTHING = list(itertools.product(State, ANNOUNCED, Role, Liveness, (False, Tr
 
 
 def test_negotiation_follows_decision_table_in_every_situation():
-    """The whole product of states, role and liveness: the verdict's deed, and nothing else."""
     for case in EVERYTHING:
         before, after, effects = look(*case)
         own = before.instances["svc1"].state
@@ -76,7 +75,6 @@ def test_negotiation_follows_decision_table_in_every_situation():
 
 
 def test_start_stores_state_and_raised_start_counter_before_running_action():
-    """Every start of the product: stored first, then the action, then the beat that says so."""
     starts = 0
     for case in EVERYTHING:
         _, _, effects = look(*case)
@@ -94,7 +92,6 @@ def test_start_stores_state_and_raised_start_counter_before_running_action():
 
 
 def test_state_change_is_stored_before_announced_in_every_situation():
-    """No beat tells a state that a crash could take back."""
     for case in EVERYTHING:
         before, after, effects = look(*case)
         if before.instances["svc1"].state is after.instances["svc1"].state:
@@ -105,7 +102,6 @@ def test_state_change_is_stored_before_announced_in_every_situation():
 
 
 def test_frozen_service_is_neither_started_nor_stopped_except_after_double_start():
-    """No state change, no action; only a double start ends one that was frozen started."""
     for own, peer_state, role, liveness, acknowledged in EVERYTHING:
         if own not in FROZEN:
             continue
@@ -121,7 +117,6 @@ def test_frozen_service_is_neither_started_nor_stopped_except_after_double_start
 
 
 def test_no_decision_is_made_for_service_before_its_status_is_verified():
-    """Until the agent was asked what runs here, nothing is decided."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
     state = make_node(config, [make_instance(State.STOPPED, verified=False)], peer)
@@ -142,7 +137,6 @@ def acknowledging(**changes):
 
 
 def test_service_starts_when_peer_acknowledges_start_request_and_permits_it():
-    """All conditions together make a start."""
     assert is_start_acked(OFFER, 7, acknowledging(), NOW)
 
 
@@ -155,12 +149,10 @@ def test_service_starts_when_peer_acknowledges_start_request_and_permits_it():
     ],
 )
 def test_start_request_does_not_lead_to_start_if_any_precondition_fails(changes, why):
-    """Each clause alone holds the start."""
     assert not is_start_acked(OFFER, 7, acknowledging(**changes), NOW), why
 
 
 def test_ack_from_before_daemon_restart_does_not_approve_start_request():
-    """An acknowledgement of an earlier incarnation's beats says nothing of this one's."""
     assert not is_start_acked(OFFER, 8, acknowledging(), NOW)
 
 
@@ -173,7 +165,6 @@ def offering(role=Role.PRIMARY, peer_state=State.STOPPED):
 @pytest.mark.parametrize("peer_state", sorted(PERMISSIVE))
 @pytest.mark.parametrize("role", Role)
 def test_service_starts_without_delay_when_peer_approves_start_request(role, peer_state):
-    """No fixed sleep: the start is begun in the step that reads the acknowledgement."""
     state = offering(role, peer_state)
     beat = make_beat(state.config, [make_entry(peer_state)], acked=200)
     after, effects = receive(state, beat)
@@ -183,7 +174,6 @@ def test_service_starts_without_delay_when_peer_approves_start_request(role, pee
 
 @pytest.mark.parametrize("acked", [0, 199])
 def test_heartbeat_that_does_not_acknowledge_start_request_starts_no_service(acked):
-    """It was made before the peer knew."""
     state = offering()
     after, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], acked=acked))
     assert after.instances["svc1"].state is State.START_READY
@@ -193,7 +183,6 @@ def test_heartbeat_that_does_not_acknowledge_start_request_starts_no_service(ack
     "peer_state", [s for s in State if s not in PERMISSIVE and s is not State.START_READY]
 )
 def test_start_request_is_withdrawn_when_peer_acknowledges_but_does_not_permit_it(peer_state):
-    """UNKNOWN, announced, permits nothing; neither does anything that may run."""
     state = offering()
     after, effects = receive(state, make_beat(state.config, [make_entry(peer_state)], acked=200))
     assert after.instances["svc1"].state is not State.STARTING
@@ -209,7 +198,6 @@ def test_ack_of_too_old_heartbeat_does_not_permit_start():
 
 
 def test_expired_start_permission_is_renewed_by_next_heartbeat():
-    """The offer stands; an acknowledgement of a younger beat of ours settles it."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     after, _ = receive(replace(state, step_at=NOW + 3.0), beat, NOW + 3.0)
@@ -219,7 +207,7 @@ def test_expired_start_permission_is_renewed_by_next_heartbeat():
 
 
 def test_start_must_begin_before_peer_permission_expires():
-    """Storing the state takes time; begun later, it would meet the peer that took us for dead."""
+    """Storing the state takes time, and the peer may count this node as dead meanwhile."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     after, effects = receive(state, beat, NOW + 1.0)
@@ -228,13 +216,11 @@ def test_start_must_begin_before_peer_permission_expires():
 
 
 def test_takeover_start_is_valid_only_for_short_time_after_peer_was_found_silent():
-    """No word of the peer permits it, and its silence is that of a moment ago, not of now."""
     _, _, effects = look(State.STOPPED, State.STARTED, Role.PRIMARY, Liveness.UNKNOWN)
     assert [run.begin_by for run in only(effects, fx.RunAction)] == [NOW + 0.6 * TIMEOUT_S]
 
 
 def test_service_whose_start_action_never_began_becomes_stopped_and_start_is_requested_again():
-    """Nothing was done, so nothing has failed; what kept it from beginning may last for a while."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     state, effects = receive(state, beat)
@@ -276,7 +262,6 @@ def test_start_is_retried_and_not_counted_as_failed_if_state_cannot_be_stored():
 
 
 def test_ack_of_heartbeat_never_sent_grants_no_start_permission():
-    """A peer that lost track of our lives names the sequences of another one."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     (hearing,) = beat.acks
@@ -288,7 +273,6 @@ def test_ack_of_heartbeat_never_sent_grants_no_start_permission():
 
 
 def test_ack_permits_no_start_until_service_states_of_peer_are_received():
-    """States and acknowledgement are one snapshot: without the states there is no permission."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED, sequence=2)], acked=200)
     after, _ = receive(state, replace(beat, table=None))
@@ -298,7 +282,6 @@ def test_ack_permits_no_start_until_service_states_of_peer_are_received():
 
 
 def test_secondary_withdraws_its_start_request_on_seeing_that_of_primary():
-    """Between two offers the primary goes first."""
     state = offering(Role.SECONDARY)
     after, effects = receive(state, make_beat(state.config, [make_entry(State.START_READY)], acked=200))
     assert announced(effects) is State.STOPPED
@@ -306,7 +289,6 @@ def test_secondary_withdraws_its_start_request_on_seeing_that_of_primary():
 
 
 def test_primary_starts_service_only_after_secondary_has_withdrawn_its_start_request():
-    """An acknowledgement beside an offer of the secondary's own is not enough."""
     state = offering(Role.PRIMARY)
     after, _ = receive(state, make_beat(state.config, [make_entry(State.START_READY)], acked=200))
     assert after.instances["svc1"].state is State.START_READY
@@ -316,7 +298,6 @@ def test_primary_starts_service_only_after_secondary_has_withdrawn_its_start_req
 
 
 def test_primary_answers_start_request_of_secondary_with_its_own_start_request():
-    """At a clean boot the primary wins: the acknowledgement carries its own offer."""
     config = make_config(ROLE_NODES[Role.PRIMARY])
     peer = make_peer(config, [make_entry(State.STARTED)])
     state = make_node(config, [make_instance(State.STOPPED)], peer)
@@ -328,7 +309,6 @@ def test_primary_answers_start_request_of_secondary_with_its_own_start_request()
 
 
 def test_start_request_remembers_sequence_number_of_first_heartbeat_that_carries_it():
-    """The peer acknowledges the sequence in which it read the offer."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
     after, effects = receive(state, make_beat(config, [make_entry(State.STOPPED, sequence=2)]))
@@ -340,7 +320,6 @@ def test_start_request_remembers_sequence_number_of_first_heartbeat_that_carries
 
 
 def test_manual_takeover_mode_raises_alarm_instead_of_starting_service():
-    """takeover = ask raises an alarm instead of a start."""
     _, after, effects = look(
         State.STOPPED, State.STARTED, Role.SECONDARY, Liveness.UNKNOWN, takeover=TakeoverPolicy.ASK
     )
@@ -362,7 +341,6 @@ def test_maintenance_on_silent_peer_blocks_takeover():
 
 
 def test_option_to_take_over_frozen_services_allows_takeover_despite_maintenance():
-    """takeover_frozen = yes is OpenHA's behaviour."""
     state = maintained(takeover_frozen=True)
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
 
@@ -374,7 +352,6 @@ def test_option_to_take_over_frozen_services_allows_takeover_despite_maintenance
     ids=["networks", "lease", "fence"],
 )
 def test_service_left_running_by_leaving_node_starts_on_peer_once_proven_stopped(links, fenced, row, unended):
-    """Its guardian ends it before the lease has run out, a device at once; nobody ends an operator's work."""
     config = replace(make_config(links=links), fenced=frozenset(fenced))
     names = frozenset({"svc1"})
     peer = make_peer(
@@ -385,7 +362,6 @@ def test_service_left_running_by_leaving_node_starts_on_peer_once_proven_stopped
 
 
 def test_confirming_node_dead_allows_takeover_despite_maintenance_and_manual_takeover_mode():
-    """The operator's word is the one way around both."""
     state = maintained(takeover=TakeoverPolicy.ASK)
     peer = replace(state.peers["deb2"], confirmed_dead=True)
     state = replace(state, peers={"deb2": peer})
@@ -396,7 +372,6 @@ def test_confirming_node_dead_allows_takeover_despite_maintenance_and_manual_tak
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN, State.START_READY])
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.UNKNOWN, Liveness.LEFT])
 def test_stopping_daemon_starts_nothing(phase, own, liveness):
-    """Whatever the peer is in, and whatever was acknowledged."""
     config = make_config()
     peer = settled(make_peer(config, [make_entry(State.STOPPED)], liveness))
     state = make_node(config, [make_instance(own)], peer, phase=phase)
@@ -407,7 +382,6 @@ def test_stopping_daemon_starts_nothing(phase, own, liveness):
 
 
 def test_reason_for_not_starting_is_journaled_once_with_rule_and_inputs():
-    """The journal tells why a service stays, not every second that it still does."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
     turn = Turn(state, NOW)
@@ -421,7 +395,6 @@ def test_reason_for_not_starting_is_journaled_once_with_rule_and_inputs():
 
 
 def test_slow_action_of_one_service_does_not_delay_another():
-    """The decision never waits for an action: both takeovers begin in the same step."""
     services = ("slow", "swift")
     config = make_config(services=services)
     peer = make_peer(config, [make_entry(State.STARTED, service=name) for name in services])

@@ -121,7 +121,6 @@ def peer_for(own):
 @pytest.mark.parametrize("own", State)
 @pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in {*TARGET_VERBS, Verb.GIVEBACK}])
 def test_every_operator_command_has_expected_outcome_in_every_state(verb, own):
-    """Done at once, begun, waited for, or refused with nothing changed."""
     target, code = TABLE[verb].get(own, (SAME, REFUSED))
     after, effects = command(node(own, peer_for(own)), verb)
     assert own_state(after) is (own if target is SAME else target)
@@ -132,7 +131,6 @@ def test_every_operator_command_has_expected_outcome_in_every_state(verb, own):
 
 
 def test_refused_command_suggests_remedy():
-    """The text names the service, what it refuses, and the way out."""
     _, effects = command(node(State.STOP_FAILED), Verb.START)
     (reply,) = only(effects, fx.Reply)
     assert (
@@ -202,7 +200,6 @@ def outcome_of(verb, own):
 
 @pytest.mark.parametrize("verb", OPENHA)
 def test_operator_commands_give_same_result_as_in_openha_except_listed_differences(verb):
-    """A table of ten states against the original's own, verified from outside."""
     differing = set()
     for own in State:
         theirs = OPENHA[verb].get(int(own.openha), REFUSES)
@@ -216,7 +213,6 @@ def test_operator_commands_give_same_result_as_in_openha_except_listed_differenc
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN])
 @pytest.mark.parametrize("peer_state", [State.STOPPED, State.FROZEN_STOP])
 def test_start_command_negotiates_with_peer_and_replies_when_started(own, peer_state):
-    """As in OpenHA: START_READY, STARTING, STARTED; the reply comes at the end."""
     state = node(own, peer_state)
     state, effects = command(state, Verb.START)
     assert own_state(state) is State.START_READY
@@ -230,7 +226,6 @@ def test_start_command_negotiates_with_peer_and_replies_when_started(own, peer_s
 
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN])
 def test_start_command_starts_service_at_once_when_peer_is_silent(own):
-    """An UNKNOWN peer permits a start; an operator need not wait for a beat."""
     state, effects = command(node(own, State.STARTED, Liveness.UNKNOWN), Verb.START)
     assert own_state(state) is State.STARTING
     state, effects = finish(state, effects)
@@ -241,14 +236,12 @@ def test_start_command_starts_service_at_once_when_peer_is_silent(own):
     "peer_state", [s for s in State if s not in (State.STOPPED, State.FROZEN_STOP, State.START_READY)]
 )
 def test_start_is_refused_without_permission_from_peer(peer_state):
-    """The reply gives the reason."""
     state, effects = command(node(State.STOPPED, peer_state), Verb.START)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
     assert "peer" in only(effects, fx.Reply)[0].text.partition("not started: ")[2]
 
 
 def test_start_command_performs_takeover_that_was_waiting_for_operator():
-    """The operator who was asked for has spoken."""
     policies = Policies(wait_for_peer_s=0.0, takeover=TakeoverPolicy.ASK)
     state = node(State.STOPPED, State.STARTED, Liveness.UNKNOWN, policies)
     state, _ = command(state, Verb.START)
@@ -256,7 +249,6 @@ def test_start_command_performs_takeover_that_was_waiting_for_operator():
 
 
 def test_freeze_start_command_starts_stopped_service_and_freezes_it():
-    """The freeze is the start's end, with who and why."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.FREEZE_START)
     state, effects = finish(state, effects)
     assert (own_state(state), reply_code(effects)) == (State.FROZEN_START, DONE)
@@ -265,7 +257,6 @@ def test_freeze_start_command_starts_stopped_service_and_freezes_it():
 
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP])
 def test_stop_command_that_fails_leaves_service_in_stop_failed_state(verb):
-    """Nothing is frozen or stopped that may still run; the operator is told."""
     state, effects = command(node(State.STARTED), verb)
     state, effects = finish(state, effects, ActionResult.FAILED, Avail.UP)
     assert (own_state(state), reply_code(effects)) == (State.STOP_FAILED, FAILED)
@@ -274,7 +265,6 @@ def test_stop_command_that_fails_leaves_service_in_stop_failed_state(verb):
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
 def test_stop_that_exits_0_with_resource_still_active_counts_as_failed(avail):
-    """STOPPED is permission: it is never taken while anything may be held. Who cannot tell is asked again."""
     state, effects = command(node(State.STARTED), Verb.STOP)
     state, effects = finish(state, effects, ActionResult.DONE, avail)
     if avail is Avail.UNKNOWN:
@@ -285,7 +275,6 @@ def test_stop_that_exits_0_with_resource_still_active_counts_as_failed(avail):
 
 @pytest.mark.parametrize("avail", [Avail.DOWN, Avail.MIXED])
 def test_start_that_exits_0_with_resources_down_counts_as_failed(avail):
-    """An exit status alone is no proof."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, effects = finish(state, effects, ActionResult.DONE, avail)
     if avail is Avail.MIXED:
@@ -295,7 +284,6 @@ def test_start_that_exits_0_with_resources_down_counts_as_failed(avail):
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.NOT_EVALUATED, Avail.UNKNOWN])
 def test_start_that_exits_0_counts_as_started_unless_status_says_down(avail):
-    """Exit 0 with avail up or n/a; an agent that cannot tell moves nothing."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, _ = finish(state, effects, ActionResult.DONE, avail)
     assert own_state(state) is State.STARTED
@@ -309,7 +297,6 @@ MAY_RUN = [State.STOPPING, State.STARTED, State.STARTING, State.START_READY, Sta
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD])
 @pytest.mark.parametrize("peer_state", MAY_RUN)
 def test_force_start_is_refused_while_live_peer_may_run_service(peer_state, liveness):
-    """A double start by command needs the word force."""
     state = node(State.STOPPED, peer_state, liveness)
     after, effects = command(state, Verb.FORCE_START)
     assert (own_state(after), reply_code(effects)) == (State.STOPPED, REFUSED)
@@ -319,7 +306,6 @@ def test_force_start_is_refused_while_live_peer_may_run_service(peer_state, live
 
 @pytest.mark.parametrize("peer_state", [s for s in State if s not in MAY_RUN])
 def test_force_start_succeeds_when_peer_does_not_run_service(peer_state):
-    """As in OpenHA: nothing is run, the state is declared, with an epoch above all seen."""
     state, effects = command(node(State.FROZEN_STOP, peer_state), Verb.FORCE_START)
     assert (own_state(state), reply_code(effects)) == (State.STARTED, DONE)
     assert only(effects, fx.RunAction) == []
@@ -328,7 +314,6 @@ def test_force_start_succeeds_when_peer_does_not_run_service(peer_state):
 
 @pytest.mark.parametrize("liveness", [Liveness.UNKNOWN, Liveness.UNPROVEN, Liveness.LEFT])
 def test_force_start_succeeds_when_peer_is_silent(liveness):
-    """What a peer said before it fell silent protects nothing."""
     _, effects = command(node(State.STOPPED, State.STARTED, liveness), Verb.FORCE_START)
     assert reply_code(effects) is DONE
 
@@ -336,7 +321,6 @@ def test_force_start_succeeds_when_peer_is_silent(liveness):
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
 @pytest.mark.parametrize("own", [State.STARTED, State.STOP_FAILED, State.FROZEN_START])
 def test_force_stop_is_refused_while_resources_may_be_up(own, avail):
-    """The agent is asked first; an answer that it cannot tell is none."""
     state, effects = command(node(own), Verb.FORCE_STOP)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     state, effects = finish(state, effects, avail=avail)
@@ -348,14 +332,12 @@ def test_force_stop_is_refused_while_resources_may_be_up(own, avail):
     "own", [s for s in State if s not in (State.STOPPED, State.STARTING, State.STOPPING, State.START_READY)]
 )
 def test_force_stop_marks_service_stopped_if_its_resources_are_down(own, avail):
-    """From any state, as in OpenHA; nothing is run but the look."""
     state, effects = command(node(own), Verb.FORCE_STOP)
     state, effects = finish(state, effects, avail=avail)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
 
 
 def test_force_stop_with_force_option_skips_status_probe():
-    """OpenHA's own behaviour."""
     state, effects = command(node(State.STARTED), Verb.FORCE_STOP, force=True)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
     assert only(effects, fx.RunAction) == []
@@ -384,7 +366,6 @@ def test_freeze_stop_after_a_failure_is_refused_while_resources_may_be_up(own):
     ],
 )
 def test_freeze_is_stored_with_user_time_and_reason(own, verb, frozen):
-    """Stored with the state, shown as long as it lasts, gone when unfrozen."""
     state, effects = command(node(own), verb)
     persisted = only(effects, fx.Persist)
     state, effects = finish(state, effects)
@@ -396,14 +377,12 @@ def test_freeze_is_stored_with_user_time_and_reason(own, verb, frozen):
 
 
 def test_unfreeze_starts_stopped_service_at_once_when_peer_is_silent():
-    """The table decides in the same step: its peer is silent, so it starts."""
     state, effects = command(node(State.FROZEN_STOP, State.STARTED, Liveness.UNKNOWN), Verb.UNFREEZE)
     assert own_state(state) is State.STARTING
     assert reply_code(effects) is DONE
 
 
 def test_unfrozen_service_of_unknown_status_is_announced_as_unknown():
-    """An instance whose resources nobody could look at is not announced as STOPPED."""
     state = node(State.FROZEN_STOP, State.STARTED, health=InstanceHealth(status_unknown=True))
     state, effects = command(state, Verb.UNFREEZE)
     assert announced(effects) is State.UNKNOWN
@@ -411,7 +390,6 @@ def test_unfrozen_service_of_unknown_status_is_announced_as_unknown():
 
 
 def test_waiting_operator_gets_error_when_start_request_to_peer_is_withdrawn():
-    """A start that does not come about is a failure with its reason."""
     state, _ = command(node(State.STOPPED, State.STOPPED), Verb.START)
     beat = make_beat(state.config, [make_entry(State.STARTED, epoch=4, sequence=2)], acked=state.sequence)
     state, effects = receive(state, beat)
@@ -419,7 +397,6 @@ def test_waiting_operator_gets_error_when_start_request_to_peer_is_withdrawn():
 
 
 def test_every_operator_waiting_for_same_start_gets_reply():
-    """Each gets the answer."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, _ = command(state, Verb.FREEZE_START)
     state, effects = finish(state, effects)
@@ -428,13 +405,11 @@ def test_every_operator_waiting_for_same_start_gets_reply():
 
 
 def test_forced_stop_cancels_running_start():
-    """The action is cancelled; its end decides."""
     _, effects = command(node(State.STARTING), Verb.STOP, force=True)
     assert [cancel.action_id for cancel in only(effects, fx.CancelAction)] == [1]
 
 
 def test_forced_stop_kills_process_that_blocks_running_stop():
-    """Without force it is refused, and that is offered."""
     state, began = command(node(State.STARTED, State.STOPPED), Verb.STOP)
     _, effects = command(state, Verb.STOP)
     assert reply_code(effects) is REFUSED
@@ -467,7 +442,6 @@ def peer_says(state, peer_state, sequence=60):
 
 
 def test_node_does_not_restart_service_it_just_switched_away():
-    """This side offers nothing while the peer may take it."""
     state = switched()
     assert own_state(state) is State.STOPPED
     state, _ = step(state, Ticked(), NOW + 1.0)
@@ -478,7 +452,6 @@ def test_node_does_not_restart_service_it_just_switched_away():
     ("peer_state", "code"), [(State.STARTED, DONE), (State.START_FAILED, FAILED), (State.STARTING, None)]
 )
 def test_switch_command_returns_when_peer_has_started_service_or_failed_to(peer_state, code):
-    """Not before."""
     _, effects = peer_says(switched(), peer_state)
     assert reply_code(effects) is code
 
@@ -489,7 +462,6 @@ def test_switch_command_returns_when_peer_has_started_service_or_failed_to(peer_
     + [(State.STOPPED, v) for v in Liveness if v is not Liveness.ALIVE],
 )
 def test_switch_is_refused_unless_peer_is_alive_and_has_service_in_stopped_state(peer_state, liveness):
-    """What the other side cannot take is not stopped here."""
     state = node(State.STARTED, peer_state, liveness)
     _, effects = command(state, Verb.SWITCH)
     assert reply_code(effects) is REFUSED
@@ -499,7 +471,6 @@ def test_switch_is_refused_unless_peer_is_alive_and_has_service_in_stopped_state
 
 
 def test_unknown_service_error_lists_known_services():
-    """A typing error is found at once."""
     _, effects = command(node(State.STOPPED), Verb.START, service="svcl")
     (reply,) = only(effects, fx.Reply)
     assert (reply.code, reply.text) == (
@@ -509,7 +480,6 @@ def test_unknown_service_error_lists_known_services():
 
 
 def test_command_waits_until_service_status_is_probed():
-    """Until the agent was asked, no state is known that a verb could act on."""
     state, effects = command(node(State.STOPPED, verified=False), Verb.START)
     assert reply_code(effects) is None
     assert [event.verb for event in state.deferred_orders] == [Verb.START]
@@ -517,7 +487,6 @@ def test_command_waits_until_service_status_is_probed():
 
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEAVING, Phase.LEFT])
 def test_stopping_daemon_accepts_no_command(phase):
-    """The next daemon, or the peer, does."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config), phase=phase, last_seq=999)
     _, effects = command(state, Verb.START)
@@ -533,7 +502,6 @@ def confirm(state, dead="deb2"):
     "liveness", [Liveness.UNKNOWN, Liveness.UNPROVEN, Liveness.WAITING, Liveness.RESTARTING]
 )
 def test_services_of_silent_node_are_taken_over_at_once_when_it_is_confirmed_dead(liveness):
-    """Whatever promise, maintenance or wait held it; written to the journal with its reason."""
     state, effects = confirm(node(State.STOPPED, State.FROZEN_START, liveness))
     assert own_state(state) is State.STARTING
     assert reply_code(effects) is DONE
@@ -542,19 +510,16 @@ def test_services_of_silent_node_are_taken_over_at_once_when_it_is_confirmed_dea
 
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY])
 def test_confirm_dead_command_is_refused_while_node_sends_heartbeats(liveness):
-    """The operator looked at the wrong machine."""
     state, effects = confirm(node(State.STOPPED, State.STARTED, liveness))
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
 
 
 def test_confirm_dead_command_is_refused_for_node_that_is_not_a_peer():
-    """A typing error is found at once."""
     _, effects = confirm(node(State.STOPPED), "deb3")
     assert reply_code(effects) is ExitCode.NOT_RUNNING
 
 
 def test_heartbeat_from_node_cancels_its_confirmed_dead_status():
-    """Confirmed dead lasts until it is heard again."""
     state, _ = confirm(node(State.FROZEN_STOP, State.STARTED, Liveness.UNKNOWN))
     assert state.peers["deb2"].confirmed_dead
     state, _ = peer_says(state, State.STARTED)

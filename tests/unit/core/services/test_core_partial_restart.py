@@ -54,7 +54,6 @@ def begun(effects):
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.RETRY, Verb.START])
 def test_turning_service_on_restarts_its_failed_resources_before_replying(verb):
-    """An application may have died since anybody looked."""
     state, effects = command(node(State.STARTED), verb)
     assert (begun(effects), reply_code(effects)) == ([ActionVerb.VERIFY], None)
     state, effects = ends(state, Avail.MIXED, DEAD)
@@ -64,7 +63,6 @@ def test_turning_service_on_restarts_its_failed_resources_before_replying(verb):
 
 
 def test_turning_service_on_reports_resources_that_stay_down():
-    """The rest of it runs on."""
     state, _ = command(node(State.STARTED), Verb.ON)
     state, _ = ends(state, Avail.MIXED, DEAD)
     state, effects = ends(state, Avail.MIXED, DEAD)
@@ -75,7 +73,6 @@ def test_turning_service_on_reports_resources_that_stay_down():
 
 
 def test_service_enters_start_failed_state_if_none_of_its_resources_can_be_restarted():
-    """As after any start that failed."""
     state, _ = command(node(State.STARTED), Verb.ON)
     state, _ = ends(state, Avail.DOWN)
     state, _ = ends(state, Avail.DOWN, "no luck")
@@ -84,7 +81,7 @@ def test_service_enters_start_failed_state_if_none_of_its_resources_can_be_resta
 
 @pytest.mark.parametrize(("verb", "code"), [(Verb.ON, ExitCode.FAILED), (Verb.FREEZE_START, ExitCode.DONE)])
 def test_turning_service_on_leaves_it_alone_while_in_maintenance(verb, code):
-    """Who froze it started may have stopped it by hand."""
+    """The operator who froze the service may have stopped a resource by hand."""
     frozen = node(State.FROZEN_START, freeze=Freeze("root", "work", "today"))
     state, _ = command(frozen, verb)
     state, effects = ends(state, Avail.DOWN, DEAD)
@@ -94,7 +91,6 @@ def test_turning_service_on_leaves_it_alone_while_in_maintenance(verb, code):
 
 
 def test_turning_service_on_waits_for_status_probe_on_peer_that_runs_it():
-    """It says what is found there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.ON)
     config, wish = state.config, state.instances["svc1"].target
     looks = make_entry(State.STARTED, target=wish, problem=PROBING)

@@ -54,7 +54,6 @@ def after_a_reboot(scene=RETURNING):
 
 
 def test_failed_health_check_moves_service_to_healthy_node_without_freezing():
-    """With three nodes it passes over the unfit second one; without failback it stays there."""
     cluster = Cluster(CHECKED, 3).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 15s")
     assert cluster.where() == "deb3"
     assert "A4" in cluster.stops()[0].text
@@ -64,7 +63,6 @@ def test_failed_health_check_moves_service_to_healthy_node_without_freezing():
 
 @pytest.mark.parametrize("skew_s", [0, 2, 4])
 def test_service_stays_if_health_check_failed_everywhere_and_passive_node_recovers_slightly_earlier(skew_s):
-    """The running node recovers up to one interval later."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
     assert cluster.rule("deb1") == "A3"
     cluster.do("check svc1 on deb2 passes", f"run {skew_s}s", "check svc1 on deb1 passes", "run 30s")
@@ -72,14 +70,12 @@ def test_service_stays_if_health_check_failed_everywhere_and_passive_node_recove
 
 
 def test_service_moves_if_health_check_recovers_only_on_passive_node():
-    """The wait is one interval longer."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
     assert cluster.do("check svc1 on deb2 passes", "run 25s").where() == "deb2"
     assert "A5" in cluster.stops()[0].text
 
 
 def test_node_needs_two_consecutive_passed_checks_to_count_as_healthy():
-    """Two passes in a row are needed."""
     cluster = Cluster(CHECKED).do(
         "check svc1 on deb2 fails", "run 10s", "check svc1 on deb2 passes", "run 5s"
     )
@@ -89,19 +85,16 @@ def test_node_needs_two_consecutive_passed_checks_to_count_as_healthy():
 
 @pytest.mark.parametrize("fault", ["kill deb1", "leave deb1"])
 def test_node_with_failed_health_check_takes_over_if_no_other_node_can(fault):
-    """A check never prevents a takeover."""
     assert Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", fault, "run 10s").where() == "deb2"
 
 
 def test_healthy_node_starts_service_before_preferred_node_with_failed_check():
-    """Although the unfit one is the first in the list."""
     cluster = Cluster(CHECKED).do("hold svc1 on deb1", "check svc1 on deb1 fails", "run 30s")
     assert cluster.where() == "deb1", "a held service does not move"
     assert cluster.do("on svc1 on deb1", "run 1s", "stop svc1 on deb1", "run 2s").where() == "deb2"
 
 
 def test_switch_to_node_with_failed_health_check_requires_force():
-    """The refusal names the check. The forced switch does not wait for the fit node."""
     cluster = Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", "switch svc1 on deb1", "run 1s")
     assert "REFUSED" in cluster.answer()
     assert "on deb2 check#1 fails" in cluster.answer()
@@ -110,13 +103,11 @@ def test_switch_to_node_with_failed_health_check_requires_force():
 
 @pytest.mark.parametrize(("scene", "rule"), [("max_moves=0", "A1"), ("monitor=none", "A2")])
 def test_moves_after_failed_health_check_obey_resource_monitor_limits(scene, rule):
-    """The service stays, and a rule says why."""
     cluster = Cluster(f"{CHECKED} {scene}").do("check svc1 on deb1 fails", "run 30s")
     assert (cluster.where(), cluster.rule("deb1")) == ("deb1", rule)
 
 
 def test_failback_delay_restarts_when_preferred_node_fails_again():
-    """The first node is lost a second time."""
     cluster = after_a_reboot().do("kill deb1", "run 8s", "boot deb1", "run 19s")
     assert (cluster.where(), cluster.rule("deb2")) == ("deb2", "A6")
     assert cluster.do("run 15s").where() == "deb1"
@@ -132,7 +123,6 @@ def test_failback_delay_restarts_when_preferred_node_fails_again():
     ids=["daemon restart", "hold", "failed start"],
 )
 def test_failback_does_not_undo_operator_switch(lines):
-    """None of these is an absence of the first node."""
     cluster = Cluster(RETURNING).do("switch svc1 on deb1", "run 5s", *lines, "run 5s")
     assert (cluster.where(), cluster.core("deb2").instances["svc1"].monitored.owed_to) == (
         "deb2",
@@ -141,32 +131,27 @@ def test_failback_does_not_undo_operator_switch(lines):
 
 
 def test_daemon_restart_on_preferred_node_triggers_no_failback_while_replica_is_unprobed():
-    """Its first beats say that it cannot start the service."""
     cluster = Cluster(f"{RETURNING} copies_s=0.5").do("switch svc1 on deb1", "run 5s", "daemon-stop deb1")
     assert cluster.do("run 2s", "daemon-start deb1", "run 40s").where() == "deb2"
 
 
 def test_pending_failback_survives_daemon_restart():
-    """It is in the store."""
     assert after_a_reboot().do("daemon-stop deb2", "run 1s", "daemon-start deb2", "run 30s").where() == "deb1"
 
 
 def test_service_fails_back_when_health_check_passes_again():
-    """Checks come before failback, so the two do not fight."""
     cluster = Cluster(f"{CHECKED} {RETURNING}").do("check svc1 on deb1 fails", "run 90s")
     assert cluster.where() == "deb2"
     assert cluster.do("check svc1 on deb1 passes", "run 35s").where() == "deb1"
 
 
 def test_services_fail_back_one_after_another():
-    """The second stop begins after the first service has started."""
     cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do("run 30s")
     first, second = cluster.stops()
     assert (cluster.where("svc2"), second.at - first.at >= 1.0) == ("deb1", True)
 
 
 def test_failed_failback_suspends_failback_of_other_services():
-    """The failed one comes back and is not tried again; the others go once the start is repaired."""
     cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do(
         "action svc1 start on deb1 fails", "run 90s"
     )
@@ -176,7 +161,6 @@ def test_failed_failback_suspends_failback_of_other_services():
 
 
 def test_no_failback_to_node_with_different_service_file():
-    """Its list may have another order."""
     core = after_a_reboot().core("deb2")
     peer = core.peers["deb1"]
     other = replace(peer, table={"svc1": replace(peer.table["svc1"], file_digest="abc")})
@@ -186,7 +170,6 @@ def test_no_failback_to_node_with_different_service_file():
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
 def test_giveback_command_returns_service_to_preferred_node_and_is_idempotent(node):
-    """Without failback the service stays until then."""
     cluster = after_a_reboot("").do("run 60s")
     assert cluster.where() == "deb2"
     for _ in range(2):
@@ -196,13 +179,11 @@ def test_giveback_command_returns_service_to_preferred_node_and_is_idempotent(no
 
 
 def test_giveback_reports_why_service_cannot_return_to_preferred_node():
-    """The first node cannot take it."""
     cluster = Cluster("").do("freeze-stop svc1 on deb1", "run 3s", "giveback svc1 on deb2", "run 1s")
     assert "it stays on deb2, its best node now; it is frozen on deb1" in cluster.answer()
 
 
 def test_giveback_and_status_name_the_check_that_fails_on_the_first_node():
-    """The status must not advise a giveback that would move nothing."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "run 15s", "giveback svc1 on deb2", "run 1s")
     assert "it stays on deb2, its best node now; on deb1 check#1 fails" in cluster.answer()
     core = cluster.core("deb2")
@@ -211,7 +192,6 @@ def test_giveback_and_status_name_the_check_that_fails_on_the_first_node():
 
 
 def test_failback_blocked_by_move_limit_raises_no_alarm():
-    """The service runs well where it is."""
     move = after_a_reboot(f"{RETURNING} max_moves=0").do("run 60s").core("deb2").instances["svc1"].move
     assert (move.rule_id, move.is_alarm) == ("A1", False)
     assert move.text.endswith("by hand: hbmgr giveback svc1")

@@ -42,7 +42,6 @@ def tick(state, at):
 
 
 def test_address_conflict_is_probed_once_shortly_before_peer_times_out():
-    """What the peer's death would start here is asked for; nothing else of it is done."""
     state, effects = tick(node(), ASKED_AT - 0.01)
     assert only(effects, fx.ArmTimer)[0].at == pytest.approx(ASKED_AT)
     state, effects = step(state, Ticked(), ASKED_AT)
@@ -67,7 +66,6 @@ def test_only_services_with_slow_preconditions_are_probed_before_takeover(asks_a
 
 
 def test_address_conflict_is_probed_while_live_peer_stops_service():
-    """That starts here next; the answer counts for a while."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPING, 4, "svc1")], acked=state.sequence)
     state, effects = receive(state, beat, NOW + 0.1)
@@ -82,7 +80,6 @@ def running_node(leave_within_s=600.0):
 
 
 def test_start_uses_its_prefetch_up():
-    """A service that soon comes back is read in advance again."""
     state, _ = step(replace(running_node(), prefetched={"svc1": NOW}), Ticked(), NOW + 0.1)
     assert state.prefetched == {}
 

@@ -63,7 +63,6 @@ def stops(effects):
 def test_switch_requested_on_passive_node_is_answered_at_once_when_peer_is_not_needed(
     here, there, to, code, text
 ):
-    """Nothing is asked of the peer, and nothing stops."""
     state, effects = command(node(here, there), Verb.SWITCH, to=to)
     [(got, said)] = told(effects)
     assert (got, text in said) == (code, True), said
@@ -71,7 +70,6 @@ def test_switch_requested_on_passive_node_is_answered_at_once_when_peer_is_not_n
 
 
 def test_switch_request_to_active_peer_is_withdrawn_when_stop_there_ends():
-    """The operator hears of a stop that fails there."""
     state, effects = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     assert (asks(effects), told(effects)) == ("4 deb1 root", [])
     state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOPPING, 4, sequence=2)]))
@@ -82,7 +80,6 @@ def test_switch_request_to_active_peer_is_withdrawn_when_stop_there_ends():
 
 
 def test_switch_request_ignored_by_peer_of_older_release_is_withdrawn():
-    """An older release runs there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     instance = state.instances["svc1"]
     late = switchover.with_switch_request(instance, replace(instance.switchover.request, deadline=NOW))
@@ -101,7 +98,6 @@ def test_switch_request_ignored_by_peer_of_older_release_is_withdrawn():
     ],
 )
 def test_active_node_validates_switch_request_from_peer(there, request_text, is_obeyed):
-    """As it checks a switch that is typed there."""
     beat = make_beat(CONFIG, [make_entry(there, sequence=2, switch_request=request_text)])
     assert stops(receive(node(State.STARTED, State.STOPPED), beat)[1]) is is_obeyed
 
@@ -149,7 +145,6 @@ def test_start_of_a_dead_service_says_that_it_has_started_something():
 
 
 def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
-    """The peer's switch goes first."""
     state, action_id = repairing()
     entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
     state, _ = receive(state, make_beat(CONFIG, [entry]))
@@ -160,7 +155,6 @@ def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
 
 
 def test_failed_start_on_the_requested_node_is_not_called_a_start_on_the_wrong_node():
-    """The service did go to the node that was named."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     state, _ = receive(state, make_beat(CONFIG, [make_entry(State.STOPPING, 4, sequence=2)]))
     failed = replace(state.instances["svc1"], state=State.START_FAILED)

@@ -42,7 +42,6 @@ def is_tried(state, now):
 
 
 def test_failed_start_is_retried_with_growing_backoff():
-    """Whoever mends something within ten minutes waits for a minute at most."""
     state, now, rests = starting(), NOW, []
     for _ in range(len(BACKOFF_S) + 2):
         state = fails(state, now)
@@ -60,7 +59,6 @@ def test_failed_start_is_retried_with_growing_backoff():
 
 
 def test_start_retry_backoff_is_reset_after_success():
-    """What failed last week says nothing."""
     state = fails(starting())
     state = step(state, Ticked(), NOW + BACKOFF_S[0])[0]
     action_id = state.instances["svc1"].action.action_id
@@ -78,7 +76,6 @@ def test_start_retry_backoff_is_reset_after_success():
     ],
 )
 def test_failed_start_is_not_retried_if_resources_remain_or_operator_is_needed(avail, exit_status, wish):
-    """Something of it is there, e2fsck wants somebody to look, or an operator has it left as it is."""
     given = None if wish is None else TargetOrder(wish, 1, "deb1")
     state = fails(starting(target=given), exit_status=exit_status)
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], resources=avail)})
@@ -95,7 +92,6 @@ def failed_often(config, peer):
 
 
 def test_start_is_retried_soon_after_peer_dies_or_file_is_fixed():
-    """The failure may have named just that."""
     config = make_config(timeout_s=1000.0)
     heard = make_peer(config, [make_entry(State.START_FAILED)])
     gone = replace(heard, liveness=Liveness.UNKNOWN, confirmed_dead=True, links={}, silent_from=-1e6)
@@ -110,7 +106,6 @@ def test_start_is_retried_soon_after_peer_dies_or_file_is_fixed():
 
 
 def test_start_is_retried_soon_after_missing_device_returns():
-    """An interface came up, a disk was connected."""
     state = failed_often(ALONE, None)
     report = ResourcesReported("svc1", Avail.DOWN, failed=(), missing="ip#1: interface eth9 not found")
     state = step(state, report, NOW + 1.0)[0]
@@ -130,7 +125,7 @@ def test_failed_start_is_not_retried_while_peer_runs_service(theirs):
 
 @pytest.mark.parametrize(("reserves", "is_again"), [(False, True), (True, False)])
 def test_start_retries_do_not_keep_taking_scsi_reservation_from_silent_node(reserves, is_again):
-    """It may live, and run the service: each try would end that."""
+    """The silent node may be alive and run the service. Each retry would take its disks away."""
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], reserves=reserves)})
     silent = make_peer(config, [make_entry(State.STARTED)], Liveness.UNKNOWN)

@@ -124,7 +124,6 @@ def situations(*verdicts):
 
 
 def test_decision_table_has_a_rule_for_every_situation():
-    """Nothing that can happen is left without an answer."""
     leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * len(ProofState)
     legacy = 11 * 2 * 10 * 11 * 4 * 2 * 2
     ailing = 2 * 10 * 11 * 4 * 2 * 2 * 2 * len(ResourceHealth) * 2
@@ -132,7 +131,6 @@ def test_decision_table_has_a_rule_for_every_situation():
 
 
 def test_every_decision_rule_is_reachable():
-    """No row is hidden behind those above it."""
     varied = [
         "target",
         "retry_requested",
@@ -151,14 +149,12 @@ def test_every_decision_rule_is_reachable():
 
 
 def test_decision_table_takes_no_further_action_on_starting_service():
-    """So a service that was just started needs no second look in the same turn."""
     for situation in situations(Verdict.START):
         if situation.lease_loss is LeaseLoss.NONE:  # else a start does not begin
             assert decide(replace(situation, own=State.STARTING)).verdict is Verdict.HOLD
 
 
 def test_rule_ids_are_unique_and_every_rule_has_description():
-    """The id shown in the journal finds one row, whose sentence reads as such."""
     assert len({rule.id for rule in RULES}) == len(RULES)
     for rule in RULES:
         assert len(rule.sentence) > 10
@@ -166,7 +162,6 @@ def test_rule_ids_are_unique_and_every_rule_has_description():
 
 
 def test_local_start_blocker_prevents_every_start_and_changes_no_other_decision():
-    """Whatever would begin to start it holds it, or takes the offer back; what runs is as ever."""
     begins = (Verdict.START, Verdict.OFFER, Verdict.CLAIM, Verdict.WAIT)
     seen = set()
     for situation, rule in whole_product()[::7]:
@@ -181,14 +176,12 @@ def test_local_start_blocker_prevents_every_start_and_changes_no_other_decision(
 
 
 def test_rules_start_only_a_service_that_is_stopped_or_has_requested_to_start():
-    """Frozen, failed, running, forced: none of them is ever started by the table."""
     idle = {State.STOPPED, State.UNKNOWN}
     assert {s.own for s in situations(Verdict.OFFER)} == idle
     assert {s.own for s in situations(Verdict.START)} == idle | {State.START_READY}
 
 
 def test_start_requires_peer_acknowledgement_or_dead_peer():
-    """Each way to a start asks for all of its conditions; a service of one node alone has no peer."""
     for s in situations(Verdict.START):
         answered = s.settled or s.offer_matured
         acknowledged = (
@@ -203,7 +196,6 @@ def test_start_requires_peer_acknowledgement_or_dead_peer():
 
 
 def test_start_is_requested_only_if_live_peer_is_stopped_or_is_a_secondary_requesting_it_too():
-    """An offer is no more than a question, but it is not asked in vain."""
     for s in situations(Verdict.OFFER):
         assert s.liveness is Liveness.ALIVE, s
         answers = s.peer is State.START_READY and s.role is Role.PRIMARY
@@ -214,14 +206,12 @@ def test_start_is_requested_only_if_live_peer_is_stopped_or_is_a_secondary_reque
     "liveness", [Liveness.UNPROVEN, Liveness.WAITING, Liveness.RESTARTING, Liveness.ONE_WAY]
 )
 def test_no_start_begins_while_silent_peer_may_be_alive(liveness):
-    """A peer neither heard in both directions nor known to be gone permits nothing."""
     found = [s for s in situations(Verdict.START, Verdict.OFFER) if s.liveness is liveness]
     # A lease that has run out settles it for a peer that never came.
     assert all(liveness is Liveness.WAITING and s.proof is ProofState.PASSED for s in found)
 
 
 def test_stopping_daemon_starts_nothing():
-    """Stopping or leaving: no start, no offer, and an offer that is out is taken back."""
     assert not [s for s in situations(Verdict.START, Verdict.OFFER, Verdict.WAIT) if s.stopping]
     for situation, rule in whole_product():
         if situation.stopping and situation.own is State.START_READY:
@@ -229,14 +219,12 @@ def test_stopping_daemon_starts_nothing():
 
 
 def test_node_does_not_try_to_start_service_it_just_switched_to_live_peer():
-    """The side that was switched does not offer; a peer that is gone is taken over from as ever."""
     for s in situations(Verdict.START, Verdict.OFFER):
         own_offer = s.own is State.START_READY
         assert not s.switching_over or s.liveness is not Liveness.ALIVE or own_offer, s
 
 
 def test_expired_lease_stops_services_and_starts_nothing():
-    """Whatever the peer says: what runs ends, and nothing is started before it has ended."""
     for situation, rule in whole_product():
         if situation.lease_loss is not LeaseLoss.NONE and situation.own in ACTIVE:
             assert rule.verdict is Verdict.END, situation
@@ -245,14 +233,12 @@ def test_expired_lease_stops_services_and_starts_nothing():
 
 
 def test_only_lease_loss_triggers_self_fencing():
-    """Nothing but a lease that ran out, or standing still, ends a service by itself."""
     for s in situations(Verdict.END):
         assert s.lease_loss is not LeaseLoss.NONE
         assert s.own in ACTIVE
 
 
 def test_node_tries_to_take_lease_only_from_silent_peer():
-    """A peer that is heard is asked by an offer."""
     for s in situations(Verdict.CLAIM):
         assert s.liveness in OVERDUE
         assert s.proof in (ProofState.WANTED, ProofState.FENCE)
@@ -261,7 +247,6 @@ def test_node_tries_to_take_lease_only_from_silent_peer():
 
 
 def test_node_gives_up_running_service_only_when_it_runs_on_both_nodes():
-    """Nothing but the other side's higher claim ever stops a service that runs."""
     for s in situations(Verdict.YIELD):
         assert s.own in ACTIVE
         assert s.peer in ACTIVE
@@ -270,7 +255,6 @@ def test_node_gives_up_running_service_only_when_it_runs_on_both_nodes():
 
 
 def test_exactly_one_node_stops_service_when_it_runs_on_both():
-    """The order is total: whatever the two states and roles, one stops and one stays."""
     for own, peer, role in itertools.product(ACTIVE, ACTIVE, Role):
         other = Role.SECONDARY if role is Role.PRIMARY else Role.PRIMARY
         here = decide(Situation(own, role, Liveness.ALIVE, peer, precedence=Precedence.LOWER))
@@ -283,7 +267,6 @@ CLAIMED = (ProofState.PENDING, ProofState.FENCING)
 
 
 def test_start_request_that_peer_cannot_answer_is_withdrawn():
-    """START_READY is transient: it starts, waits for a peer that is heard, or is withdrawn."""
     for situation, rule in whole_product():
         if situation.own is State.START_READY:
             assert rule.verdict in (Verdict.START, Verdict.CLAIM, Verdict.WAIT, Verdict.WITHDRAW)
@@ -292,14 +275,12 @@ def test_start_request_that_peer_cannot_answer_is_withdrawn():
 
 
 def test_wait_and_withdraw_decisions_apply_only_to_pending_start_request():
-    """WITHDRAW speaks of an offer that is out, WAIT of that or of a claim."""
     assert {s.own for s in situations(Verdict.WITHDRAW)} == {State.START_READY}
     unclaimed = {s.own for s in situations(Verdict.WAIT) if s.proof not in CLAIMED}
     assert unclaimed == {State.START_READY}
 
 
 def test_frozen_service_is_stopped_only_by_double_start_or_lease_loss():
-    """Only an operator moves them; what the peer has, or may start, is the exception."""
     for situation, rule in whole_product():
         if situation.own in FROZEN and rule.verdict is not Verdict.HOLD:
             assert rule.verdict in (Verdict.YIELD, Verdict.END)
@@ -307,7 +288,6 @@ def test_frozen_service_is_stopped_only_by_double_start_or_lease_loss():
 
 
 def test_start_failed_state_clears_only_when_all_resources_are_up():
-    """And only while no other node runs it, or is about to."""
     for s in situations(Verdict.RECOGNISE):
         assert s.own is State.START_FAILED
         assert s.all_up
@@ -317,7 +297,6 @@ def test_start_failed_state_clears_only_when_all_resources_are_up():
 
 
 def test_failed_resource_raises_alarm_and_moves_nothing():
-    """A double start, and a lease that runs out, come first."""
     for situation, rule in whole_product():
         if situation.own is State.STARTED and situation.app_health is not ResourceHealth.FINE:
             assert rule.alarm
@@ -325,7 +304,6 @@ def test_failed_resource_raises_alarm_and_moves_nothing():
 
 
 def test_primary_wins_when_both_nodes_request_to_start():
-    """Whoever reads the other's offer: the secondary withdraws, the primary waits for that."""
     for liveness, settled in itertools.product([Liveness.ALIVE], BOOLEANS):
         offers = State.START_READY
         primary = decide(Situation(offers, Role.PRIMARY, liveness, offers, settled))
@@ -334,7 +312,6 @@ def test_primary_wins_when_both_nodes_request_to_start():
 
 
 def test_most_restrictive_decision_wins_when_there_are_several_peers():
-    """A start against one peer is held by another."""
     rules = {rule.id: rule for rule in RULES}
     assert strictest_rule([rules["U8"], rules["S4"]]) is rules["S4"]
     assert strictest_rule([rules["S1"], rules["U8"]]) is rules["S1"]
@@ -399,7 +376,6 @@ STOPPED_WHERE_OPENHA_DOES_NOTHING = {
 
 
 def test_every_difference_from_openha_decision_table_is_listed():
-    """Where both say the same nothing is listed, and each row listed does differ somewhere."""
     held, started, stopped = set(), set(), set()
     for situation, rule in whole_product():
         theirs = openha_starts(int(situation.own.openha), as_openha_sees_it(situation))
@@ -419,7 +395,6 @@ def test_every_difference_from_openha_decision_table_is_listed():
 @pytest.mark.parametrize("own", [s for s in State if s is not State.FROZEN_START])
 @pytest.mark.parametrize("peer", [s for s in State if s is not State.FROZEN_START])
 def test_ordinary_situations_are_decided_as_in_openha(own, peer, role):
-    """Peer alive (or silent, where UNKNOWN), nothing special: the 200 combinations, both roles."""
     if peer is State.UNKNOWN:
         situation = Situation(own, role, Liveness.UNKNOWN, peer)
     else:

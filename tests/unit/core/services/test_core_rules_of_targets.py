@@ -59,7 +59,6 @@ def situations_are_forgotten():
 
 
 def test_every_rule_for_on_off_and_hold_settings_is_reachable():
-    """No row is hidden behind those above it."""
     about = {
         r.id
         for r in RULES
@@ -69,14 +68,12 @@ def test_every_rule_for_on_off_and_hold_settings_is_reachable():
 
 
 def test_service_set_to_off_or_hold_is_never_started():
-    """Whatever the peer is, and whatever this node is in."""
     for situation, rule in wished():
         if situation.target is not TargetState.ON:
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
 def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
-    """A daemon that goes leaves that to the next one."""
     for situation, rule in wished():
         runs = situation.own in (State.STARTED, State.STARTING, State.FROZEN_START)
         if situation.target is TargetState.OFF and runs and not situation.stopping:
@@ -86,7 +83,6 @@ def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
 
 
 def test_stop_that_agent_would_refuse_is_deferred_and_reported():
-    """A stop that is refused would only be a failure, and its retry one more."""
     seen = set()
     for situation, rule in wished():
         other = decide(replace(situation, refused=True))
@@ -98,7 +94,6 @@ def test_stop_that_agent_would_refuse_is_deferred_and_reported():
 
 
 def test_turning_service_on_or_off_does_not_move_it_if_operator_froze_it():
-    """Only the freeze that a wish has made, and that of a new service, is lifted by one."""
     for situation, rule in wished():
         if situation.own in FROZEN and not situation.by_target:
             assert rule.verdict in (Verdict.HOLD, Verdict.YIELD), situation
@@ -108,14 +103,12 @@ def test_turning_service_on_or_off_does_not_move_it_if_operator_froze_it():
 
 
 def test_failed_service_is_retried_only_when_turned_on_and_stopped_only_when_turned_off():
-    """A word that is older than the failure, or holds it as it is, moves nothing that failed."""
     for situation, rule in wished():
         if situation.own in FAILED:
             assert (rule.verdict is Verdict.STOP) == (situation.retry_requested and not situation.stopping)
 
 
 def test_service_returns_after_failed_move_only_once_peer_approves_its_start():
-    """As against a peer that has it stopped: no start without an answer, none while it runs there."""
     for situation, rule in returning():
         if situation.peer is State.START_FAILED and situation.liveness is Liveness.ALIVE:
             if rule.verdict is Verdict.START:

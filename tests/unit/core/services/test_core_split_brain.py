@@ -72,7 +72,6 @@ CLAIMS = list(
 
 @pytest.mark.parametrize("has_lease", [False, True])
 def test_exactly_one_node_has_precedence_in_every_double_start(has_lease):
-    """The order is total, and both sides compute it alike from what they announce."""
     service = make_config().services["svc1"]
     for here, there in itertools.product(CLAIMS, CLAIMS):
         sides = []
@@ -101,20 +100,17 @@ def test_exactly_one_node_has_precedence_even_if_node_lists_differ():
 
 @pytest.mark.parametrize(("own", "peer"), list(itertools.product(State, State)))
 def test_precedence_is_computed_only_when_both_nodes_run_service(own, peer):
-    """One side is enough for no contest."""
     service = make_config().services["svc1"]
     found = precedence(service, "deb1", make_instance(own), "deb2", make_entry(peer))
     assert (found is not Precedence.NONE) == (own in ACTIVE and peer in ACTIVE)
 
 
 def test_node_that_started_service_more_recently_keeps_it_after_double_start():
-    """The newer claim was made knowing less of the other, but it is the one that lasts."""
     assert own_state(look(node(epoch=3, peer_epoch=4))[0]) is State.STOPPING
     assert own_state(look(node(epoch=4, peer_epoch=3))[0]) is State.STARTED
 
 
 def test_primary_keeps_service_after_double_start_when_start_counters_are_equal():
-    """A tie goes to the primary."""
     assert own_state(look(node(epoch=3, peer_epoch=3))[0]) is State.STARTED
     config = make_config("deb2")
     peer = make_peer(config, [make_entry(State.STARTED, 3)])
@@ -124,18 +120,15 @@ def test_primary_keeps_service_after_double_start_when_start_counters_are_equal(
 
 
 def test_node_with_resources_down_loses_double_start_even_if_it_started_later():
-    """What does not run has no claim."""
     assert own_state(look(node(epoch=5, peer_epoch=4, resources=Avail.DOWN))[0]) is State.STOPPING
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN, Avail.NOT_EVALUATED])
 def test_only_definite_down_status_lowers_precedence_in_double_start(avail):
-    """A probe that hangs or cannot tell never moves a service."""
     assert own_state(look(node(epoch=5, peer_epoch=4, resources=avail))[0]) is State.STARTED
 
 
 def test_resources_reported_down_are_announced_to_peer():
-    """The other side must know that this one has no claim."""
     state = node(peer_state=State.STOPPED)
     after, effects = step(state, ResourcesReported("svc1", Avail.DOWN), NOW)
     assert [e.resources_up for e in only(effects, fx.SendNow)[0].beat.table] == [False]
@@ -176,7 +169,6 @@ def test_owner_with_dead_resources_yields_to_a_start_and_is_not_frozen():
 
 @pytest.mark.parametrize(("unready", "expected"), [("", State.STOPPED), ("app#1", State.FROZEN_STOP)])
 def test_cancelled_start_is_frozen_only_if_it_had_launched_the_application(unready, expected):
-    """The freeze says that both nodes ran the service."""
     state, _ = look(node(State.STARTING, action=replace(START, unready=unready), resources=Avail.DOWN))
     cancelled = ActionFinished("svc1", 5, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
     assert own_state(end(*step(state, cancelled, NOW))[0]) is expected
@@ -210,7 +202,6 @@ def test_old_table_of_returning_peer_is_no_double_start(avail):
     ("epoch", "end_state", "rule"), [(3, State.STOPPING, "H1"), (6, State.STARTED, "H2")]
 )
 def test_double_start_is_judged_when_table_arrives_even_if_its_entry_is_unchanged(epoch, end_state, rule):
-    """Only another service has changed in the peer's table."""
     state = node(epoch=epoch, peer_epoch=4)
     same = state.peers["deb2"].table["svc1"]
     other = replace(same, service="other")
@@ -224,7 +215,6 @@ def test_double_start_is_judged_when_table_arrives_even_if_its_entry_is_unchange
 
 
 def test_loser_of_double_start_raises_alarm_and_stops_service():
-    """It says so before it stops."""
     state, effects = look(node())
     assert own_state(state) is State.STOPPING
     assert [(each.verb, each.at_once) for each in only(effects, fx.RunAction)] == [(ActionVerb.STOP, True)]
@@ -233,7 +223,6 @@ def test_loser_of_double_start_raises_alarm_and_stops_service():
 
 
 def test_loser_of_double_start_stops_service_even_if_peer_does_not_hear_it():
-    """It hears the higher one: that is enough."""
     state = node()
     state = replace(state, peers={"deb2": replace(state.peers["deb2"], liveness=Liveness.ONE_WAY)})
     entries = [make_entry(State.STARTED, 4, sequence=2)]
@@ -243,7 +232,6 @@ def test_loser_of_double_start_stops_service_even_if_peer_does_not_hear_it():
 
 @pytest.mark.parametrize("heal", HealPolicy)
 def test_heal_setting_decides_whether_loser_is_frozen_or_only_stopped(heal):
-    """`heal` chooses."""
     state, effects = look(node(heal=heal))
     state, effects = end(state, effects)
     expected = {HealPolicy.FREEZE: State.FROZEN_STOP, HealPolicy.STOP: State.STOPPED}
@@ -256,7 +244,6 @@ def test_heal_setting_decides_whether_loser_is_frozen_or_only_stopped(heal):
 
 
 def test_loser_with_scsi_reservations_stays_ready_for_takeover():
-    """They took no writes of it, so nobody has to look; it ends as by rule K1, whichever comes first."""
     state = node()
     service = replace(state.config.services["svc1"], reserves=True)
     state = replace(state, config=replace(state.config, services={"svc1": service}))
@@ -271,7 +258,6 @@ def test_loser_with_scsi_reservations_stays_ready_for_takeover():
 
 
 def test_loser_is_not_frozen_if_winner_fell_silent_meanwhile():
-    """A record of a peer no longer heard, such as a dead node's slot, stops but never freezes."""
     state, effects = look(node())
     action = only(effects, fx.RunAction)[0]
     now = NOW
@@ -287,14 +273,12 @@ def test_loser_is_not_frozen_if_winner_fell_silent_meanwhile():
 
 
 def test_failed_stop_on_loser_of_double_start_is_announced():
-    """It may still run here."""
     state, effects = look(node())
     state, _ = end(state, effects, ActionResult.FAILED, Avail.UP)
     assert own_state(state) is State.STOP_FAILED
 
 
 def test_losing_double_start_cancels_running_start_and_stops_service():
-    """Yielding does not wait for a start that takes five minutes."""
     state, effects = look(node(State.STARTING))
     assert [cancel.action_id for cancel in only(effects, fx.CancelAction)] == [5]
     assert own_state(state) is State.STARTING
@@ -315,7 +299,6 @@ def test_service_in_maintenance_also_yields_after_double_start(own):
 
 
 def test_operator_freeze_is_kept_when_node_loses_double_start():
-    """Where `heal` freezes nothing it would be started anew in the middle of his work."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = look(node(State.FROZEN_START, heal=HealPolicy.STOP, freeze=freeze))
     state, _ = end(state, effects)
@@ -324,7 +307,7 @@ def test_operator_freeze_is_kept_when_node_loses_double_start():
 
 @pytest.mark.parametrize(("epoch", "until_on"), [(0, True), (3, False)])
 def test_freeze_caused_by_double_start_of_new_service_is_cleared_when_it_is_first_turned_on(epoch, until_on):
-    """A package starts its unit on each node as it is installed: nobody has to look at data for that."""
+    """A package starts its unit on each node when it is installed, so no data need a check."""
     freeze = Freeze("", "new", "", until_on=True)
     state, effects = look(node(State.FROZEN_START, epoch, peer_state=State.FROZEN_START, freeze=freeze))
     state, _ = end(state, effects)
@@ -333,7 +316,6 @@ def test_freeze_caused_by_double_start_of_new_service_is_cleared_when_it_is_firs
 
 
 def test_gratuitous_arp_does_not_delay_stop_on_loser_of_double_start():
-    """An announcement under way does not hold the yielding."""
     announcing = RunningAction(5, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)
     state, _ = look(node(action=announcing))
     assert own_state(state) is State.STOPPING
@@ -345,7 +327,6 @@ def test_gratuitous_arp_does_not_delay_stop_on_loser_of_double_start():
 
 
 def test_winner_of_double_start_keeps_service_and_raises_alarm():
-    """While only the higher hears the lower, both stay."""
     state, effects = look(node(epoch=5))
     assert own_state(state) is State.STARTED
     assert ("alarm", "H2") in [(j.kind, j.rule) for j in only(effects, fx.Journal)]
@@ -390,7 +371,6 @@ def test_service_that_ran_while_peer_was_silent_announces_its_ip_addresses_when_
 
 
 def test_operator_stop_cancels_running_ip_address_announcement():
-    """It is ended: addresses that are going down must not be announced."""
     running = RunningAction(5, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)
     state = node(peer_state=State.STOPPED, action=running)
     state, effects = step(state, CommandGiven(1, "svc1", Verb.STOP), NOW)

@@ -66,7 +66,6 @@ class Cluster(Play):
     ],
 )
 def test_standby_command_from_any_node_moves_services_and_is_idempotent(on):
-    """The node in standby is no target of a switch until it is online."""
     cluster = Cluster("deb1 deb2 deb3")
     for _ in range(2):
         assert cluster.order("deb1", on=on) == "DONE deb1 is in standby until hbmgr online deb1"
@@ -82,7 +81,6 @@ def test_standby_command_from_any_node_moves_services_and_is_idempotent(on):
     "cause", ["freeze-stop svc2 on deb2", "freeze-start svc2 on deb1", "agent-freeze svc2 on deb1"]
 )
 def test_standby_is_refused_if_service_cannot_move_and_force_stops_it(on, cause):
-    """A refusal moves nothing, not even the service that could move."""
     cluster = Cluster()
     cluster.do(cause, "run 2s")
     answer = cluster.order("deb1", on=on)
@@ -112,7 +110,6 @@ def test_standby_that_is_called_off_names_the_service_that_has_moved():
 
 
 def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
-    """Each node finds the other one ready at first."""
     cluster = Cluster()
     cluster.do("switch svc2 on deb1", "run 10s")
     cluster.do("standby deb1 on deb1 entering", "standby deb2 on deb2 entering", "run 40s")
@@ -121,7 +118,6 @@ def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
 
 @pytest.mark.parametrize("how", ["kill", pytest.param("leave", marks=pytest.mark.nightly)])
 def test_node_in_standby_can_power_off_without_alarm_and_is_still_in_standby_after_boot(how):
-    """The node has lost its store, learns the order from its peers, and stores it again."""
     cluster = Cluster("deb1 deb2 deb3")
     cluster.order("deb1")
     cluster.do(f"{how} deb1", "run 30s", "kill deb1" if how == "leave" else "run 1s")
@@ -132,7 +128,6 @@ def test_node_in_standby_can_power_off_without_alarm_and_is_still_in_standby_aft
 
 
 def test_death_of_last_online_node_raises_alarm_that_suggests_ending_standby():
-    """A restart of the peer's daemon raises no alarm. A repeated order is never called off."""
     cluster = Cluster(services="svc1")
     cluster.order("deb1")
     assert "alarm Y3" not in cluster.do("daemon-stop deb2", "run 2s", "daemon-start deb2", "run 10s")
@@ -144,7 +139,6 @@ def test_death_of_last_online_node_raises_alarm_that_suggests_ending_standby():
 
 
 def test_service_added_during_standby_starts_on_other_node():
-    """The command `on` waits for that start, even if it is typed on the node in standby."""
     cluster = Cluster(services="svc1")
     cluster.order("deb1")
     cluster.do(*(f"configure {node} services=svc1,svc2" for node in ("deb1", "deb2")), "run 5s")
@@ -152,7 +146,6 @@ def test_service_added_during_standby_starts_on_other_node():
 
 
 def test_a_dead_node_can_be_put_into_standby():
-    """The node obeys when it returns."""
     cluster = Cluster()
     cluster.do("kill deb1", "run 30s")
     assert "not heard now" in cluster.order("deb1", on="deb2")
@@ -162,7 +155,6 @@ def test_a_dead_node_can_be_put_into_standby():
 
 
 def test_service_found_running_on_standby_node_stays_with_alarm_until_it_can_move():
-    """Only the operator's own `--force` stops a service."""
     cluster = Cluster(services="svc1")
     cluster.do("freeze-stop svc1 on deb2", "hold svc1 on deb1", "run 2s", "daemon-kill deb1", "run 30s")
     assert cluster.order("deb1", on="deb2").startswith("UNKNOWN")
@@ -173,7 +165,6 @@ def test_service_found_running_on_standby_node_stays_with_alarm_until_it_can_mov
 
 
 def test_standby_of_unknown_node_is_refused():
-    """The answer lists the nodes."""
     assert Cluster().order("deb9") == "NOT_RUNNING deb9: no such node (have deb1, deb2)"
 
 
@@ -191,7 +182,6 @@ def test_node_of_older_release_refuses_standby_but_can_receive_services(monkeypa
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
 def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
-    """A standby is intended, so it is neither an alarm nor an error of the check."""
     cluster = Cluster()
     cluster.order("deb1", reason="new kernel")
     status, core = cluster.status(node), cluster.world.hosts[node].core
@@ -207,7 +197,6 @@ def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
 
 
 def test_standby_settings_are_stored_and_sent_to_peers_even_when_there_are_no_services():
-    """The reason is longer than one note, and is not ASCII."""
     stored = Stored(1, standby=(ORDER,))
     assert decode_copy(encode_copy(stored, 1, copy_size_for(0))).stored == stored
     encoder, decoder = TableEncoder(), TableDecoder()
@@ -217,7 +206,6 @@ def test_standby_settings_are_stored_and_sent_to_peers_even_when_there_are_no_se
 
 @pytest.mark.parametrize("junk", [[[]], [["deb1", "x", 1]], [["deb1", 1, 99]], [5]])
 def test_heartbeat_with_invalid_standby_settings_is_rejected_as_malformed(junk):
-    """The decoder raises only its own exception."""
     data = TableEncoder().encode((), junk)
     assert b"[" in zlib.decompress(data)
     with pytest.raises(MalformedError):

@@ -74,12 +74,10 @@ STOPPED, FROZEN = State.STOPPED, State.FROZEN_STOP
     ],
 )
 def test_only_first_eligible_node_of_several_requests_to_start_service(own, others, after):
-    """The first of the list that can, or the one that it was switched to."""
     assert decided(node_of(own, make_instance(STOPPED), **others))[1] is after
 
 
 def test_node_that_does_not_start_service_within_timeout_is_skipped():
-    """The next look comes as that time is over."""
     state, own = decided(node_of("deb2", make_instance(STOPPED), deb1=STOPPED, deb3=STOPPED))
     assert own is STOPPED
     assert rule_ids(state, NOW) == {"Q1"}
@@ -91,7 +89,6 @@ def test_node_that_does_not_start_service_within_timeout_is_skipped():
 
 
 def test_manual_takeover_request_persists_while_third_node_is_consulted():
-    """`takeover = ask`: a word given once is not forgotten as the third node is asked for leave."""
     policies = Policies(wait_for_peer_s=0.0, takeover=TakeoverPolicy.ASK)
     state = node_of("deb2", make_instance(STOPPED), policies, deb1=GONE, deb3=STOPPED)
     assert decided(state)[1] is STOPPED
@@ -113,7 +110,6 @@ def test_manual_takeover_request_persists_while_third_node_is_consulted():
     ],
 )
 def test_switch_goes_to_next_eligible_node_or_named_node(to, others, code, taker):
-    """The next one stands behind this node in the list, round it."""
     state = node_of("deb2", make_instance(State.STARTED), **others)
     state, effects = command(state, Verb.SWITCH, to=to)
     assert reply_code(effects) is code
@@ -126,7 +122,6 @@ def test_switch_goes_to_next_eligible_node_or_named_node(to, others, code, taker
 
 
 def test_takeover_from_silent_node_with_different_config_requires_confirming_it_dead():
-    """Back again it would start what runs here: it is taken over from when somebody knows that it is dead."""
     state = node_of("deb3", make_instance(STOPPED), deb1=GONE, deb2=STOPPED)
     assert rule_ids(state, NOW) != {"U20"}
     peers = {**state.peers, "deb1": replace(state.peers["deb1"], config_digest=b"other")}
@@ -136,7 +131,6 @@ def test_takeover_from_silent_node_with_different_config_requires_confirming_it_
 
 
 def test_peer_that_reports_having_service_is_asked_before_start_even_if_not_in_node_list():
-    """Somebody gave a third node the service, and has not told this one yet."""
     state = node_of("deb1", make_instance(STOPPED), deb2=STOPPED, deb3=State.STARTED)
     service = replace(state.config.services["svc1"], nodes=THREE[:2])
     state = replace(state, config=dataclasses.replace(state.config, services={"svc1": service}))

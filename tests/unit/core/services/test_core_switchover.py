@@ -41,7 +41,6 @@ def test_pending_switch_is_reevaluated_at_its_deadline_and_not_on_every_event(le
     ],
 )
 def test_switch_to_named_node_reports_it_if_service_ended_up_on_another_node(lands_on, code, said):
-    """It may have gone elsewhere, since that node died meanwhile: that is not what was asked for."""
     config = make_config(nodes=("deb1", "deb2", "deb3"))
     first = make_peer(config, [make_entry(State.STOPPED)])
     last = {

@@ -101,7 +101,6 @@ def ended(state):
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
 def test_impossible_switch_stops_nothing_and_gives_reason(liveness, entry, why):
-    """Stopped first, it would run nowhere."""
     state, effects = command(runs_here(liveness, entry), Verb.SWITCH)
     if entry is None:  # its file may be on its way there
         state, effects = step(state, ResourcesReported("svc1", Avail.UP), NOW + 6.0)
@@ -124,7 +123,6 @@ def test_freeze_stop_command_stops_service_and_warns_if_no_node_can_take_over(li
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
 def test_leave_warns_of_services_that_will_be_down_before_stopping_them(liveness, entry, why):
-    """A halt as well: it is in the journal, and told, before anything is stopped."""
     _state, effects = step(runs_here(liveness, entry), DaemonStopping(StopKind.LEAVE), NOW)
     assert stops(effects)
     told = [e for e in only(effects, fx.Journal) if e.service == "svc1" and e.kind == "alarm"]
@@ -135,7 +133,6 @@ def test_leave_warns_of_services_that_will_be_down_before_stopping_them(liveness
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
 @pytest.mark.parametrize("action", [MonitorAction.FREEZE_STOP, MonitorAction.SWITCH, MonitorAction.REBOOT])
 def test_resource_monitor_stops_nothing_without_takeover_candidate(liveness, entry, why, action):
-    """A part of the service is better than none."""
     state = runs_here(liveness, entry)
     service = state.config.services["svc1"]
     watched = replace(service, monitoring=Monitoring((Monitored("app#1"),), action))
@@ -148,7 +145,6 @@ def test_resource_monitor_stops_nothing_without_takeover_candidate(liveness, ent
 
 
 def test_node_with_service_stopped_and_nothing_blocking_start_is_takeover_candidate():
-    """Then nothing is said."""
     state = runs_here(Liveness.ALIVE, STOPPED)
     assert [each.readiness for each in candidates(state, "svc1")] == [TakeoverReadiness.READY]
     assert start_obstacles(state, state.instances["svc1"]) == {"deb1": "", "deb2": ""}
@@ -156,7 +152,6 @@ def test_node_with_service_stopped_and_nothing_blocking_start_is_takeover_candid
 
 
 def test_missing_start_prerequisite_is_announced_to_peer_but_does_not_block_start():
-    """The other node must know it before it relies on this one; if that is dead, a start is tried."""
     state = make_node(make_config(), [make_instance(State.STOPPED)], make_peer(make_config(), [STOPPED]))
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], state=State.FROZEN_STOP)})
     report = ResourcesReported("svc1", Avail.DOWN, failed=(), missing=SCRIPT)
@@ -168,7 +163,6 @@ def test_missing_start_prerequisite_is_announced_to_peer_but_does_not_block_star
 
 
 def test_node_blocked_by_stuck_stop_announces_that_it_cannot_start_services():
-    """Its lease expired, and one service did not stop: a switch there would end in no service at all."""
     config = make_config(services=("svc1", "svc2"))
     failed = make_instance(State.STOP_FAILED, resources=Avail.UP)
     state = make_node(config, [failed, make_instance(State.STOPPED, "svc2")], make_peer(config))

@@ -58,7 +58,6 @@ def text_of(effects):
     "verb", [Verb.START, Verb.UNFREEZE, Verb.FORCE_START, Verb.FREEZE_START, Verb.SWITCH]
 )
 def test_command_contradicting_on_off_or_hold_setting_is_refused_with_command_to_use(verb):
-    """Nothing changes, and nothing is stored."""
     state, effects = command(node(State.FROZEN_STOP, OFF, BY_WISH), verb)
     assert reply_code(effects) is ExitCode.REFUSED
     assert "target is off by root on deb2: the disk is moved: hbmgr on svc1" in text_of(effects)
@@ -78,14 +77,12 @@ def test_refusal_for_service_on_hold_suggests_command_that_releases_it(verb):
     [(State.FROZEN_STOP, Verb.FREEZE_STOP, OFF), (State.FROZEN_START, Verb.FREEZE_START, HELD)],
 )
 def test_operator_freeze_persists_when_service_is_turned_on_or_off(own, verb, wish):
-    """The freeze becomes that operator's, and on lifts it no more."""
     state, _ = command(node(own, wish, BY_WISH), verb)
     after, _ = command(state, Verb.ON)
     assert after.instances["svc1"].state is own
 
 
 def test_unfreeze_does_not_start_service_that_is_turned_off():
-    """The operator's own freeze is gone, and on alone gives the service back."""
     state, effects = command(node(State.FROZEN_STOP, OFF, BY_ROOT), Verb.UNFREEZE)
     assert reply_code(effects) is ExitCode.DONE
     assert "still FROZEN_STOP" in text_of(effects)
@@ -103,7 +100,6 @@ def test_command_with_no_wait_option_is_answered_when_action_starts(verb):
 
 
 def test_turning_on_starts_service_that_last_release_stored_as_new_and_frozen():
-    """Its record says that nobody froze it, in words."""
     turn = Turn(node(State.STOPPED), NOW)
     record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", "a new service is frozen", "")
     add_service(turn, "svc1", record, booted=False)
@@ -118,14 +114,12 @@ def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, said
 
 
 def test_retry_command_does_nothing_when_nothing_has_failed():
-    """No new word is given for that."""
     state, effects = command(node(State.STOPPED, peer_state=State.STOPPED), Verb.RETRY)
     assert reply_code(effects) is ExitCode.DONE
     assert state.instances["svc1"].target is None
 
 
 def test_retrying_failed_stop_keeps_service_turned_off():
-    """What is to be off is stopped again, for the same reason, and is not started behind that."""
     state, effects = step(node(State.STOP_FAILED, OFF), CommandGiven(99, "svc1", Verb.RETRY), NOW)
     assert announced(effects) is State.STOPPING
     wish = state.instances["svc1"].target
@@ -147,7 +141,6 @@ def test_turning_service_on_suggests_thaw_when_opensvc_agent_froze_it_on_all_nod
     ],
 )
 def test_command_suggested_by_failure_alarm_is_accepted(own, wish):
-    """It is typed at night, as it stands there. With the target off, a failed start needs no operator."""
     before = node(own, wish)
     [alarm] = [alarm.line for alarm in alarms(AlarmInput(before, NOW)) if alarm.service]
     word = Verb(re.search(r"hbmgr (\w+) svc1$", alarm).group(1))
@@ -157,7 +150,6 @@ def test_command_suggested_by_failure_alarm_is_accepted(own, wish):
 
 @pytest.mark.parametrize(("highest", "code"), [(3, ExitCode.DONE), (5, ExitCode.UNKNOWN)])
 def test_turning_service_off_does_not_report_success_while_peer_state_is_unknown(highest, code):
-    """Its daemon has just begun, and is asking its agent; who started the service last tells."""
     config = make_config()
     instance = make_instance(State.FROZEN_STOP, target=OFF, freeze=BY_WISH, epoch=3, highest_epoch=highest)
     _, effects = command(make_node(config, [instance], make_peer(config)), Verb.OFF)
@@ -172,7 +164,6 @@ def test_turning_service_off_does_not_report_success_while_peer_state_is_unknown
     ],
 )
 def test_command_waits_for_peer_that_is_still_probing_newly_loaded_service(verb, own, theirs, answer):
-    """It asks its agent what runs there, and tells a moment later: no reason to refuse or to doubt."""
     config = make_config()
     peer = make_peer(config, config_digest=config.digest)
     state, effects = command(make_node(config, [make_instance(own)], peer), verb)
@@ -183,7 +174,6 @@ def test_command_waits_for_peer_that_is_still_probing_newly_loaded_service(verb,
 
 
 def test_turning_service_on_reports_config_errors_that_prevent_its_start():
-    """As `start` does: whoever typed it has file and line at once."""
     state = node(State.STOPPED, liveness=Liveness.UNKNOWN)
     wrong = "/etc/opensvc/svc1.env:7: app#1.script: must be set"
     service = replace(state.config.services["svc1"], obstacle=wrong)
@@ -204,7 +194,6 @@ def test_turning_service_on_reports_config_errors_that_prevent_its_start():
     ],
 )
 def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support(verb, there, code, told):
-    """One of the first release, in the middle of an upgrade: the answer says what to type there."""
     _, effects = command(node(State.STOPPED, peer_state=there, knows_targets=False), verb)
     assert reply_code(effects) is code
     assert told in text_of(effects)
@@ -219,7 +208,6 @@ def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support
     ],
 )
 def test_alarm_about_failure_on_node_of_release_0_1_suggests_command_that_release_supports(own, there, verb):
-    """It knows no retry, and none that is typed here reaches it: answer and alarm name what works there."""
     state, effects = command(node(own, peer_state=there, knows_targets=False), verb)
     look = state.instances["svc1"].action
     if look is not None:
@@ -231,7 +219,6 @@ def test_alarm_about_failure_on_node_of_release_0_1_suggests_command_that_releas
 
 
 def test_turning_service_on_times_out_if_start_keeps_failing_on_alternating_nodes():
-    """Whoever typed it is told where to look."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTING)]))
     state, effects = command(state, Verb.ON)

@@ -97,7 +97,6 @@ def owner(spare):
 
 
 def test_spare_node_sleeps_until_its_start_and_then_tickles_a_few_times(owner, spare):
-    """A connection to the owner's own address is left alone."""
     assert (spare.due_at, spare.kernel.listings, spare.kernel.tickled) == (math.inf, 0, [])
     spare.takes_over()
     while spare.now < 2 * ROUNDS_AFTER_S[-1]:
@@ -116,7 +115,6 @@ def test_idle_owner_lists_and_sends_nothing_new(owner):
 
 
 def test_closed_connection_leaves_the_list(owner, spare):
-    """An empty list replaces the former one."""
     owner.kernel.connections = set()
     owner.waits()
     owner.sends_to(spare)
@@ -144,7 +142,6 @@ def test_stop_keeps_vanished_connections_and_adds_the_newest(owner, spare):
 
 
 def test_list_that_arrives_after_the_start_is_used_at_once(owner, spare):
-    """A switch can be faster than the next heartbeat."""
     owner.kernel.connections.add(SECOND)
     owner.sees(State.STOPPED, State.STOPPED)
     spare.sees(State.STARTED, State.STOPPED)
@@ -153,7 +150,6 @@ def test_list_that_arrives_after_the_start_is_used_at_once(owner, spare):
 
 
 def test_former_owner_forgets_its_clients_after_the_service_has_run_elsewhere(owner, spare):
-    """Its thread then sleeps."""
     owner.sees(State.STOPPED, State.STARTED)
     owner.waits(KEPT_S)
     owner.sends_to(spare)
@@ -194,7 +190,6 @@ def test_restarted_spare_node_gets_the_list_at_once(owner):
 
 
 def test_slow_link_completes_a_list_although_the_connections_keep_changing(owner, spare):
-    """Each list needs several heartbeats here."""
     for client_port in range(20):
         owner.kernel.connections = {SECOND, SECOND._replace(client_port=client_port)}
         owner.waits()

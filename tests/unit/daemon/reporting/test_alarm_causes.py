@@ -29,5 +29,4 @@ LOGGED = "start done in 0:00:01.010190 - ret 3 - logs in /var/tmp/opensvc/svc_sh
     ],
 )
 def test_alarm_text_gives_failed_resource_first_and_then_its_output(detail, cause):
-    """Not how long it ran, nor the exit status of the action; what is no line of a log stays as it is."""
     assert failure_cause(detail, "web") == cause

@@ -55,7 +55,6 @@ def test_documentation_lists_each_alarm_once_with_its_severity():
 
 
 def test_each_alarm_id_links_to_its_troubleshooting_heading():
-    """An operator gets from an ID to its remedy by the link, or by a search in troubleshooting.md."""
     page = (TOP / "docs/alarms.md").read_text()
     linked = re.findall(r"^\| \[`([^`]+)`\]\(troubleshooting\.md#(\S+)\)", page, re.MULTILINE)
     named = [

@@ -62,7 +62,6 @@ def test_both_nodes_report_failed_start_until_start_succeeds_on_that_node(how):
     ids=["restart", "reboot", "off and on", "freeze"],
 )
 def test_failed_start_alarm_stays_until_start_is_attempted_again_on_that_node(lines):
-    """None of these tries a start on deb2."""
     cluster = Cluster()
     before = cluster.alarms("deb2")
     assert "it fails here" in before[0].cause
@@ -80,7 +79,6 @@ def test_earlier_failed_start_does_not_prevent_takeover():
 
 
 def test_service_that_is_turned_off_raises_no_failed_start_alarm():
-    """It needs no takeover, and no drill is possible."""
     cluster = Cluster()
     cluster.do("off svc1 on deb1")
     assert cluster.ids() == NONE

@@ -19,7 +19,6 @@ class NoConfiguration:
 
 @pytest.mark.parametrize(("busy_s", "waited_s"), [(0, 0), (0.1, BUSY_FOR_S), (3600, YIELD_MAX_S)])
 def test_reports_yield_to_many_actions_for_a_bounded_time(monkeypatch, busy_s, waited_s):
-    """Starts that take an hour do not silence a node."""
     published = PublishedState(NoConfiguration(), {})
     slept = []
 

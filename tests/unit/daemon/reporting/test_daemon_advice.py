@@ -20,7 +20,6 @@ def many(count, timeout_s, nodes=("deb1", "deb2")):
 
 
 def test_check_suggests_longer_timeout_when_it_is_too_short_for_number_of_services():
-    """The note names a timeout, and with that one it is gone."""
     [note] = service_count_notes(many(1001, 0.3))
     assert note.startswith("1001 services are many for a timeout of 0.3 s: ")
     assert note.endswith("; set 1.1 s or more in /etc/opensvc/hb/monitor")
@@ -32,17 +31,14 @@ def test_check_suggests_longer_timeout_when_it_is_too_short_for_number_of_servic
     ("count", "timeout_s"), [(1000, 1.0), (300, 0.3), (1100, 1.1), (2300, 2.3), (5000, 10.0)]
 )
 def test_no_timeout_advice_is_given_when_timeout_is_long_enough_for_number_of_services(count, timeout_s):
-    """A second for a thousand, and less for fewer."""
     assert service_count_notes(many(count, timeout_s)) == []
 
 
 def test_single_node_gets_no_timeout_advice():
-    """Its beats may be late."""
     assert service_count_notes(many(1000, 0.3, nodes=("deb1",))) == []
 
 
 def test_advice_warns_if_boot_wait_is_shorter_than_peer_restart_grace_period():
-    """Without a disk nothing else tells it that services run there; the defaults are well."""
     short = Policies(wait_for_peer_s=30.0, restart_within_s=60.0)
     [note] = boot_wait_notes(make_config(policies=short))
     assert note.startswith("wait_for_peer = 30 is shorter than restart_within = 60: ")
@@ -54,7 +50,6 @@ def test_advice_warns_if_boot_wait_is_shorter_than_peer_restart_grace_period():
 
 
 def test_check_advice_covers_all_nodes_in_cluster_of_more_than_two():
-    """Where one of them is dead, the others need the disk, unless somebody has said that it is."""
     three = make_config(links=("net", "dio"), nodes=("deb1", "deb2", "deb3"))
     assert "a node that not all others hear" in safety_notes(three)[0]
     assert "hbmgr confirm-dead" in safety_notes(three)[0]

@@ -76,14 +76,12 @@ def advice(state, name, rule, detail=""):
     ],
 )
 def test_alarm_about_missing_service_file_on_peer_suggests_command_to_send_it(own, send):
-    """A service that is off needs a source."""
     (text,) = told(pair(own, digest=OTHER))
     what = f"{THERE} does not have svc1.env, or has it disabled, and cannot take it over"
     assert text == f"{what}: send it with: {send}"
 
 
 def test_alarm_uses_actual_file_name_of_service():
-    """`SVC.conf` is a service, too: there is no `SVC.env` to be sent."""
     state = pair(State.FROZEN_STOP, digest=OTHER)
     [text] = told(state, DaemonProblems(conf_services=frozenset({"node", "svc1"})))
     assert "does not have svc1.conf" in text
@@ -91,7 +89,7 @@ def test_alarm_uses_actual_file_name_of_service():
 
 @pytest.mark.parametrize("state", [State.STOPPED, State.FROZEN_STOP])
 def test_manually_started_resource_of_stopped_service_raises_alarm(state):
-    """A file system that is mounted for a look, and which the other node mounts, too, is lost."""
+    """If both nodes mount a file system, it is destroyed."""
     whole = pair(state)
     mounted = replace(whole.instances["svc1"], resources=Avail.MIXED, since=NOW - 60.0)
     texts = told(replace(whole, instances={"svc1": mounted}))
@@ -122,18 +120,15 @@ def test_node_reset_by_self_fencing_is_reported_for_an_hour_after_boot():
 
 
 def test_peer_still_probing_its_services_is_not_reported_as_lacking_them():
-    """It tells of no service before it knows whether that runs, but its configuration is ours."""
     assert told(pair(State.STARTED)) == []
 
 
 @pytest.mark.parametrize("theirs", ["", "abc"])
 def test_identical_or_unreported_service_file_on_peer_raises_no_alarm(theirs):
-    """Release 0.1.0 says nothing of files."""
     assert told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=theirs))) == []
 
 
 def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_node():
-    """Where it runs is the better guess."""
     (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest="xyz")))
     hint = "(hbmgr sync svc1 only copies the file, and does not apply it)"
     begin = f"{THERE} has another version of svc1.env {hint}; if the one here is right"
@@ -182,7 +177,6 @@ def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
 
 
 def test_node_that_would_be_unable_to_start_service_warns_in_advance():
-    """Its file there cannot be read, or another service has the address."""
     (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START)))
     assert text.startswith(f"{THERE} cannot start it: ")
     assert text.endswith("there: hbmgr check")
@@ -197,7 +191,6 @@ def test_node_that_would_be_unable_to_start_service_warns_in_advance():
 
 
 def test_unknown_service_status_raises_alarm_on_both_nodes():
-    """Its launcher's check breaks on the passive node: it would not be taken over, and all looked well."""
     (text,) = told(pair(State.STARTED, make_entry(State.UNKNOWN, file_digest="abc")))
     assert text.startswith(f"{THERE} does not know whether it runs there")
     assert text.endswith("there: svcmgr -s svc1 print status")
@@ -215,7 +208,6 @@ def test_unknown_service_status_raises_alarm_on_both_nodes():
 
 
 def test_failed_start_on_peer_raises_alarm_on_active_node():
-    """Nobody would take it over from here."""
     (text,) = told(pair(State.STARTED, make_entry(State.START_FAILED, file_digest="abc")))
     assert text == (
         f"its start failed on {THERE}, which may fail to take it over; "
@@ -234,7 +226,6 @@ def working(verb, for_s, limit_s=600.0, awaits=""):
 
 
 def test_alarm_about_slow_stop_shows_program_duration_and_remedy():
-    """The program with its resource and number, as the shell has found it."""
     notices = DaemonProblems(awaited_programs={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
     assert told(working(ActionVerb.STOP, 90.0), notices) == [
         "its stop has run for 90 s, and waits for /srv/web/launcher stop (app#1, process 123); it is ended "
@@ -244,14 +235,12 @@ def test_alarm_about_slow_stop_shows_program_duration_and_remedy():
 
 
 def test_slow_action_alarm_comes_at_half_timeout_unless_waiting_for_readiness():
-    """Somebody must have time to act; what is merely not ready has a limit and a line of its own."""
     (text,) = told(working(ActionVerb.START, 10.0, limit_s=20.0))
     assert text.startswith("its start has run for 10 s; it is ended in 10 s (start_timeout)")
     assert told(working(ActionVerb.START, 90.0, awaits="app#1")) == []
 
 
 def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
-    """Whoever is woken types it."""
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
     for rule in RULES:
         if rule.alarm:
@@ -260,7 +249,6 @@ def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
 
 
 def test_alarm_about_lost_link_does_not_suggest_starting_service():
-    """Users reach the service on the other node."""
     [rule] = [rule for rule in RULES if rule.id == "O9"]
     state = pair(State.STARTED)
     reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", Cause.NO_LINK),)
@@ -270,14 +258,12 @@ def test_alarm_about_lost_link_does_not_suggest_starting_service():
 
 
 def test_alarm_suggests_no_command_that_would_be_refused():
-    """To ask a daemon that has ended in order."""
     rows = {rule.id: rule for rule in RULES}
     left = pair(State.STOPPED, make_entry(State.STOP_FAILED), liveness=Liveness.LEFT)
     assert advice(left, "svc1", rows["U5"]).endswith("look there: svcmgr -s svc1 print status")
 
 
 def test_planned_halt_of_peer_is_not_reported_as_silent_node():
-    """Its last word is remembered when it has been silent for the timeout: nobody looks for its power."""
     state = pair(State.STARTED, liveness=Liveness.UNKNOWN)
     silent = state.peers[THERE]
     left = replace(state, peers={THERE: replace(silent, left_until=NOW - TIMEOUT_S)})
@@ -292,7 +278,6 @@ def test_planned_halt_of_peer_is_not_reported_as_silent_node():
 
 @pytest.mark.parametrize("state", [State.STARTED, State.STOPPED])
 def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
-    """While something runs there, and until somebody vouches for the node that is away."""
     alone = pair(state, liveness=Liveness.UNKNOWN, links=("net", "dio"))
     peer = replace(alone.peers[THERE], left_until=NOW - TIMEOUT_S)
 
@@ -315,7 +300,6 @@ def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
     ],
 )
 def test_alarm_distinguishes_peer_lacking_cluster_key_from_cut_link(keys, said):
-    """Its beats say which keys it has."""
     state = pair(State.STARTED, liveness=Liveness.ONE_WAY)
     deaf = replace(state.peers[THERE], key_prints=b"old.".ljust(16, b"\0"))
     seen = AlarmInput(replace(state, peers={THERE: deaf}), NOW, DaemonProblems(keys=keys))
@@ -323,7 +307,6 @@ def test_alarm_distinguishes_peer_lacking_cluster_key_from_cut_link(keys, said):
 
 
 def test_lost_scsi_reservation_alarm_lists_only_silent_nodes_as_possible_holders():
-    """With one command for each of them: whoever is heard has not taken them."""
     for silent in (["deb3"], ["deb3", "deb4"]):
         config = make_config(nodes=("deb1", "deb2", *silent))
         peers = {
@@ -341,7 +324,6 @@ def test_lost_scsi_reservation_alarm_lists_only_silent_nodes_as_possible_holders
 
 
 def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
-    """The condition stands with the command, and where the node is seen to live there is no such command."""
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
     texts = [advice(state, "svc1", rule) for rule in RULES]
     assert all("if you know that deb2 is powered off: hbmgr confirm-dead" in t for t in texts if "-dead" in t)
@@ -368,7 +350,6 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
 
 
 def test_nodes_using_different_etcds_raise_alarm():
-    """Each would write to its own, and neither could ever take over from the other."""
     config = make_config(links=("net", "etcd"))
     state = replace(make_node(config, [], make_peer(config)), started_at=NOW - 1000)
     link = config.lease_links[THERE]
@@ -441,7 +422,6 @@ def test_link_of_standby_node_is_reported_only_if_the_node_was_heard_after_its_t
 
 
 def test_network_link_never_heard_is_reported_with_its_udp_port():
-    """The node lives, by the disk: what stops its beats is a firewall, or a switch without multicast."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, heard_since=NOW - TIMEOUT_S)
     net = next(iter(peer.links))

@@ -36,7 +36,6 @@ PAIRS = {
 @pytest.mark.patient
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
 def test_failure_forecast_matches_simulated_outcome(scene):
-    """Each failure of each kind of pair, with unchanged cores."""
     config = scene.config(NODES[0])
     told = {case.failure: case.fate for case in forecast(config).cases}
     assert told == {failure: fate(scene, failure) for failure in told}
@@ -47,14 +46,12 @@ def test_failure_forecast_matches_simulated_outcome(scene):
 @pytest.mark.nightly
 @pytest.mark.patient
 def test_failure_outcomes_in_safety_documentation_match_simulation():
-    """docs/safety.md follows the rules; `make docs` plays the failures anew."""
     argv = [sys.executable, str(TOP / "packaging/write-safety")]
     written = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     assert PAGE.read_text(encoding="utf-8") == written, "run: make docs"
 
 
 def test_failure_outcomes_in_safety_documentation_match_output_of_check_command():
-    """For each kind of pair, each failure, word by word."""
     pages: dict[str, dict[str, str]] = {}
     for line in PAGE.read_text(encoding="utf-8").splitlines():
         if not line.startswith("| "):
@@ -76,7 +73,6 @@ def test_failure_outcomes_in_safety_documentation_match_output_of_check_command(
 
 
 def test_forecast_is_printed_as_table():
-    """A line for each failure; what protects each service stands beside its name."""
     graded = forecast(SET_UPS["networks"].config(NODES[0]))
     assert graded.guards == (ProtectedGroup(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
     (cut,) = (line for line in graded.table() if "all networks" in line)
@@ -87,7 +83,6 @@ def test_forecast_is_printed_as_table():
 
 
 def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
-    """Nothing is heard of that one there, and the advice names whose line is missing."""
     config = SET_UPS["+ disk or etcd"].config(NODES[0])
     links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
     config = replace(config, links=links)
@@ -106,7 +101,6 @@ def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
     ],
 )
 def test_forecast_says_lone_booting_node_waits_if_fence_device_cannot_report_power(devices, can_ask):
-    """A command cannot say whether the other node is off; behind a lease it need not."""
     found = []
     for text in devices.split():
         level, _, kind = text.rpartition(":")

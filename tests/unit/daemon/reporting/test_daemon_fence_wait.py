@@ -17,7 +17,6 @@ def fenced(power_off_s, delay_s=5.0, links=("net",)):
 
 
 def test_default_limit_is_a_hint_on_how_to_shorten_the_wait():
-    """The default is safe, but slow."""
     note = configured_wait_note(fenced(60.0))
     assert note.id == "hint"
     assert note.line.startswith("if deb1 falls silent and still has power, deb2 waits 66 s before")
@@ -33,14 +32,12 @@ def test_too_short_fence_delay_is_reported_with_the_line_to_write():
 
 
 def test_fitting_settings_give_no_hint_and_a_lease_gives_no_note():
-    """The short status stays short if nothing is left to change."""
     assert configured_wait_note(fenced(21.0)).id == "advice"
     assert configured_wait_note(fenced(21.0, delay_s=27.0)).id == "advice"
     assert configured_wait_note(fenced(60.0, links=("net", "dio"))) is None
 
 
 def test_status_shows_the_turn_that_both_nodes_announce():
-    """The peer's files may differ from ours."""
     config = replace(fenced(9.0), nodes=("deb2", "deb1"))
     (note,) = announced_wait_notes(make_node(config, peer=make_peer(config, fence_turn=FenceTurn(0, 40.0))))
     assert note.line.startswith("if deb2 falls silent and still has power, deb1 waits 40 s before")
@@ -48,7 +45,6 @@ def test_status_shows_the_turn_that_both_nodes_announce():
 
 
 def test_status_names_a_peer_that_takes_no_turns():
-    """The wait is longer until that node is upgraded."""
     config = fenced(9.0)
     (note,) = announced_wait_notes(make_node(config, peer=make_peer(config)))
     assert note.id == "hint"

@@ -28,7 +28,6 @@ def pair(own, theirs, wish=None, links=("net",), **of_peer):
 
 @pytest.mark.parametrize(("until", "is_lost"), [(NOW + 1, False), (NOW - 1, True), (None, False)])
 def test_lost_lease_gives_warning_line(until, is_lost):
-    """A new daemon does not know its lease yet."""
     state, instance = pair(State.STOPPED, State.STARTED, links=("net", "dio"))
     lines = list(heartbeat_warnings(replace(state, lease=Lease(until)), instance.service, ()))
     assert lines == ["this node has lost its lease, and may run nothing: see hbmgr status"] * is_lost
@@ -99,7 +98,6 @@ NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
     ],
 )
 def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wish, liveness, lines):
-    """The last report of a silent node does not count."""
     state, instance = pair(State.FROZEN_STOP, theirs, wish, liveness=liveness)
     verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
     assert instance_document(state, instance, verdict)["warnings"] == lines
@@ -121,6 +119,5 @@ def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wis
 def test_node_counts_as_possibly_running_service_unless_known_to_keep_it_stopped(
     theirs, wish, of_peer, nodes
 ):
-    """The driver then refuses `delete` and `provision`."""
     assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, wish, **of_peer))) == nodes
     assert list(may_run_on(*pair(State.STOPPED, theirs, wish, **of_peer))) == ["deb1", *nodes]

@@ -25,13 +25,11 @@ from opensvc_hb.daemon.advice.settings import machine_pause_notes
     ids=["lease", "lease and watchdog", "networks alone"],
 )
 def test_check_warns_what_happens_if_a_node_is_paused_longer_than_timeout(links, policies, said):
-    """One line, from the timeout of the monitor file."""
     (note,) = machine_pause_notes(make_config(links=links, timeout_s=10.0, policies=Policies(**policies)))
     assert said in note
 
 
 def test_check_omits_pause_warning_when_live_node_cannot_be_taken_over():
-    """One node, a person who decides, or a device that switches it off first."""
     config = make_config()
     assert not machine_pause_notes(make_config(nodes=("deb1",)))
     assert not machine_pause_notes(make_config(policies=Policies(takeover=TakeoverPolicy.ASK)))

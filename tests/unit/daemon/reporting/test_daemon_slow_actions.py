@@ -37,7 +37,6 @@ def worker(tmp_path):
 
 
 def test_child_process_that_blocks_stop_is_found_and_killed(worker, tmp_path):
-    """By the marks of its service, below the worker of that action; the worker goes on."""
     root = Root(Path(tmp_path))
     tool = awaited_program(root, "web", "stop", list_processes())
     assert tool.text == f"{tmp_path}/launcher (app#1, process {tool.process.pid})"
@@ -57,7 +56,6 @@ print(len(select.select([awaited], [], [])[0]), flush=True)
 
 
 def test_signalled_process_that_service_stop_still_waits_for_is_found_and_killed(tmp_path):
-    """A database that saves its data may take the whole time of a stop: the operator may want it to end."""
     root = Root(Path(tmp_path))
     marks = {**action_tags(tmp_path, "web", "start"), RESOURCE_TAG: "app#1"}
     with subprocess.Popen(["/bin/sleep", "300"], env=marks) as database:
@@ -71,7 +69,6 @@ def test_signalled_process_that_service_stop_still_waits_for_is_found_and_killed
 
 
 def test_action_hanging_without_child_process_can_still_be_aborted(tmp_path):
-    """It hangs in a call of its own."""
     done = threading.Event()
     kill_awaited_program(Root(Path(tmp_path)), "web", "stop", done.set)
     assert done.wait(LIMIT_S)

@@ -52,7 +52,6 @@ def pair(tmp_path):
 
 
 def test_node_fetches_missed_peer_journal_entries_in_batches_across_rotated_files(pair):
-    """Each entry arrives once, and then the documents stay as they are."""
     n1, n2 = pair
     n1.write(1500), n2.write(3)
     exchange(n1, n2, 2)
@@ -76,7 +75,6 @@ def test_peer_version_is_forgotten_when_an_older_daemon_replaces_the_peer(pair):
 
 
 def test_periodic_alive_entry_is_copied_to_peer_only_once_it_is_no_longer_overwritten(pair):
-    """Until another entry follows, it is overwritten each minute."""
     n1, n2 = pair
     n1.write(1)
     for _ in range(2):
@@ -90,7 +88,6 @@ def test_periodic_alive_entry_is_copied_to_peer_only_once_it_is_no_longer_overwr
 
 @pytest.mark.parametrize("lost", ["journal", "copy"])
 def test_journal_copy_restarts_from_beginning_if_original_or_copy_was_lost(pair, lost):
-    """So it has no gap, and no entry twice."""
     n1, n2 = pair
     n1.write(3)
     exchange(n1, n2)
@@ -101,7 +98,6 @@ def test_journal_copy_restarts_from_beginning_if_original_or_copy_was_lost(pair,
 
 
 def test_truncated_or_overlong_line_does_not_stop_journal_copy(pair):
-    """It is left out."""
     n1, n2 = pair
     n1.write(1, "x" * LINE_BYTES_MAX)
     with n1.writer.path.open("ab") as file:
@@ -143,7 +139,6 @@ def report_on(node):
 
 
 def test_reason_text_from_peer_is_escaped_on_terminal_and_in_html(pair):
-    """It cannot clear the screen or add markup."""
     n1, n2 = pair
     n2.write(1)
     change(n1, "web", "STARTING", "STARTED")
@@ -156,7 +151,6 @@ def test_reason_text_from_peer_is_escaped_on_terminal_and_in_html(pair):
 
 
 def test_report_on_peer_omits_removed_service_and_shows_confirm_dead_command(pair):
-    """Both are true on the node where nobody typed the commands."""
     n1, n2 = pair
     for service in ("old", "web"):
         change(n1, service, "STARTING", "STARTED")
@@ -182,7 +176,6 @@ def test_state_change_right_after_last_copied_journal_entry_is_not_lost(pair):
 
 @pytest.mark.parametrize("excess", [0, 1])
 def test_entry_of_a_peer_may_have_16_kib(pair, excess):
-    """The receiver checks that itself."""
     n1, n2 = pair
     n1.write(1, "PAD")
     line = n1.writer.path.read_text()

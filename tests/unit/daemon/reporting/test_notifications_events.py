@@ -57,7 +57,6 @@ def told(*records):
 
 
 def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done():
-    """The outage counts from the other node's newest beat."""
     records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
     assert told(*records) == [
         (TAKEOVER_EVENT, "n2 takes web.example.com over from n1", "n1", None),
@@ -66,7 +65,6 @@ def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done(
 
 
 def test_failed_takeover_is_notified_with_its_failure():
-    """Nobody has the service then."""
     records = [record("STOPPED -> STARTING", inputs=SILENT), record("STARTING -> START_FAILED", kind="alarm")]
     assert told(*records)[1] == (
         TAKEOVER_EVENT,
@@ -77,7 +75,6 @@ def test_failed_takeover_is_notified_with_its_failure():
 
 
 def test_ordinary_state_changes_are_not_notified_as_takeover():
-    """A start with the other node's leave is no takeover, nor one of what the silent node did not have."""
     idle = (("n1", "unknown"), ("n1 state", "STOPPED"), ("last beat net", "10.0 s"))
     assert told(
         record("STOPPED -> STARTING"),
@@ -91,7 +88,6 @@ def test_ordinary_state_changes_are_not_notified_as_takeover():
 
 
 def test_event_without_local_state_change_is_not_notified():
-    """States of the other node are told there; actions, links and resources have their lines in the log."""
     assert (
         told(
             record("n1: STOPPED -> STARTED", kind="peer state"),
@@ -104,7 +100,7 @@ def test_event_without_local_state_change_is_not_notified():
 
 
 def test_notification_text_is_one_line_whatever_a_script_printed():
-    """It may become the subject of a mail, which no launcher adds headers to."""
+    """The text may become the subject of a mail, and a script must not be able to add headers."""
     event = EventFilter().event_for(record("STARTING -> STARTED"), "web\nBcc: all@example.com")
     assert event["text"] == "web Bcc: all@example.com on n2: STARTING -> STARTED"
 
@@ -127,20 +123,17 @@ def announced(*rounds):
 
 
 def test_alarm_whose_text_changes_is_notified_only_once():
-    """The ID, the service and the subject identify it; both of its events carry them."""
     events = announced([alarm("1 entries wait")], [alarm("2 entries wait")], [alarm("other words")], [])
     assert [event["text"] for event in events] == ["1 entries wait", "over: 1 entries wait"]
     assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
 
 
 def test_alarms_with_equal_text_but_other_id_or_subject_are_notified_separately():
-    """A second node that falls silent is news."""
     alarms = [alarm("x"), alarm("x", subject="n3"), alarm("x", kind="peer-dead")]
     assert [event["event"] for event in announced(alarms[:1], alarms)] == [ALARM] * 3
 
 
 def test_two_alarms_on_same_subject_begin_and_end_separately():
-    """A resource may report several dangers, in any order."""
     first, second = alarm("first"), alarm("second")
     events = announced([first], [second, first], [second], [])
     assert [event["text"] for event in events] == ["first", "second", "over: first", "over: second"]
@@ -183,7 +176,6 @@ def status(*alarms):
 
 
 def test_observer_thread_sends_alarm_notifications_and_writes_metrics(tmp_path):
-    """A directory that is not there is a problem until it is; that the command fails is not told to it."""
     document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
     ear, folder = Ear(), tmp_path / "textfile"
     metrics = MetricsFile(folder)
@@ -207,7 +199,6 @@ def test_observer_thread_sends_alarm_notifications_and_writes_metrics(tmp_path):
 
 
 def test_failed_notification_delivery_raises_alarm_with_remedy():
-    """The command's last words, and how to try it by hand; metrics that cannot be written."""
     told = {
         "command": "/usr/local/bin/tell",
         "told": 3,
@@ -226,7 +217,6 @@ def test_failed_notification_delivery_raises_alarm_with_remedy():
 
 
 def test_check_reports_missing_notify_command_and_metrics_directory(tmp_path):
-    """A command that is missing, or no program, and a directory that is missing; nothing when all is well."""
     command, folder = tmp_path / "tell", tmp_path / "textfile"
     settings = Settings(notify=command, metrics_directory=folder)
     missing, nowhere = notification_problems(settings)
@@ -267,7 +257,6 @@ def chat():
 
 
 def test_example_chat_script_posts_notification_text_as_json(chat, tmp_path):
-    """As JSON, which any text survives; what the chat would read as markup is escaped."""
     address, posted = chat
     text = (EXAMPLES / "notify-chat").read_text()
     script = tmp_path / "notify-chat"
@@ -282,7 +271,6 @@ def test_example_chat_script_posts_notification_text_as_json(chat, tmp_path):
 
 
 def test_repeated_start_retries_are_not_each_notified():
-    """Its alarm says how often; what ends that is told."""
     happenings = EventFilter()
     changes = [
         ("STARTING", "START_FAILED", ""),
@@ -312,7 +300,6 @@ def takeover_events(last_state="STARTED"):
 
 @pytest.mark.parametrize(("state", "subject"), [("STARTED", "3 services up"), ("START_FAILED", "db DOWN")])
 def test_power_cut_gives_one_summary_notification_after_last_takeover_has_ended(state, subject):
-    """Six takeover events and an alarm become one event, which names a service that is down."""
     sent, checks = [], []
     ear = Ear()
     ear.put = sent.append
@@ -344,7 +331,6 @@ def test_stopping_daemon_sends_its_pending_summary_notification():
 
 
 def test_summary_notification_has_id_of_most_severe_alarm_in_its_subject():
-    """The subject has the alarm's ID instead of its text."""
     alarms = [
         {**alarm("long " * 99), "id": "link-down", "severity": "warning"},
         {**alarm("silent"), "id": "peer-silent", "severity": "error", "subject": "n1"},

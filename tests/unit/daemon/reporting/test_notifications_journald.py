@@ -59,7 +59,6 @@ def entry(**changes):
 
 
 def test_journald_entry_has_cluster_name_and_file_name_of_service_as_fields(journal, log):
-    """The name in the heartbeat, and that of the file, where they differ."""
     entry_log.log_entry(entry(), "web.example.com")
     assert fields(journal[0].recv(65536)) == [
         ("MESSAGE", "monitor: web: STOPPED -> STARTING [U12]: why"),
@@ -76,14 +75,12 @@ def test_journald_entry_has_cluster_name_and_file_name_of_service_as_fields(jour
 
 
 def test_action_output_is_logged_to_journald_with_service_field(journal, log):
-    """The runner logs it under the service's name."""
     record = logging.LogRecord("service.web", logging.INFO, "", 0, "mounted", None, None)
     log[0].handle(record)
     assert ("OPENSVC_SVC", "web") in fields(journal[0].recv(65536))
 
 
 def test_multi_line_traceback_is_one_journald_entry(journal, log):
-    """A text of several lines has its length in front."""
     try:
         raise OSError("gone")
     except OSError:
@@ -94,7 +91,6 @@ def test_multi_line_traceback_is_one_journald_entry(journal, log):
 
 
 def test_lines_that_journald_rejects_go_to_stderr(journal, log):
-    """It may be restarted at this moment, or be busy: no line is lost, and nobody waits."""
     os.unlink(journal[1])
     log[0].warning("one")
     assert log[1].read(4096) == b"<4>monitor: one\n"

@@ -65,7 +65,6 @@ def lines(path):
 
 
 def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_path):
-    """In order, one call for each."""
     teller = make(script(tmp_path, NOTE))
     for number, kind in enumerate((STATE_EVENT, STATE_EVENT, TAKEOVER_EVENT), 1):
         teller.put(happening(number, kind))
@@ -79,7 +78,6 @@ def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_pa
 
 
 def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
-    """Others are told meanwhile, and its event is given up."""
     text = (
         "#!/bin/sh\ncase $OPENSVC_TEXT in\n*1) echo $$ >>{folder}/hangs\n"
         "sleep 1000 & echo $! >>{folder}/hangs\nwait ;;\n*) cat >>{folder}/events ;;\nesac\n"
@@ -112,7 +110,6 @@ def test_reload_resends_last_undelivered_notification_and_clears_delivery_alarm(
 
 
 def test_failed_notify_command_is_retried(make, tmp_path):
-    """Its last line is kept for people, until a try ends well."""
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
     teller = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
     teller.put(happening())
@@ -124,7 +121,6 @@ def test_failed_notify_command_is_retried(make, tmp_path):
 
 
 def test_unrunnable_notify_command_is_reported_with_reason(make, tmp_path):
-    """It may be installed later: the daemon starts without it."""
     teller = make(tmp_path / "absent", pauses_s=[])
     teller.put(happening())
     wait_for(lambda: teller.statistics().failed == 1, "given up")
@@ -132,7 +128,6 @@ def test_unrunnable_notify_command_is_reported_with_reason(make, tmp_path):
 
 
 def test_number_of_dropped_notifications_is_reported_in_next_one():
-    """The oldest go first: what is newest counts most."""
     asked = []
     teller = NotificationQueue(
         "/command", lambda notice, answer: asked.append((notice.event, answer)), queue_max=2
@@ -150,7 +145,6 @@ def test_number_of_dropped_notifications_is_reported_in_next_one():
 
 @pytest.mark.parametrize("victim", ["the worker", "the runner"])
 def test_notification_is_sent_again_after_notify_runner_process_is_killed(make, tmp_path, victim):
-    """Nothing that was handed to it is lost, and all keeps its order."""
     text = (
         "#!/bin/sh\n[ -e {folder}/go ] || {{ echo $PPID >{folder}/worker; exec sleep 1000; }}\n"
         "cat >>{folder}/events\n"
@@ -166,7 +160,6 @@ def test_notification_is_sent_again_after_notify_runner_process_is_killed(make, 
 
 
 def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
-    """The last events of a node that is halted are worth knowing."""
     teller = make(script(tmp_path, NOTE))
     count = IN_FLIGHT_MAX + 10
     teller.put(happening(0))
@@ -181,7 +174,6 @@ def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
 
 
 def test_system_halt_does_not_wait_for_queued_notifications(make, world, tmp_path):
-    """Its processes are told to end, and the runner begins no other command."""
     teller = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
     for number in range(5):
         teller.put(happening(number))
@@ -196,7 +188,6 @@ def test_system_halt_does_not_wait_for_queued_notifications(make, world, tmp_pat
 
 
 def test_slow_notify_command_does_not_block_next_event():
-    """Until then they run one after the other."""
     now = [100.0]
     notices = NotifyQueue(lambda: now[0])
     for number in range(3):
@@ -213,7 +204,6 @@ def test_slow_notify_command_does_not_block_next_event():
 
 
 def test_notification_delivery_after_daemon_exit_is_time_limited():
-    """What is due too late is given up at once, and the others after a while."""
     now = [100.0]
     notices = NotifyQueue(lambda: now[0])
     for number, due_at in enumerate((0.0, 110.0, 100.0 + 2 * SHUTDOWN_DRAIN_S)):
@@ -229,7 +219,6 @@ def test_notification_delivery_after_daemon_exit_is_time_limited():
 
 
 def test_notify_command_inherits_neither_priority_nor_file_descriptors_of_daemon(make, tmp_path):
-    """No priority, no shield from the memory killer, the usual signals, and no descriptor of ours."""
     text = (
         f"#!{sys.executable} -IS\nimport os, signal\n"
         "mine = [os.nice(0), os.sched_getscheduler(0), open('/proc/self/oom_score_adj').read().strip()]\n"
@@ -244,7 +233,6 @@ def test_notify_command_inherits_neither_priority_nor_file_descriptors_of_daemon
 
 
 def test_no_events_are_queued_without_notify_command():
-    """Most sites have none, and pay nothing."""
     teller = NotificationQueue(None, partial(pytest.fail, "nothing is run"))
     teller.put(happening())
     assert teller.command is None
@@ -256,7 +244,6 @@ def test_no_events_are_queued_without_notify_command():
     ("user", "why"), [("nobody", "exit status 7: nobody nobody"), ("no-such", "there is no user no-such")]
 )
 def test_notify_command_runs_as_configured_user(make, open_folder, user, why):
-    """With his groups and his name; the daemon's rights are not for a program that speaks to a chat."""
     command = script(open_folder, '#!/bin/sh\necho "$(id -un) $USER"; exit 7\n')
     teller = make(command)
     teller.use(command, user)

@@ -48,7 +48,6 @@ def modes(directory):
 
 
 def test_openha_daemons_are_detected_by_process_name(tmp_path):
-    """By what the kernel calls them; other processes, and such as end meanwhile, are no matter."""
     for pid, name in ((7, "nmond"), (12, "heartc_unicast"), (5, "heartd"), (99, "bash")):
         (tmp_path / str(pid)).mkdir()
         (tmp_path / str(pid) / "comm").write_text(f"{name}\n")
@@ -58,7 +57,6 @@ def test_openha_daemons_are_detected_by_process_name(tmp_path):
 
 
 def test_openha_daemons_in_container_are_ignored(tmp_path):
-    """It has processes of its own numbering, and a heartbeat of its own."""
     for name, namespace in (("self", "here"), ("7", "here"), ("8", "there")):
         (tmp_path / name / "ns").mkdir(parents=True)
         (tmp_path / name / "comm").write_text("nmond\n")
@@ -67,7 +65,6 @@ def test_openha_daemons_in_container_are_ignored(tmp_path):
 
 
 def test_running_openha_gives_warning_with_kill_command(place):
-    """It would start services a second time, and nobody would notice."""
     assert openha_warnings(place, ()) == []
     [found] = [alarm.line for alarm in openha_warnings(place, [(17, "nmond"), (19, "heartd")])]
     assert "OpenHA runs here (nmond, process 17)" in found
@@ -75,7 +72,6 @@ def test_running_openha_gives_warning_with_kill_command(place):
 
 
 def test_unmigrated_node_is_not_advised_to_stop_openha(place):
-    """Who checks before the move must not be told to end what cares for the services."""
     install(place)
     [found] = [alarm.line for alarm in openha_warnings(place, [(17, "nmond")], our_daemon_runs=False)]
     assert "hbmgr migrate" in found
@@ -84,7 +80,6 @@ def test_unmigrated_node_is_not_advised_to_stop_openha(place):
 
 @pytest.mark.parametrize("link", [UNIT_LINK, "etc/rc3.d/S99openha"])
 def test_openha_enabled_at_boot_gives_warning(place, link):
-    """The link counts, wherever it leads, as long as a program is there that can be run."""
     path = place.top / link
     path.parent.mkdir(parents=True)
     path.symlink_to("/nowhere")
@@ -95,7 +90,6 @@ def test_openha_enabled_at_boot_gives_warning(place, link):
 
 @pytest.mark.parametrize("where", PROGRAM_DIRECTORIES)
 def test_disabling_openha_removes_execute_permission_reversibly(place, where):
-    """Its own programs alone lose the right to be run, and get it back as it was."""
     directory = install(place, where)
     [found] = [alarm.line for alarm in openha_warnings(place, ())]
     assert f"cd {directory} && chmod a-x hb service nmond heart*" in found
@@ -116,14 +110,12 @@ def test_disabling_openha_removes_execute_permission_reversibly(place, where):
 
 
 def test_disabling_openha_changes_nothing_on_node_without_it(place):
-    """Nothing is made there."""
     disable_openha(place, program_directories(place))
     enable_openha(place, program_directories(place))
     assert list(place.top.iterdir()) == []
 
 
 def test_scan_for_running_openha_processes_is_cached(place, caplog):
-    """A look at all processes has its price; the log has it once."""
     now = [100.0]
     running = []
     lookout = OpenHaDetector(place, lambda: running, lambda: now[0])
@@ -138,7 +130,6 @@ def test_scan_for_running_openha_processes_is_cached(place, caplog):
 
 
 def test_running_openha_raises_daemon_alarm():
-    """Whoever looks at the status sees it, with what to do."""
     alarm = Finding("openha-runs", ERROR, quoted="OpenHA runs here (nmond, process 17)")
     state = new_node(make_config())
     assert alarm in alarms(AlarmInput(state, 0.0, DaemonProblems(openha=[alarm])))

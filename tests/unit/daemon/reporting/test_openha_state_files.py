@@ -63,7 +63,6 @@ def tree(tmp_path):
 
 
 def test_state_file_contains_state_digit_and_nul_byte():
-    """Ten states of OpenHA's; what is frozen started is its START_READY."""
     assert [encode_state(state) for state in State] == [
         *(b"%d\0" % number for number in range(10)),
         b"7\0",
@@ -71,14 +70,12 @@ def test_state_file_contains_state_digit_and_nul_byte():
 
 
 def test_state_files_match_states_shown_by_commands():
-    """Our own, and the other node's as long as it is heard."""
     assert states_to_write(node()) == {("svc1", "deb1"): State.STARTED, ("svc1", "deb2"): State.STOPPED}
     silent = node(liveness=Liveness.UNKNOWN)
     assert states_to_write(silent)["svc1", "deb2"] is State.UNKNOWN
 
 
 def test_writing_state_file_truncates_it_and_creates_missing_directory(tmp_path):
-    """An init script may have written a digit and a line end; an editor anything."""
     path = state_file(tmp_path, "svc1", "deb1")
     write_state(path, State.FROZEN_STOP)
     path.write_bytes(b"6\nand more")
@@ -100,7 +97,6 @@ def test_symlink_in_place_of_state_file_is_not_followed(tmp_path):
 
 
 def test_new_state_files_are_created_as_frozen_and_existing_ones_are_kept(tmp_path):
-    """`service -a` of a service that the daemon knows already must not say something else."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     is_new, made = make_new_state_files(tmp_path, "svc1", ("n1", "n2"))
     assert (is_new, made) == (False, (state_file(tmp_path, "svc1", "n2"),))
@@ -109,7 +105,6 @@ def test_new_state_files_are_created_as_frozen_and_existing_ones_are_kept(tmp_pa
 
 
 def test_removing_state_files_keeps_unrelated_files(tmp_path):
-    """Only state files are ours."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     other = tmp_path / "services/svc1/notes"
     other.touch()
@@ -120,7 +115,6 @@ def test_removing_state_files_keeps_unrelated_files(tmp_path):
 
 
 def test_each_state_change_is_written_to_state_file(files, tree):
-    """The newest state counts, whatever came between."""
     files.offer(node())
     wait_for(lambda: content(tree) == b"2\0" and content(tree, name="deb2") == b"0\0", "both files")
     files.offer(node(own=State.FROZEN_START, peer=State.STARTING))
@@ -129,7 +123,6 @@ def test_each_state_change_is_written_to_state_file(files, tree):
 
 
 def test_last_state_is_written_before_exit(files, tree):
-    """The daemon's last state is the one that scripts see while it is away."""
     files.offer(node())
     files.offer(node(own=State.STOPPED))
     files.close()
@@ -137,7 +130,6 @@ def test_last_state_is_written_before_exit(files, tree):
 
 
 def test_tampered_state_files_are_repaired_after_delay(files, tree, clock):
-    """Not at once: nothing looks at the files between."""
     state = node()
     files.offer(state)
     wait_for(lambda: content(tree), "the file")
@@ -149,7 +141,6 @@ def test_tampered_state_files_are_repaired_after_delay(files, tree, clock):
 
 
 def test_unwritable_state_directory_is_reported_until_writable_again(files, tree, clock):
-    """Nothing else happens; it is tried again, and the problem goes away by itself."""
     tree.write_text("a file in the place of the directory")
     files.offer(node())
     wait_for(lambda: files.problem, "the problem to be told")
@@ -161,7 +152,6 @@ def test_unwritable_state_directory_is_reported_until_writable_again(files, tree
 
 
 def test_state_files_of_removed_service_are_deleted(files, tree):
-    """As `service -r` of OpenHA does."""
     files.offer(node(services=("svc1", "svc2")))
     wait_for(lambda: content(tree, "svc2"), "the other service's file")
     files.offer(node())
@@ -183,7 +173,6 @@ def test_reload_switches_to_new_state_directory_and_leaves_old_one_alone(files, 
 
 
 def test_no_state_files_are_written_without_openha_compatibility_directory(tmp_path):
-    """The thread sleeps, and offering costs the monitor nothing."""
     idle = StateFiles(None)
     idle.start()
     idle.offer(node())
@@ -192,7 +181,6 @@ def test_no_state_files_are_written_without_openha_compatibility_directory(tmp_p
 
 
 def test_writing_state_files_leaks_no_file_descriptor(tmp_path):
-    """A file is written each time something changes, for years."""
     with nothing_left_open():
         for number in range(50):
             write_state(state_file(tmp_path, f"svc{number}", "deb1"), State.STARTED)

@@ -136,7 +136,6 @@ def test_order_names_its_user_without_a_new_thread(monkeypatch):
 
 
 def test_daemon_has_no_thread_loop_but_the_workers():
-    """The other three make a thread for one job, one client and one probe, and can do without it."""
     paths = Path(daemon.__file__).parent.rglob("*.py")
     makers = {path.name for path in paths if re.search(r"\bThread[()]", path.read_text())}
     assert makers == {"worker.py", "errands.py", "server.py", "node_health.py"}

@@ -26,7 +26,6 @@ def made(tmp_path):
 
 
 def test_start_creates_directory_and_stop_leaves_it(made, tmp_path):
-    """With its mode and owner; the second start has nothing to do."""
     path = tmp_path / "a/b"
     resource, recorder = made(path=f"{path}/", user=str(os.getuid()), group=str(os.getgid()), perm="1750")
     assert resource.status() is Status.DOWN
@@ -43,7 +42,6 @@ def test_start_creates_directory_and_stop_leaves_it(made, tmp_path):
 
 
 def test_wrong_mode_or_owner_is_reported_and_fixed_by_start(made, tmp_path):
-    """A status says it, a start mends it."""
     path = tmp_path / "a"
     path.mkdir(mode=0o700)
     path.chmod(0o700)
@@ -56,7 +54,7 @@ def test_wrong_mode_or_owner_is_reported_and_fixed_by_start(made, tmp_path):
 
 
 def test_start_clears_inherited_setgid_bit_of_directory(made, tmp_path):
-    """With a mode of three or four digits, chmod keeps that bit of a directory."""
+    """With a mode of three or four digits, chmod keeps the setgid bit of a directory."""
     path = tmp_path / "a"
     path.mkdir()
     path.chmod(0o2755)
@@ -65,7 +63,6 @@ def test_start_clears_inherited_setgid_bit_of_directory(made, tmp_path):
 
 
 def test_invalid_path_owner_or_mode_is_refused(made, tmp_path):
-    """A file in its place, an owner that this node does not know, words that are no mode."""
     (tmp_path / "a").write_text("")
     resource, _ = made(path=str(tmp_path / "a"), user="no-such-user")
     with pytest.raises(ActionError, match="is no directory"):

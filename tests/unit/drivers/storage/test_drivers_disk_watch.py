@@ -52,7 +52,6 @@ def disk(request, tmp_path):
 
 
 def test_reservation_taken_by_another_node_is_detected(disk):
-    """By name and key; until then nothing is wrong."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
     watcher = Watcher(disk, deb1)
@@ -64,7 +63,6 @@ def test_reservation_taken_by_another_node_is_detected(disk):
 
 
 def test_reservation_taken_and_released_by_peer_between_two_checks_is_detected(disk):
-    """Between two looks another node has started and stopped: what is cached here is old."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
     watcher = Watcher(disk, deb1)
@@ -75,7 +73,6 @@ def test_reservation_taken_and_released_by_peer_between_two_checks_is_detected(d
 
 
 def test_own_actions_are_not_reported_as_lost_reservation(disk):
-    """Statuses change nothing; a reservation given back by hand is told, and not another node's."""
     deb1 = Node(disk, "deb1")
     start(deb1)
     watcher = Watcher(disk, deb1)
@@ -88,7 +85,6 @@ def test_own_actions_are_not_reported_as_lost_reservation(disk):
 
 
 def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk):
-    """It has forgotten every key and counts anew: an alarm, and nothing ends."""
     deb1 = Node(disk, "deb1")
     start(deb1)
     watcher = Watcher(disk, deb1)
@@ -99,7 +95,6 @@ def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk):
 
 
 def test_release_of_disk_reservation_by_peer_is_detected(disk):
-    """By its stop, or a start that failed; whoever only starts has it, and so may one that nobody can ask."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     reservation = deb1.resources()[0]
     watcher = Watcher(disk, deb1)
@@ -117,7 +112,6 @@ def test_release_of_disk_reservation_by_peer_is_detected(disk):
 
 
 def test_unresponsive_disk_does_not_count_as_taken_reservation(disk):
-    """One path that answers is enough; none is an alarm that names them."""
     deb1 = Node(disk, "deb1")
     start(deb1)
     watcher = Watcher(disk, deb1)
@@ -133,7 +127,6 @@ def test_unresponsive_disk_does_not_count_as_taken_reservation(disk):
 
 
 def test_key_of_previous_holder_seen_during_start_does_not_count_as_lost_reservation(disk):
-    """What was never this node's was not taken from it; from the first look at its own key on it is."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
     watcher = Watcher(disk, deb2, was_had=False)
@@ -145,7 +138,6 @@ def test_key_of_previous_holder_seen_during_start_does_not_count_as_lost_reserva
 
 
 def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
-    """A new login gives them other names; LVM is not asked at every look."""
     disk = SharedDisk(tmp_path)
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -162,7 +154,6 @@ def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
 
 
 def test_unknown_key_that_may_be_ours_raises_alarm_but_does_not_count_as_lost_reservation(disk):
-    """Somebody has changed `prkey` in node.conf since the start: an alarm, until it is started anew."""
     deb1 = Node(disk, "deb1")
     start(deb1)
     deb1.lent["reservation_key"] = 0x99
@@ -174,7 +165,6 @@ def test_unknown_key_that_may_be_ours_raises_alarm_but_does_not_count_as_lost_re
 
 
 def test_disk_is_queried_again_when_its_reservation_replies_are_inconsistent():
-    """Somebody registers between the two questions."""
     answers = iter(
         [b"\0\0\0\1" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4)]
     )
@@ -183,5 +173,4 @@ def test_disk_is_queried_again_when_its_reservation_replies_are_inconsistent():
 
 
 def test_scsi_ioctl_request_struct_has_size_that_kernel_expects():
-    """The size of sg_io_hdr_t where pointers have 8 bytes."""
     assert ctypes.sizeof(reserved_in().SgIo) == 88

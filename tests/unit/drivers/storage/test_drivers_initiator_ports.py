@@ -20,7 +20,6 @@ def multipath(tmp_path):
 
 
 def test_multipath_reservation_is_changed_on_all_paths_and_queried_on_each(multipath):
-    """What changes it goes through the tool that knows all its paths; each path must let the node write."""
     node = Node(multipath, "deb1")
     start(node)
     key = f"0x{node.key:x}"
@@ -39,7 +38,6 @@ def test_multipath_reservation_is_changed_on_all_paths_and_queried_on_each(multi
 
 
 def test_unresponsive_path_is_reported_in_status_message(multipath):
-    """One path that tells is enough, and the other is no secret."""
     node = Node(multipath, "deb1")
     start(node)
 
@@ -55,7 +53,6 @@ def test_unresponsive_path_is_reported_in_status_message(multipath):
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
 def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_path, paths):
-    """The disk has its key and refuses its writes: the status tells, a start mends, a stop clears."""
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
     start(node)
@@ -80,7 +77,6 @@ def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_pa
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
 def test_stop_clears_keys_left_by_previous_initiator_port(tmp_path, paths):
-    """What a former port left is removed by a stop alone, too; nobody needs --force."""
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
     start(node)
@@ -91,7 +87,6 @@ def test_stop_clears_keys_left_by_previous_initiator_port(tmp_path, paths):
 
 
 def test_key_of_previous_initiator_port_stays_registered_while_disk_is_in_use(disk):
-    """To remove it the node must register, which would let through what is stale: left, and said."""
     node = Node(disk, "deb1")
     start(node)
     node.log_in_anew()
@@ -104,7 +99,6 @@ def test_key_of_previous_initiator_port_stays_registered_while_disk_is_in_use(di
 
 
 def test_path_returning_through_new_initiator_port_gives_warning(multipath):
-    """It refuses writes: named in the status; mended by a start, once nothing uses the disk."""
     node = Node(multipath, "deb1")
     start(node)
     node.log_in_anew("sdb")
@@ -125,7 +119,6 @@ def test_path_returning_through_new_initiator_port_gives_warning(multipath):
 
 
 def test_two_iscsi_sessions_that_swapped_initiator_ports_are_detected(multipath):
-    """Each path has the port that the other had: one that is registered, at the wrong target port."""
     node = Node(multipath, "deb1")
     node.ports = {"sda": 1, "sdb": 2}
     start(node)
@@ -136,7 +129,6 @@ def test_two_iscsi_sessions_that_swapped_initiator_ports_are_detected(multipath)
 
 
 def test_reservation_resource_is_down_when_disk_has_lost_its_reservation(disk):
-    """A target that was started anew without keeping it: down, and taken again by a start."""
     node = Node(disk, "deb1")
     start(node)
     disk.registrations.forget()
@@ -147,7 +139,6 @@ def test_reservation_resource_is_down_when_disk_has_lost_its_reservation(disk):
 
 
 def test_reservation_of_another_type_is_replaced_at_start(disk):
-    """Held under this node's key, and of a kind that others' tools take: down, and made ours by a start."""
     node = Node(disk, "deb1")
     kept = disk.registrations
     kept.register(node.nexuses[0], 0, node.key)
@@ -162,7 +153,6 @@ def test_reservation_of_another_type_is_replaced_at_start(disk):
 
 
 def test_extra_registered_key_of_another_node_gives_warning(disk):
-    """A start that was cut short leaves a key that lets its node write; the next takeover removes it."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
     disk.registrations.register(two.nexuses[0], 0, two.key)
@@ -176,7 +166,6 @@ def test_extra_registered_key_of_another_node_gives_warning(disk):
 
 
 def test_manual_start_on_node_with_duplicate_key_does_not_take_reservation_from_live_holder(disk):
-    """Two nodes with one `prkey`: neither a start by hand nor a stop takes the other's; a takeover does."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     one.lent = two.lent = {"reservation_key": 0x99}
     start(one)
@@ -195,7 +184,6 @@ def test_manual_start_on_node_with_duplicate_key_does_not_take_reservation_from_
 
 
 def test_check_predicts_reservation_failures_before_start(tmp_path, multipath):
-    """A disk that knows another kind only, and a multipath.conf without a key, before anybody starts."""
     node = Node(multipath, "deb1")
     assert checked(node.resources()[0]) == ()
     node.multipath_settings = ""

@@ -40,7 +40,6 @@ def loop(tmp_path, recorder, file):
 
 
 def test_loop_device_start_and_stop_log_same_lines_as_opensvc(tmp_path, image):
-    """A file is bound to a free device, found again by name, and released."""
     recorder = Recorder(
         [(f"losetup -f {image}", bind(tmp_path, image)), ("losetup -d /dev/loop1", release(tmp_path))]
     )
@@ -62,7 +61,6 @@ def test_loop_device_start_and_stop_log_same_lines_as_opensvc(tmp_path, image):
 
 
 def test_backing_file_named_through_symlink_is_recognised(tmp_path, image):
-    """A file named through a symbolic link is found under the name that the kernel knows."""
     (tmp_path / "link.img").symlink_to(image)
     bind(tmp_path, image)()
     assert loop(tmp_path, Recorder(), tmp_path / "link.img").status() is Status.UP
@@ -70,26 +68,22 @@ def test_backing_file_named_through_symlink_is_recognised(tmp_path, image):
 
 @pytest.mark.parametrize("bound", ["/srv/other.img", "{image} (deleted)"])
 def test_loop_device_of_another_file_does_not_count_as_up(tmp_path, image, bound):
-    """A device of another file, or of one deleted since, is not ours."""
     bind(tmp_path, bound.format(image=image))()
     assert loop(tmp_path, Recorder(), image).status() is Status.DOWN
 
 
 def test_start_fails_when_backing_file_is_missing(tmp_path, image):
-    """A file that does not exist cannot be bound."""
     with pytest.raises(ActionError, match=r"file does not exist /nowhere/x\.img"):
         loop(tmp_path, Recorder(), "/nowhere/x.img").start()
 
 
 def test_loop_device_in_use_fails_stop(tmp_path, image):
-    """losetup succeeds on a device in use; the stop does not."""
     bind(tmp_path, image)()
     with pytest.raises(ActionError, match="/dev/loop1 is still in use"):
         loop(tmp_path, Recorder([("losetup -d /dev/loop1", (0, "", ""))]), image).stop()
 
 
 def test_losetup_failure_is_reported_with_its_message(tmp_path, image):
-    """The tool's reason is the error."""
     recorder = Recorder([(f"losetup -f {image}", (1, "", "losetup: cannot find an unused loop device\n"))])
     with pytest.raises(ActionError, match="cannot find an unused loop device"):
         loop(tmp_path, recorder, image).start()

@@ -51,7 +51,6 @@ class Node:
 
 
 def test_array_is_assembled_and_stopped(tmp_path):
-    """Once each; the guardian sees it as long as it is here."""
     node = Node(tmp_path)
     node.recorder.transcript = [(ASSEMBLE, node.assembled), (STOP, BUSY), (STOP, node.ended)]
     array = node.resource
@@ -73,7 +72,6 @@ def test_array_is_assembled_and_stopped(tmp_path):
 
 
 def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
-    """The stop fails, so that no other node assembles it."""
     node = Node(tmp_path, [(STOP, BUSY)] * 5)
     node.assembled()
     with pytest.raises(ActionError, match="Cannot get exclusive access"):
@@ -89,7 +87,6 @@ def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
     ],
 )
 def test_degraded_array_is_reported(tmp_path, state, degraded, status, said):
-    """One that has enough of them serves."""
     node = Node(tmp_path)
     node.assembled(state, degraded)
     assert node.resource.status() is status
@@ -118,7 +115,6 @@ def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, mo
 
 
 def test_missing_array_disks_are_reported_before_takeover(tmp_path, monkeypatch):
-    """A takeover would fail for them."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
     monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, "", ""))])

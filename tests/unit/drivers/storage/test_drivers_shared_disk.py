@@ -181,7 +181,6 @@ def turns_of(*actions: str) -> st.SearchStrategy[Drawn]:
 @settings(max_examples=40, deadline=None)
 @given(turns_of(HAND, HAND, STOP, POWER_CUT))
 def test_manual_starts_never_activate_volume_group_on_both_nodes(turns):
-    """Tags alone: of two nodes that start by hand, in whatever order, one at most is ever active."""
     with two_nodes(reserve=False) as nodes:
         played(turns, False, nodes)
         finished(nodes, False)
@@ -193,7 +192,6 @@ def test_manual_starts_never_activate_volume_group_on_both_nodes(turns):
 @example(turns=[(0, HAND, 60), (0, CLUSTER, 2), (1, CLUSTER, 60), (0, HAND, 60)])  # looked before
 @example(turns=[(0, HAND, 60), (1, CLUSTER, 60), (1, STOP, 60), (0, FORCE, 60)])  # in use, disk free
 def test_with_reservations_two_nodes_never_both_write(paths, turns):
-    """Takeovers of both orders, at once, by force, with power cuts in between: one node at most can write."""
     with two_nodes(reserve=True, paths=paths) as nodes:
         played(turns, True, nodes)
         finished(nodes, True)
@@ -204,7 +202,6 @@ def test_with_reservations_two_nodes_never_both_write(paths, turns):
 @settings(max_examples=40, deadline=None)
 @given(turns=turns_of(HAND, CLUSTER, STOP, POWER_CUT, OTHER_PORT))
 def test_takeover_succeeds_after_any_sequence_of_earlier_actions_once_peer_is_off(paths, turns):
-    """Whatever went before: once one node is off, the other's takeover brings the group up there."""
     with two_nodes(reserve=True, paths=paths) as nodes:
         played(turns, True, nodes)
         for node in nodes:
@@ -220,7 +217,6 @@ def test_takeover_succeeds_after_any_sequence_of_earlier_actions_once_peer_is_of
 
 @pytest.mark.parametrize("first", range(10))
 def test_interleaved_manual_starts_activate_at_most_one_node(first):
-    """Some commands of one, some of the other, then each to its end: tags alone let one in at most."""
     for second in range(10):
         with two_nodes(reserve=False) as nodes:
             played([(0, HAND, first), (1, HAND, second)], False, nodes)
@@ -230,7 +226,6 @@ def test_interleaved_manual_starts_activate_at_most_one_node(first):
 
 @pytest.mark.parametrize("count", range(40))
 def test_takeover_gets_disk_at_any_point_during_start_on_other_node(count, tmp_path):
-    """A takeover after any number of commands of the other node's start: the later one has the disk."""
     disk = SharedDisk(tmp_path)
     one, two = Stepper(disk, "deb1", reserve=True), Stepper(disk, "deb2", reserve=True)
     one.begin(CLUSTER)

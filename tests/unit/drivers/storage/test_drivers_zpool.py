@@ -41,7 +41,6 @@ class Kernel:
 
 
 def test_start_imports_zfs_pool_and_stop_exports_it(tmp_path):
-    """Once each: what is there already is left alone."""
     kernel = Kernel(tmp_path)
     busy = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
     kernel.recorder.transcript = [(IMPORT, kernel.imports), (EXPORT, busy), (EXPORT, kernel.exports)]
@@ -59,7 +58,6 @@ def test_start_imports_zfs_pool_and_stop_exports_it(tmp_path):
 
 @pytest.mark.parametrize("changes", [{"cluster": True}, {"force": True}])
 def test_takeover_force_imports_pool_of_dead_node_but_manual_start_does_not(tmp_path, changes):
-    """It was never exported; a start by hand does not take it."""
     with pytest.raises(ActionError, match=r"in use from another system.*use --force to override"):
         Kernel(tmp_path, [(IMPORT, (1, "", FOREIGN))]).resource.start()
     kernel = Kernel(tmp_path, **changes)
@@ -68,7 +66,6 @@ def test_takeover_force_imports_pool_of_dead_node_but_manual_start_does_not(tmp_
 
 
 def test_pool_that_cannot_be_exported_counts_as_still_active(tmp_path):
-    """The stop fails, so that no other node imports it."""
     busy = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
     kernel = Kernel(tmp_path, [(EXPORT, busy)] * 3)
     kernel.imports()
@@ -82,7 +79,6 @@ def test_pool_that_cannot_be_exported_counts_as_still_active(tmp_path):
     ("state", "status"), [("DEGRADED", Status.UP), ("SUSPENDED", Status.WARN), ("FAULTED", Status.WARN)]
 )
 def test_degraded_pool_is_reported(tmp_path, state, status):
-    """A degraded one serves."""
     kernel = Kernel(tmp_path)
     kernel.imports(state)
     assert kernel.resource.status() is status
@@ -90,7 +86,6 @@ def test_degraded_pool_is_reported(tmp_path, state, status):
 
 
 def test_invalid_pool_names_are_refused(tmp_path):
-    """Words that mean something to zpool, and paths."""
     del tmp_path
     for name in ("mirror-1", "log", "1tank", "tank/data", "a b"):
         with pytest.raises(ValueError, match="is not the name of a pool"):

@@ -19,8 +19,6 @@ ARRAY /dev/md/web  level=raid1 metadata=1.2 num-devices=2 UUID={UUID.upper()} na
 
 
 def test_array_member_disks_are_reserved_before_assembly(tmp_path):
-    """Assembling it writes to them; and what is on it cannot be seen before."""
-
     def answer(argv, _timeout_s):
         out = EXAMINED if argv[0] == "mdadm" else '{"report": [{"pv": []}]}'
         return CommandResult(tuple(argv), 0, out, "")
@@ -64,7 +62,6 @@ def test_disk_appearing_after_reservation_step_is_reserved_before_use(tmp_path):
     ],
 )
 def test_reservation_keyword_on_unsupported_resource_is_an_error(tmp_path, section, said):
-    """With one of those a service runs."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
     (root.etc / "web.env").write_text(f"[DEFAULT]\nservice_type = PRD\nnodes = n1 n2\n\n{section}\n")

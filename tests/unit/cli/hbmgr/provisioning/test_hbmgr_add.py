@@ -115,7 +115,6 @@ def cluster(tmp_path, monkeypatch):
 
 
 def test_add_command_writes_same_service_file_on_both_nodes(cluster):
-    """The same on both nodes, and the daemon is told by whoever starts it."""
     code, said = cluster.add("--script", cluster.script, "--ip", "10.0.0.5")
     assert code is ExitCode.DONE
     expected = FILE.format(script=cluster.script)
@@ -124,7 +123,6 @@ def test_add_command_writes_same_service_file_on_both_nodes(cluster):
 
 
 def test_add_dry_run_writes_nothing(cluster):
-    """It shows the file, and what the nodes say of it."""
     code, said = cluster.add("--script", cluster.script, "--dry-run")
     assert (code, cluster.files()) == (ExitCode.DONE, {"n1": [], "n2": []})
     assert "[app#1]" in said
@@ -146,7 +144,6 @@ def test_after_option_writes_parent_services_and_refuses_circular_dependency(clu
 
 
 def test_add_writes_extra_keywords_into_service_file(cluster):
-    """In sections that are there, or new."""
     cluster.add("--script", cluster.script, "--kw", "app#1.restart=5", "--kw", "DEFAULT.comment=a shop")
     text = (cluster.roots["n2"].etc / "web.env").read_text()
     assert "restart = 5\n" in text
@@ -154,7 +151,6 @@ def test_add_writes_extra_keywords_into_service_file(cluster):
 
 
 def test_check_and_failback_options_are_written_to_service_file_and_check_may_be_repeated(cluster):
-    """Each --check gets its own section."""
     words = ("--ip", "10.0.0.5", "--check", "/bin/true", "--check", "test -e / || false", "--failback", "60")
     cluster.add(*words)
     text = (cluster.roots["n2"].etc / "web.env").read_text()
@@ -175,7 +171,6 @@ def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster,
 
 
 def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cluster):
-    """The option is typed as the plan shows it."""
     words = ("--script", cluster.script, "--dry-run")
     assert "it is restarted; for only an alarm: --kw app#1.tags=\n" in cluster.add(*words)[1]
     assert "restart_on_hang" not in cluster.add(*words, "--kw", "app#1.tags=")[1]
@@ -183,7 +178,6 @@ def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cl
 
 @pytest.mark.parametrize("failing", NODES)
 def test_add_writes_service_file_on_all_nodes_or_none(cluster, failing):
-    """Whichever node fails, the other one is as before."""
     cluster.seen[failing]["service write"] = True
     with pytest.raises(StepsFailed, match=f"{failing}: no space left on device\nall steps were undone"):
         cluster.add("--script", cluster.script)
@@ -205,7 +199,6 @@ def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypa
 
 
 def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
-    """A node that lacks the file gets it; other settings are refused."""
     words = ("--script", cluster.script, "--ip", "10.0.0.5/24", "--kw", "app#1.restart=5", "--start")
     cluster.add(*words)
     code, said = cluster.add(*words)
@@ -280,7 +273,6 @@ class Terminal(io.StringIO):
     ],
 )
 def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, seen, said):
-    """Nothing is written then."""
     cluster.seen["n1"] = {"disk": EXT4}
     cluster.seen["n2"] = {**cluster.seen["n1"], **seen}
     with pytest.raises((SetupRefused, WrongInvocation)) as refused:
@@ -291,7 +283,6 @@ def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, s
 
 @pytest.mark.parametrize("kind", PROGRAM_KINDS)
 def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
-    """As the nodes judge it."""
     loader = node_steps.local_client(cluster.roots["n1"], "n1")
     text = file_text(ServiceSpec(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
     said = loader({"do": "service judge", "service": "web", "text": text, "definition": "", "starts": True})
@@ -299,7 +290,6 @@ def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
 
 
 def test_add_picks_interface_whose_network_contains_the_address():
-    """A node that is not in it is named, with the networks that it has."""
     looked = {node: NodeFacts(held) for node, held in NODES.items()}
     assert interfaces_of("10.0.0.9/24", looked) == ("10.0.0.9", {"n1": "eth0", "n2": "eth5"})
     for wrong in ("10.0.0.2", "shop"):
@@ -308,14 +298,12 @@ def test_add_picks_interface_whose_network_contains_the_address():
 
 
 def test_add_proposes_only_networks_shared_by_all_nodes():
-    """An address elsewhere would be reached on one node only; docker's bridge is another on each."""
     bridge = ("docker0", "172.17.0.1", 16, False)
     looked = {node: NodeFacts([*held, bridge]) for node, held in NODES.items()}
     assert shared_networks(looked) == "10.0.0.0/24"
 
 
 def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, capsys):
-    """The service runs all the same; the line names the command that shows why."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     command._sync_to_peers("web")
     assert capsys.readouterr().err == (
@@ -324,7 +312,6 @@ def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, c
 
 
 def test_each_unit_gets_its_own_section_in_the_given_order():
-    """Beside an installed agent they also stop in the reverse order."""
     spec = ServiceSpec(("n1",), "TST", "unit", "a", further_units=["b"])
     assert "[app#2]\nunit = b\nmonitor = true\n" in file_text(spec)
     installed = file_text(spec._replace(dialect="2.1"))

@@ -94,7 +94,6 @@ def cluster(tmp_path, monkeypatch):
 
 
 def test_add_copies_data_to_shared_disk_and_renames_old_directory(cluster):
-    """No mount hides the old files, and the disk has the mode of the directory."""
     cluster.data.chmod(0o750)
     cluster.add_all()
     (old,) = cluster.data.parent.glob("data.before-web-*")
@@ -134,7 +133,6 @@ def cut_copy(cluster, monkeypatch, error):
 
 
 def test_interrupted_data_copy_empties_disk_and_restarts_application(cluster, monkeypatch):
-    """Nothing is left of the part that was copied."""
     cut_copy(cluster, monkeypatch, KeyboardInterrupt)
     with pytest.raises(StepsFailed, match="step 2 was interrupted\nall steps were undone"):
         cluster.add_all()
@@ -142,7 +140,6 @@ def test_interrupted_data_copy_empties_disk_and_restarts_application(cluster, mo
 
 
 def test_failure_after_rename_restores_original_data_directory(cluster):
-    """The application runs on its own files again."""
     cluster.on_n2, cluster.seen["n2"]["service set aside"] = DirStats(1, 1), True
     with pytest.raises(StepsFailed, match="all steps were undone"):
         cluster.add_all("--data-from", "n1")
@@ -150,7 +147,6 @@ def test_failure_after_rename_restores_original_data_directory(cluster):
 
 
 def test_killed_data_copy_is_redone_by_next_add(cluster, monkeypatch):
-    """The part on the disk serves no other service either."""
     cut_copy(cluster, monkeypatch, Killed)
     with pytest.raises(Killed):
         cluster.add_all()
@@ -162,7 +158,6 @@ def test_killed_data_copy_is_redone_by_next_add(cluster, monkeypatch):
 
 @pytest.mark.parametrize("where", ["n1 service write", "n2 service write", "n1 service set aside"])
 def test_killed_add_is_resumed_with_all_its_data_directories(cluster, tmp_path, where):
-    """Somebody has started the application by hand since: it is stopped, and its files are copied again."""
     name, request = where.split(" ", 1)
     cluster.has_volume(tmp_path / "rows")
 
@@ -188,7 +183,6 @@ def test_killed_add_is_resumed_with_all_its_data_directories(cluster, tmp_path, 
 
 
 def test_resumed_add_keeps_finished_data_copy_if_source_directory_was_already_renamed(cluster):
-    """The command was killed before the start; files that came into the empty directory since are no data."""
     cluster.on_n2 = DirStats(1, 1)
     cluster.seen["n2"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
     with pytest.raises(Killed):
@@ -237,7 +231,6 @@ def test_data_copied_to_shared_disk_is_never_deleted_once_service_has_used_it(cl
 
 
 def test_add_refuses_node_local_data_unless_told_to_move_or_keep_it(cluster, tmp_path):
-    """Without a terminal an option says whether they move or stay."""
     cluster.has_volume(tmp_path / "rows")
     with pytest.raises(
         SetupRefused, match=r"rows would not move with the service: --move-data .*node_paths="
@@ -259,7 +252,6 @@ def test_add_refuses_and_lists_differing_data_found_on_two_nodes(cluster):
 
 
 def test_add_accepts_identical_data_on_two_nodes_without_asking(cluster):
-    """Both nodes may have the same start script."""
     cluster.on_n2 = directories.measure(str(cluster.data))
     assert cluster.add_all()[0] is ExitCode.DONE
 
@@ -275,7 +267,6 @@ def test_existing_files_on_shared_disk_are_used_only_on_request_and_never_overwr
 
 
 def test_too_small_disk_is_detected_before_application_is_stopped(cluster, monkeypatch):
-    """The application goes on."""
     monkeypatch.setattr(data_disk.os, "statvfs", lambda _: types.SimpleNamespace(f_bavail=1, f_frsize=1024))
     with pytest.raises(SetupRefused, match="takes 1 KiB: choose a larger disk"):
         cluster.add_all()
@@ -307,7 +298,6 @@ def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkey
 
 
 def test_blank_disk_is_formatted_only_on_explicit_request(cluster):
-    """The plan names the step."""
     for name in NODES:
         cluster.seen[name]["disk"] = {**EXT4, "type": "", "uuid": None}
     with pytest.raises(SetupRefused, match="/d has no file system: add --mkfs"):
@@ -321,7 +311,6 @@ def test_mount_point_containing_space_is_written_in_quotes(cluster):
 
 
 def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monkeypatch, capsys):
-    """A wrong answer is asked for again; a disk that one node alone sees is not offered."""
     blank = {**EXT4, "type": ""}
     places = [DataPlace(str(cluster.data), "db writes there")]
     cluster.has_volume(tmp_path / "volumes/rows/_data")
@@ -348,7 +337,6 @@ def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monk
 
 
 def test_each_further_mount_option_moves_its_directory(cluster, tmp_path):
-    """The first one is the disk's mount point."""
     fill(tmp_path / "more", {"n": "17"})
     cluster.add_all("--mount", tmp_path / "more")
     assert (files_in(cluster.disk), files_in(cluster.disk / f".hbmgr{tmp_path}/more")) == (ROWS, {"n": "17"})
@@ -356,7 +344,6 @@ def test_each_further_mount_option_moves_its_directory(cluster, tmp_path):
 
 @pytest.mark.parametrize(("words", "left"), [((), ["likely", "doubtful"]), (("--move-data",), ["doubtful"])])
 def test_hint_that_stays_behind_is_a_warning(cluster, tmp_path, words, left):
-    """A guess refuses nothing, and one with a doubt moves only on request."""
     doubts = {"likely": "", "doubtful": "others use it"}
     hints = [{"place": DataPlace(f"{tmp_path}/{name}", name), "doubt": doubts[name]} for name in doubts]
     cluster.seen["n1"]["service places"] = {"places": [], "hints": hints}
@@ -379,7 +366,6 @@ def removed(cluster):
 
 
 def test_remove_checks_that_all_nodes_answer_first_and_prints_where_data_remains(cluster, monkeypatch):
-    """While a node does not answer, nothing is stopped; a second command finds nothing to do."""
     cluster.add_all()
     orders = []
     status = {"status": {"services": {"web": {"service": "web"}}}}
@@ -430,7 +416,6 @@ def test_compose_project_keeps_its_name_when_its_file_is_on_shared_disk(cluster,
 
 
 def test_repeating_add_from_inside_the_renamed_data_directory_changes_nothing(cluster, monkeypatch):
-    """A shell that stood in the directory has gone along with it."""
     monkeypatch.chdir(cluster.data)
     words = ("--script", cluster.script, "--disk", "/d", "--mount", ".", "--start")
     cluster.add(*words)
@@ -473,7 +458,6 @@ def test_unit_of_removed_service_cannot_start_without_its_mount(tmp_path):
 
 
 def test_add_tells_of_writes_that_a_power_cut_loses(cluster):
-    """An operator without a recipe learns of the mount option."""
     assert "mnt_opt = sync" in cluster.add_all()[1]
 
 
@@ -485,7 +469,6 @@ def test_add_says_that_it_has_found_no_data(cluster):
 
 
 def test_add_says_how_to_choose_between_data_of_equal_size(cluster):
-    """Each fresh installation has its own files."""
     cluster.on_n2 = directories.measure(str(cluster.data))._replace(digest="other")
     with pytest.raises(SetupRefused, match="say whose data"):
         cluster.add_all()
@@ -493,7 +476,6 @@ def test_add_says_how_to_choose_between_data_of_equal_size(cluster):
 
 
 def test_unknown_unit_is_refused_before_any_question(cluster, monkeypatch):
-    """The message names no file, because none was written."""
     monkeypatch.setattr(inventory, "unit_properties", lambda names, *_: "not-found" * (names == "LoadState"))
     monkeypatch.setattr("sys.stdin", Terminal(""))
     with pytest.raises(SetupRefused, match=r"^n1 has no unit sldap"):

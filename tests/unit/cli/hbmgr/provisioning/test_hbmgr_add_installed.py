@@ -47,7 +47,6 @@ def cluster_of(tmp_path, monkeypatch):
     ],
 )
 def test_installed_agent_sees_added_service_and_remove_leaves_no_files(cluster_of, version, names, lines):
-    """The text is the same on both nodes, and the daemon has no complaint about it."""
     cluster = cluster_of(version)
     cluster.add("--script", cluster.script)
     assert [sorted(each) for each in cluster.files().values()] == [names] * 2
@@ -80,7 +79,6 @@ def test_add_wraps_systemd_unit_in_start_script_for_installed_opensvc_agent(clus
 
 
 def test_add_first_stops_systemd_unit_if_it_runs_on_other_node(cluster_of, tmp_path):
-    """Its package has started it there."""
     cluster = cluster_of("2.1")
     (tmp_path / "systemctl.state").write_text("active")
     assert "stop nowhere on n2" in cluster.add("--unit", "nowhere", "--start")[1]
@@ -88,7 +86,6 @@ def test_add_first_stops_systemd_unit_if_it_runs_on_other_node(cluster_of, tmp_p
 
 
 def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(cluster_of):
-    """It knows docker only."""
     cluster = cluster_of("1.8")
     cluster.seen = {name: {"known": {}} for name in cluster.seen}
     assert "type = docker\nrun_image = mail:3\n" in cluster.add("--image", "mail:3")[1]
@@ -106,7 +103,6 @@ def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(clus
     ],
 )
 def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, versions, words, said):
-    """Nothing is written then."""
     cluster = cluster_of(*versions)
     (cluster.roots["n2"].etc / "db.conf").write_text("[ip#1]\nipname = 10.0.0.5\n")
     with pytest.raises(SetupRefused, match=said):

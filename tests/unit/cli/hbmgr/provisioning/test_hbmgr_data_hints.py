@@ -26,7 +26,6 @@ def found(tmp_path):
 
 
 def test_package_gives_its_spool_and_the_mailboxes_but_no_log_or_cache(found):
-    """No package installs /var/mail."""
     folders = ["/var/spool", "/var/spool/post", "/var/log/post", "/var/cache/post"]
     files = {f"{folder[1:]}/a": "1" for folder in (*folders, "/var/mail")}
     hints = found(files, package_files={"post": folders}, virtual_packages=["mail-transport-agent"])
@@ -59,7 +58,6 @@ def test_paths_in_settings_are_hints_whatever_the_format(found, line, hints):
 
 
 def test_no_hint_contains_a_mount_point_and_that_of_another_service_is_named(found):
-    """The directories beside them may be another instance's."""
     files = dict.fromkeys(("var/www/ours/a", "var/www/theirs/a", "var/www/rest/a"), "1")
     texts = {"web.conf": "/var/www /var/www/ours /var/www/theirs"}
     hints = found(files, ["/var/www/ours"], {"/var/www/theirs": "shop"}, texts=texts)
@@ -67,7 +65,6 @@ def test_no_hint_contains_a_mount_point_and_that_of_another_service_is_named(fou
 
 
 def test_directory_of_a_user_is_in_doubt_if_another_unit_has_that_user(found):
-    """A cache counts only as the user's home, and old files that `add` has renamed never do."""
     account = pwd.struct_passwd(("dns", "x", os.getuid(), os.getgid(), "", "/var/cache/dns", ""))
     files = ("var/lib/zones/a", "var/cache/dns/a", "var/cache/x/a", "var/lib/z.before-dns-20260101-120000/a")
     hints = found(dict.fromkeys(files, "1"), accounts=[account], other_users={"dns": "other.service"})
@@ -84,7 +81,6 @@ def test_settings_are_found_by_the_name_of_the_package(tmp_path):
 
 
 def test_people_count_if_the_settings_name_them_or_the_application_uses_pam(monkeypatch):
-    """The spare node must know them, too."""
     monkeypatch.setattr(settings, "text_of", lambda _path: "bin:x:2:2\nann:x:1000:1\nbob:x:1001:1")
     monkeypatch.setattr(settings, "names_in", lambda _path: ["files"])
     monkeypatch.setattr(settings, "settings_texts", lambda _paths: [("a.conf", "users = bin, bob")])

@@ -67,7 +67,6 @@ def test_failover_drill_reads_downtime_of_move_and_return_from_journal(place):
 
 
 def test_failover_drill_ignores_earlier_move_of_the_service(place):
-    """It came from n2 an hour before the drill sent it there."""
     journal = place.log / "hb.journal"
     journal.write_text(
         entry("09:00:00", "peer state", "n2: STARTING -> STARTED")
@@ -78,7 +77,6 @@ def test_failover_drill_ignores_earlier_move_of_the_service(place):
 
 
 def test_check_command_reports_services_whose_failover_was_never_tested(place):
-    """A cluster that was never tried is not known to work; what has one node cannot move."""
     moved, never = last_moves(place, SERVICES)
     assert moved.startswith("last moved to another node: web ")
     assert never == "never moved to another node: db; try it: hbmgr drill SVC"
@@ -127,7 +125,6 @@ class Daemon:
 
 
 def test_drill_switches_service_away_and_back_through_local_daemon(place, monkeypatch):
-    """So it needs no ssh."""
     daemon = Daemon(monkeypatch)
     drill.run_drill("web", True, place, daemon.run)
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
@@ -143,7 +140,6 @@ def test_drill_waits_for_version_of_other_node_and_refuses_an_old_one(place, mon
 
 
 def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monkeypatch):
-    """For example, that node has fallen silent during the wait."""
     daemon = Daemon(monkeypatch)
     daemon.versions = itertools.repeat(None)
     monkeypatch.setattr(drill, "VERSION_LIMIT_S", 0.0)
@@ -153,7 +149,6 @@ def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monke
 
 
 def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
-    """The refusal has the daemon's reason."""
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: n2 is not heard"):
         drill.run_drill("web", True, place, daemon.run)
@@ -161,7 +156,6 @@ def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
 
 
 def test_a_drill_moves_nothing_to_a_node_that_could_not_start_it(place, monkeypatch):
-    """That node's own check knows more than its daemon tells."""
     daemon = Daemon(monkeypatch)
     daemon.lacks.append("image app:1 is not on this node")
     with pytest.raises(HbError, match="n2 could not start web, so nothing was moved: image app:1"):
@@ -207,7 +201,6 @@ def test_failed_move_reports_the_cause_and_awaits_the_return(place, monkeypatch)
 
 
 def test_drill_is_refused_if_application_setup_differs_on_peer(place, monkeypatch):
-    """The daemons know that without ssh; a third node's difference is no reason."""
     daemon = Daemon(monkeypatch)
     daemon.found["errors"] = [["web", "n3", "program a is missing"], ["web", "n2", "uid of web is 2"]]
     with pytest.raises(HbError, match=r"nothing was moved: uid of web is 2$"):
@@ -217,7 +210,6 @@ def test_drill_is_refused_if_application_setup_differs_on_peer(place, monkeypatc
 
 @pytest.mark.parametrize("stays_on_n1", [False, True])
 def test_drill_fails_if_open_port_stops_answering_after_move(place, monkeypatch, stays_on_n1):
-    """A port that was closed before is not tested, and one that n1 still serves is another program's."""
     daemon, open_ports = Daemon(monkeypatch), {("80", "192.0.2.5")}
     daemon.found["ports"] = {"web": [["79", "192.0.2.5"], ["80", "192.0.2.5"]]}
     on_n2 = {("80", "n1")} if stays_on_n1 else set()
@@ -237,7 +229,6 @@ def test_drill_fails_if_open_port_stops_answering_after_move(place, monkeypatch,
 
 
 def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
-    """The plan names the ports that answer."""
     daemon = Daemon(monkeypatch)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -253,7 +244,6 @@ def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
 
 
 def test_drill_of_all_services_skips_those_not_running(place, monkeypatch, capsys):
-    """The others are named."""
     daemon = Daemon(monkeypatch)
     drill.drill(argparse.Namespace(format="text", service=None, all=True, yes=True), place)
     assert daemon.switched == ["n2", "n1"]

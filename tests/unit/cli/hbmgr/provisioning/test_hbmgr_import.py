@@ -89,7 +89,6 @@ def shown(field, ended):
 
 
 def test_import_detects_openha_installed_in_usr_local_or_in_system_directories(tmp_path):
-    """By the directory that a user of each knows: /usr/local/cluster, and /."""
     legacy, fhs = Field(tmp_path / "a"), Field(tmp_path / "b", OpenHaLayout.FHS)
     source = find_openha_setup(legacy.directory, legacy.root, {})
     assert (source.layout, source.nodes, source.states) == (
@@ -106,7 +105,6 @@ def test_import_detects_openha_installed_in_usr_local_or_in_system_directories(t
 
 
 def test_import_takes_custom_openha_paths_from_config_and_environment(fhs):
-    """A tunable's path lies under the root of the installation, one of the environment is as it stands."""
     fhs.tunables('export EZ_VAR="/srv/openha"\nEZ_NODES=/srv/nodes\n')
     source = find_openha_setup(fhs.directory, fhs.root, {"EZ_NODES": "/elsewhere/nodes"})
     assert source.states == fhs.top / "srv/openha/services"
@@ -117,13 +115,11 @@ def test_import_takes_custom_openha_paths_from_config_and_environment(fhs):
 
 
 def test_a_directory_without_openha_is_refused(tmp_path):
-    """One line that says what was looked for."""
     with pytest.raises(NotOpenHA, match="no OpenHA here: neither conf/monitor"):
         find_openha_setup(tmp_path, Root(tmp_path), {})
 
 
 def test_openha_tunables_file_is_parsed_without_running_a_shell(tmp_path):
-    """Plain assignments, quoted or not; of other lines those are errors that name a file read here."""
     path = tmp_path / "openha"
     path.write_text(
         "# comment\n\nHEARTBEAT_TALK_DELAY_ON_START=4\nexport EZ_VAR='/a b' # why\nexport EZ_VAR\n"
@@ -150,7 +146,6 @@ def test_openha_tunables_file_is_parsed_without_running_a_shell(tmp_path):
     ],
 )
 def test_openha_state_files_are_interpreted_the_way_openha_does(field, content, state):
-    """The first byte counts; a missing file is FROZEN_STOP."""
     if content is not None:
         field.state("registry", "n1", content)
     assert read_state(find_openha_setup(field.directory, field.root, {}), "registry", "n1") is state
@@ -160,7 +155,6 @@ def test_openha_state_files_are_interpreted_the_way_openha_does(field, content, 
 
 
 def test_import_converts_legacy_openha_installation(field):
-    """nodes, monitor and services as they were, and hb.conf that speaks to both."""
     assert field.do() is None
     hb = field.root.hb
     assert (hb / "nodes").read_text() == "n1\nn2\n"
@@ -172,7 +166,6 @@ def test_import_converts_legacy_openha_installation(field):
 
 
 def test_import_handles_three_nodes_where_each_service_runs_on_two(field):
-    """The files are the same on all nodes; each cares for the services whose lines name it."""
     field.write("nodes", "n1\nn2\nn3\n")
     field.write("monitor", f"{MONITOR}n3 net eth1 239.131.50.14 5014 10\nn3 dio /dev/vdb 80 10\n")
     pairs = {"s12": ("n1", "n2"), "s23": ("n2", "n3"), "s31": ("n3", "n1")}
@@ -188,7 +181,6 @@ def test_import_handles_three_nodes_where_each_service_runs_on_two(field):
 
 @pytest.mark.parametrize("layout", [OpenHaLayout.LEGACY, OpenHaLayout.FHS])
 def test_import_disables_openha_programs(tmp_path, layout):
-    """Nothing of it acts beside our daemon; a dry run and an import with errors leave it as it is."""
     field = Field(tmp_path, layout)
     assert field.plan().programs == (field.programs,)
     assert has_executable_daemon(field.programs)
@@ -197,7 +189,6 @@ def test_import_disables_openha_programs(tmp_path, layout):
 
 
 def test_import_backs_up_files_that_it_replaces(field):
-    """Only what is replaced; an import again changes nothing, and needs no backup."""
     field.root.hb.mkdir(parents=True)
     (field.root.hb / "nodes").write_text("n1\nn3\n")
     (field.root.hb / "monitor").write_text(MONITOR)
@@ -225,12 +216,10 @@ def test_import_backs_up_files_that_it_replaces(field):
     ],
 )
 def test_import_sets_protocol_keyword_and_keeps_rest_of_config(before, after):
-    """Comments and other keywords stay."""
     assert with_both_protocols(before) == after
 
 
 def test_drop_in_config_file_that_overrides_imported_protocol_setting_is_an_error(field):
-    """It would win over what is written."""
     (field.root.hb / "conf.d").mkdir(parents=True)
     (field.root.hb / "conf.d/site.conf").write_text("[hb]\nprotocol = native\n")
     (error,) = field.plan().errors
@@ -240,7 +229,6 @@ def test_drop_in_config_file_that_overrides_imported_protocol_setting_is_an_erro
 
 
 def test_lines_that_openha_ignores_are_skipped_and_reported(fhs):
-    """Unknown types, comments, blank lines, extra columns; the file keeps its lines."""
     fhs.write(
         "monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n\n# comment\nn1 net eth1 239.131.50.20 5020 10 fast\n"
     )
@@ -263,7 +251,6 @@ def test_lines_that_openha_ignores_are_skipped_and_reported(fhs):
 
 
 def test_all_import_errors_are_reported_together_with_line_numbers(field):
-    """What OpenHA accepts and we refuse says what to write; nothing is written."""
     field.write("nodes", "N1\nn2\n")
     field.write("monitor", MONITOR.replace("5010 10", "5010 10s").replace("vdb 40", "vdb 0x28"))
     field.write(
@@ -284,14 +271,12 @@ def test_all_import_errors_are_reported_together_with_line_numbers(field):
 
 
 def test_import_refuses_node_missing_from_nodes_file(field):
-    """OpenHA never looks at that file; this node must be in it, and each service's nodes."""
     field.write("services", field.line("registry", "n1", "n9"))
     assert field.errors() == ["services:1: primary, secondary: n9 is not in nodes: add it there"]
     assert any("this node, n7, is not listed" in str(e) for e in field.plan("n7").errors)
 
 
 def test_import_reports_missing_nodes_and_monitor_files(field):
-    """No services file is no service; nodes and monitor must be there."""
     (field.conf / "services").unlink()
     assert field.errors() == []
     assert field.plan().services == ()
@@ -308,7 +293,6 @@ def test_import_reports_missing_nodes_and_monitor_files(field):
     ("first", "second", "accepted"), [(0, 18, False), (0, 19, True), (5, 23, False), (5, 24, True)]
 )
 def test_import_refuses_disk_heartbeat_areas_less_than_19_blocks_apart(field, first, second, accepted):
-    """Nearer ones are refused there without a word, here with line and reason."""
     lines = MONITOR.splitlines()[:4]
     slots = [f"n1 dio /dev/vdb {first} 10", f"n2 dio /dev/vdb {second} 10"]
     field.write("monitor", "\n".join([*lines, *slots, ""]))
@@ -317,7 +301,6 @@ def test_import_refuses_disk_heartbeat_areas_less_than_19_blocks_apart(field, fi
 
 
 def test_import_refuses_more_services_than_fit_in_an_openha_packet(field):
-    """128 are possible, 129 are not: OpenHA overwrites its memory there."""
     lines = [f"svc{number} {field.sbin}/registry.sh n1 n2 {field.true}\n" for number in range(129)]
     field.write("services", "".join(lines[:128]))
     assert field.errors() == []
@@ -329,7 +312,6 @@ def test_import_refuses_more_services_than_fit_in_an_openha_packet(field):
 
 
 def test_running_service_is_imported_as_started(field):
-    """STARTED is marked as started, STOPPED and FROZEN_STOP are not; an old mark does not stay."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"0\0")
     started_flag.set_started(field.root, "busybox")
@@ -338,7 +320,6 @@ def test_running_service_is_imported_as_started(field):
 
 
 def test_import_discards_service_states_stored_by_earlier_daemon(field):
-    """OpenHA had the node meanwhile. What other nodes rely on stays: incarnation, epochs and their own."""
     field.root.var.mkdir(parents=True)
     field.root.run.mkdir(parents=True)
     peers = {"n2": StoredPeer(incarnation=4)}
@@ -370,7 +351,6 @@ def test_import_treats_possibly_running_service_as_running(field, content):
 
 @pytest.mark.parametrize("content", [b"1\0", b"3\0", b"8\0", b"x", b""])
 def test_import_refuses_service_in_unknown_state(field, content):
-    """The operator says which, in OpenHA's own words, since nobody can look."""
     field.state("registry", "n1", content)
     (error,) = field.plan().errors
     assert str(error).startswith(f"{field.states}/registry/STATE.n1: ")
@@ -381,7 +361,6 @@ def test_import_refuses_service_in_unknown_state(field, content):
 
 
 def test_import_ignores_service_states_of_other_nodes(field):
-    """Only the local instance is imported; the peer's states come over the wire."""
     field.write("services", field.line("registry", "n1", "n2") + "far /f.sh n2 n3 /bin/true\n")
     field.state("registry", "n2", b"3\0")
     field.state("far", "n1", b"3\0")
@@ -390,7 +369,6 @@ def test_import_ignores_service_states_of_other_nodes(field):
 
 
 def test_service_whose_script_is_a_cluster_symlink_is_imported_as_opensvc_agent_service(field):
-    """Its resources tell whether it is up; the mark helps where they cannot."""
     link = field.env("web")
     field.write("services", f"websvc {link} n1 n2 /bin/true\n")
     field.state("websvc", "n1", b"2\0")
@@ -403,7 +381,6 @@ def test_service_whose_script_is_a_cluster_symlink_is_imported_as_opensvc_agent_
 
 
 def test_import_notes_once_that_openha_check_script_may_be_used_for_fencing(field):
-    """OpenHA's guide has a stonith command there; `hb.conf` has a better place for it."""
     check = field.sbin / "check.sh"
     check.write_text("#!/bin/sh\n")
     check.chmod(0o755)
@@ -416,7 +393,6 @@ def test_import_notes_once_that_openha_check_script_may_be_used_for_fencing(fiel
 
 
 def test_cluster_symlink_without_service_file_is_an_import_error(field):
-    """Nothing would start it."""
     link = field.env("web")
     (field.root.etc / "web.env").unlink()
     field.write("services", f"web {link} n1 n2 /bin/true\n")
@@ -427,7 +403,6 @@ def test_cluster_symlink_without_service_file_is_an_import_error(field):
 
 
 def test_import_notes_when_opensvc_agent_already_has_service_of_same_name(field):
-    """The script of the line is called no more."""
     field.env("registry")
     assert any("it is the agent's service from now on" in note for note in field.notes())
     assert field.plan().services[0].agent == "registry"
@@ -437,7 +412,6 @@ def test_import_notes_when_opensvc_agent_already_has_service_of_same_name(field)
 
 
 def test_import_is_refused_while_openha_runs(field, import_here):
-    """Its states could change behind us."""
     before = sorted(field.top.rglob("*"))
     with pytest.raises(hb_import.ImportRefused, match=r"OpenHA runs here \(nmond, process 150 and 1 more\)"):
         import_here(programs=((150, "nmond"), (151, "heartd")))
@@ -446,7 +420,6 @@ def test_import_is_refused_while_openha_runs(field, import_here):
 
 
 def test_import_is_refused_while_our_daemon_runs(field):
-    """It holds the lock of the root."""
     field.root.run.mkdir(parents=True)
     lock = daemon_lock.take_lock(field.root.lock)
     try:
@@ -479,7 +452,6 @@ class Daemon:
 
 
 def test_unfreeze_after_import_unfreezes_only_services_that_were_not_frozen_before(field):
-    """STARTED and STOPPED, where the daemon found the same; all else is left to the operator."""
     names = ("runs", "rests", "frozen", "odd", "vanished", "free", "maintained")
     field.write(
         "services", "".join(f"{name} {field.sbin}/registry.sh n1 n2 {field.true}\n" for name in names)
@@ -514,7 +486,6 @@ def test_unfreeze_after_import_unfreezes_only_services_that_were_not_frozen_befo
 
 
 def test_unfreeze_after_import_waits_until_new_daemon_has_probed_services(field, monkeypatch):
-    """Until it has asked the agent, it says of nothing that it runs."""
     field.do()
     hb_import.unfreeze_imported(field.root, daemon := Daemon({}, phases=["verifying"] * 2))
     assert not daemon.phases
@@ -524,7 +495,7 @@ def test_unfreeze_after_import_waits_until_new_daemon_has_probed_services(field,
 
 
 def test_unfreeze_after_import_does_nothing_while_peer_sends_no_heartbeats(field):
-    """What is STOPPED here runs there: this node would start it."""
+    """A service that is STOPPED here may run on the peer, and this node would start it too."""
     field.do()
     daemon = Daemon({}, liveness="waiting")
     with pytest.raises(hb_import.ImportRefused, match="n2 is not heard: nothing was unfrozen"):
@@ -533,7 +504,6 @@ def test_unfreeze_after_import_does_nothing_while_peer_sends_no_heartbeats(field
 
 
 def test_unfreeze_without_previous_import_is_refused(field):
-    """And so is a record that cannot be read."""
     with pytest.raises(hb_import.NothingImported):
         hb_import.unfreeze_imported(field.root, Daemon({}))
     field.root.var.mkdir(parents=True)
@@ -546,7 +516,6 @@ def test_unfreeze_without_previous_import_is_refused(field):
 
 
 def test_dry_run_shows_only_effective_lines_of_commented_file(field):
-    """The package's hb.conf explains every default: four screens, for the one line that changes."""
     field.root.hb.mkdir(parents=True, exist_ok=True)
     (field.root.hb / "hb.conf").write_text((REPOSITORY / "conf.d/hb.conf").read_text())
     text = run(field, "import", str(field.directory), "--dry-run").stdout
@@ -554,7 +523,6 @@ def test_dry_run_shows_only_effective_lines_of_commented_file(field):
 
 
 def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
-    """The legacy tree of two scripted services, one of which runs here."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"6\0")
     before = sorted(field.top.rglob("*"))
@@ -565,7 +533,6 @@ def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
 
 
 def test_import_of_openha_from_system_directories_prints_expected_notes(fhs, golden):
-    """Tunables, lines that OpenHA ignores, a link to svcmgr, a service in maintenance."""
     fhs.tunables("FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START=yes\nHEARTBEAT_TALK_DELAY_ON_START=4\n")
     fhs.write("monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n# comment\n")
     services = fhs.line("registry", "n1", "n2") + f"web {fhs.env('web')} n2 n1 /bin/true\n"
@@ -576,14 +543,12 @@ def test_import_of_openha_from_system_directories_prints_expected_notes(fhs, gol
 
 
 def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
-    """All at once, on stderr, exit code 6."""
     field.write("monitor", MONITOR.replace("5010 10", "5010 10s"))
     field.state("registry", "n1", b"3\0")
     golden(GOLDEN / "errors.txt", shown(field, import_here()))
 
 
 def test_import_with_json_format_prints_one_document(field, import_here):
-    """What text says, for programs; errors too."""
     ended = run(field, "import", str(field.directory), "--dry-run", "--format", "json")
     document = json.loads(ended.stdout)
     assert (ended.returncode, ended.stderr, document["ok"], document["written"]) == (0, "", True, False)
@@ -613,14 +578,13 @@ def test_import_with_json_format_prints_one_document(field, import_here):
     ],
 )
 def test_invalid_import_arguments_are_refused(words, said):
-    """Refused before anything is read."""
     with pytest.raises(WrongInvocation, match=said):
         hbmgr.run(words)
 
 
 @pytest.mark.parametrize("theirs", [b"0\0", b"2\0", b"3\0", b"7\0"])
 def test_import_is_refused_if_service_is_not_frozen_on_peer(field, import_here, theirs):
-    """It starts there as soon as this node is silent, and runs twice: who hurries can still prevent it."""
+    """The peer would start the service as soon as this node is silent, so it would run twice."""
     field.state("registry", "n1", b"2\0")
     field.state("registry", "n2", theirs)
     ended = import_here()
@@ -633,7 +597,6 @@ def test_import_is_refused_if_service_is_not_frozen_on_peer(field, import_here, 
 
 
 def test_import_lists_services_that_must_be_frozen_first_while_openha_runs(field, import_here):
-    """There is time then: a dry run notes it, an import names the commands."""
     field.state("registry", "n1", b"2\0")
     field.state("registry", "n2", b"0\0")
     plan = make_plan(find_openha_setup(field.directory, field.root, {}), field.root, "n1", openha_runs=True)
@@ -646,7 +609,7 @@ def test_import_lists_services_that_must_be_frozen_first_while_openha_runs(field
 
 
 def test_import_distrusts_openha_state_written_before_last_boot(field):
-    """OpenHA writes each state as it starts, so it never ran since; the agent's services are looked at."""
+    """OpenHA writes each state when it starts, so it has not run since the boot."""
     link = field.env("web")
     field.write("services", f"{field.line('registry', 'n1', 'n2')}web {link} n1 n2 /bin/true\n")
     for service in ("registry", "web"):
@@ -662,7 +625,6 @@ def test_import_distrusts_openha_state_written_before_last_boot(field):
 
 
 def test_import_picks_active_one_of_two_openha_installations(field):
-    """The later layout left the old tree behind, with states of years ago."""
     newer = field.root.top / "etc/openha"
     newer.mkdir(parents=True)
     assert field.notes() == []

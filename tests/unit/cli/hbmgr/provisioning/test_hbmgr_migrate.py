@@ -62,7 +62,6 @@ def write_key(field, text="not a key\n"):
 
 
 def test_migration_restarts_openha_if_our_daemon_cannot_start(field):
-    """Its daemons end, ours has no usable key, so they are started again with the states that they had."""
     write_key(field)
     nmond = subprocess.Popen(["sleep", "600"])
     states = {path: path.read_bytes() for path in field.states.glob("*/*")}
@@ -77,7 +76,6 @@ def test_migration_restarts_openha_if_our_daemon_cannot_start(field):
 
 
 def test_migration_stops_nothing_until_services_are_frozen_on_peer(field):
-    """It says on which node what is to be typed, whichever program runs there."""
     write_key(field)
     field.state("registry", "n2", b"0\0")
     with pytest.raises(MigrationRefused) as refused:
@@ -125,7 +123,6 @@ def ours_runs(monkeypatch):
     ],
 )
 def test_rollback_to_openha_is_refused_without_changes_when_unsafe(field, daemon, said):
-    """Nothing is frozen, ended or written then."""
     field.do()
     with pytest.raises(MigrationRefused, match=said):
         migrate_to_openha(move(field, daemon))
@@ -134,7 +131,6 @@ def test_rollback_to_openha_is_refused_without_changes_when_unsafe(field, daemon
 
 
 def test_interrupted_rollback_to_openha_resumes_when_run_again(field, monkeypatch):
-    """Where neither runs ours begins again, which knows all; where OpenHA runs, it says what is frozen."""
     field.do()
     begun = []
     monkeypatch.setattr(migrate_back, "start_daemon", begun.append)
@@ -151,7 +147,6 @@ def test_interrupted_rollback_to_openha_resumes_when_run_again(field, monkeypatc
 
 @pytest.mark.usefixtures("ours_runs")
 def test_rollback_is_refused_if_openha_does_not_know_a_service(field):
-    """Nobody would care for what runs."""
     field.do()
     field.write("services", field.line("busybox", "n2", "n1"))
     with pytest.raises(
@@ -161,7 +156,6 @@ def test_rollback_is_refused_if_openha_does_not_know_a_service(field):
 
 
 def test_rollback_is_refused_without_openha_programs(field):
-    """Its package may have gone once both nodes had moved: nothing ends for that."""
     field.do()
     (field.directory / "ezha").unlink()
     with pytest.raises(MigrationRefused, match="OpenHA is not installed here"):
@@ -240,7 +234,6 @@ class Moved:
 @pytest.mark.parametrize("moment", ["before", "behind"])
 @pytest.mark.parametrize("deed", ["stop_openha", "write_plan", "start_daemon", "unfreeze_imported"])
 def test_interrupted_migration_resumes_when_run_again(field, monkeypatch, deed, moment):
-    """The same command ends where an undisturbed one does, and imports once."""
     write_key(field)
     field.state("busybox", "n1", b"0\0")
     node = Moved(field, monkeypatch)
@@ -258,7 +251,6 @@ def test_interrupted_migration_resumes_when_run_again(field, monkeypatch, deed, 
 
 
 def test_migration_failure_after_switchover_prints_command_to_resume(field, monkeypatch):
-    """Else all is frozen, and nobody takes anything over."""
     write_key(field)
     node = Moved(field, monkeypatch)
 
@@ -271,7 +263,6 @@ def test_migration_failure_after_switchover_prints_command_to_resume(field, monk
 
 
 def test_saved_import_state_is_found_after_daemon_has_moved_its_directory(field):
-    """Beside an installed agent, whose directories go with it."""
     make_tree(field.top, "1.8")
     field.do()
     separate_from_agent(Root(field.top))

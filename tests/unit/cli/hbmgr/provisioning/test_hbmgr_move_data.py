@@ -70,14 +70,12 @@ def running(cluster, monkeypatch):
 
 
 def test_directory_moves_to_the_disk_and_the_service_runs_again(running):
-    """The same command again changes nothing."""
     running.type("move-data", running.more)
     assert not running.type("move-data", running.more).changed
     running.expect(is_moved=True)
 
 
 def test_interrupted_copy_is_undone(running, monkeypatch):
-    """The service runs on the node's own files again."""
     cut_copy(running.cluster, monkeypatch, KeyboardInterrupt)
     with pytest.raises(StepsFailed, match="all steps were undone"):
         running.type("move-data", running.more)
@@ -86,7 +84,6 @@ def test_interrupted_copy_is_undone(running, monkeypatch):
 
 @pytest.mark.parametrize("where", ["n1 service replace", "n2 service replace", "n1 service set aside"])
 def test_killed_command_keeps_the_service_from_starting_until_it_is_repeated(running, where):
-    """While the nodes' files differ, `unmount` does not end that either."""
     node, step = where.split(" ", 1)
 
     def kill(_request):
@@ -122,7 +119,6 @@ def test_move_is_refused_before_the_stop(running):
 
 
 def test_only_one_node_mounts_and_only_while_the_service_is_off(running):
-    """Any node can end that, but a failed unmount releases nobody."""
     with pytest.raises(HbError, match="STARTED on n1: first type hbmgr off web"):
         running.type("mount")
     running.target["word"] = "off"
@@ -139,7 +135,6 @@ def test_only_one_node_mounts_and_only_while_the_service_is_off(running):
 
 
 def test_refused_mount_keeps_the_freeze_of_an_operator(running):
-    """The node that had agreed is released."""
     running.target["word"] = "off"
     frozen.freeze(running.cluster.roots["n2"], "web")
     with pytest.raises(StepsFailed, match="somebody has frozen web"):
@@ -149,7 +144,6 @@ def test_refused_mount_keeps_the_freeze_of_an_operator(running):
 
 @pytest.mark.parametrize("node", NODES)
 def test_refusal_names_all_commands_for_data_on_the_spare_node(running, node):
-    """Neither node only points at the other."""
     command = f"hbmgr off web && hbmgr move-data web {running.more} --data-from n2; hbmgr on web"
     with pytest.raises(HbError) as refusal:
         running.type("move-data", running.more, "--data-from", "n2", node=node)

@@ -27,7 +27,6 @@ def fail():
 
 
 def test_plan_is_printed_with_numbered_steps_and_each_step_is_announced(capsys):
-    """The operator sees what will happen, and how far it is."""
     log, run = [], procedure()
     steps = [step(log, "stop it"), step(log, "copy it")]
     run.show_plan(steps)
@@ -46,8 +45,6 @@ def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order(
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_signal_undoes_completed_steps_and_second_signal_does_not_interrupt_undo(number):
-    """Ctrl-C, `kill` and a lost terminal are alike; the old handler comes back."""
-
     def send():
         os.kill(os.getpid(), number)
 
@@ -69,7 +66,6 @@ def test_failed_undo_stops_rollback_of_earlier_steps():
 
 
 def test_nothing_is_undone_after_irreversible_step():
-    """The message says how many steps are done."""
     log = []
     with pytest.raises(StepsFailed, match="2 of 3 steps are done, and stay so"):
         procedure().run_steps([step(log, "a"), step(log, "b", is_final=True), step(log, "c", do=fail)])
@@ -84,7 +80,6 @@ def test_usage_error_is_printed_as_json_when_json_is_requested(capsys):
 
 
 def test_step_failure_is_printed_as_json_when_json_is_requested(capsys):
-    """A program that reads the output never gets plain text."""
     assert procedure("json").run(fail) is ExitCode.FAILED
     expected = {"ok": False, "code": 1, "changed": False, "error": "n2: the disk is full", "text": ""}
     assert json.loads(capsys.readouterr().out) == expected

@@ -104,7 +104,6 @@ def pair(tmp_path):
 
 
 def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pair, disk):
-    """From whichever node; what is there is shown, without its key."""
     code, said = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, said
     files = pair.files("n1")
@@ -136,7 +135,6 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
-    """Neither by other options, nor that of another pair, nor where the nodes differ."""
     pair.set_up("--networks-alone")
     files = pair.files("n1")
     with pytest.raises(SetupRefused, match="set up already, and otherwise"):
@@ -155,7 +153,6 @@ def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
 
 @pytest.mark.parametrize(("node", "refused"), [("n2", "judge"), ("n2", "write"), ("n1", "write")])
 def test_setup_refused_by_one_node_leaves_both_nodes_unchanged(pair, node, refused):
-    """Whichever it is, and however far the other one was."""
     pair.refusing[node] = refused
     with pytest.raises(HbError, match=f"{node}: no space left"):
         pair.set_up("--networks-alone")
@@ -164,7 +161,6 @@ def test_setup_refused_by_one_node_leaves_both_nodes_unchanged(pair, node, refus
 
 
 def test_setup_copies_passwords_to_peer_without_printing_them(pair):
-    """Nor are those in JSON, which is made of the same lines."""
     pair.set_up("--networks-alone")
     fence = pair.roots["n1"].hb / "conf.d/fence.conf"
     fence.parent.mkdir(exist_ok=True)
@@ -204,7 +200,6 @@ SEEN = {
     ],
 )
 def test_reply_of_other_node_is_validated_before_use(changed, why):
-    """It becomes lines and names of files here, and is shown on a terminal."""
     assert node_steps.parse_reply("n2", "look", json.dumps(SEEN))["addresses"][0].interface == "eth1"
     with pytest.raises(SetupRefused, match=why) as refused:
         node_steps.parse_reply("n2", "look", json.dumps({**SEEN, **changed}))
@@ -213,7 +208,6 @@ def test_reply_of_other_node_is_validated_before_use(changed, why):
 
 @pytest.mark.parametrize("asked", ["judge", "service judge"])
 def test_control_characters_in_output_of_other_node_are_escaped(asked):
-    """Also where `hbmgr add` asks."""
     said = {"errors": ["\x1b[2J a\nb"]}
     assert node_steps.parse_reply("n2", asked, json.dumps(said)) == {"errors": ["\\x1b[2J a\nb"]}
     with pytest.raises(SetupRefused, match="n2: what it answers is not of hbmgr setup"):
@@ -221,13 +215,11 @@ def test_control_characters_in_output_of_other_node_are_escaped(asked):
 
 
 def test_setup_writes_no_file_outside_allowed_paths(pair):
-    """Whoever asks for it."""
     with pytest.raises(SetupRefused, match="is no file of the heartbeat's directory"):
         pair.ask("n1")({"do": "write", "files": [("../x", "evil", 0o644)]})
 
 
 def test_killed_setup_is_completed_by_next_run(pair):
-    """So is a node that has replaced another: it gets the files of the one that is left."""
     pair.set_up("--networks-alone")
     files = pair.files("n1")
     for name in ("monitor", "key"):
@@ -237,7 +229,6 @@ def test_killed_setup_is_completed_by_next_run(pair):
 
 
 def test_setup_dry_run_writes_nothing_and_explains_each_line(pair, disk):
-    """It has both nodes judge the files all the same."""
     code, said = pair.set_up("--disk", str(disk), "--dry-run")
     assert code is ExitCode.DONE
     assert "The disk that both see" in said
@@ -270,14 +261,12 @@ def test_setup_detects_when_same_device_name_is_a_different_disk_on_each_node(pa
     ],
 )
 def test_invalid_arguments_give_one_line_error(pair, words, said):
-    """Before anything is written."""
     with pytest.raises(WrongInvocation, match=said) as refused:
         pair.set_up(*words)
     assert len(str(refused.value).splitlines()) == 1
 
 
 def test_setup_proposes_networks_and_disks_that_both_nodes_have():
-    """Interfaces may have other names there; a bridge for containers has one address on both."""
     here = [
         Address("eth0", "192.0.2.1", 24),
         Address("docker0", "172.17.0.1", 16),
@@ -302,7 +291,6 @@ def test_setup_proposes_networks_and_disks_that_both_nodes_have():
 
 
 def test_setup_copies_etcd_and_bmc_passwords_to_both_nodes(pair, tmp_path):
-    """No output shows these, and root alone reads them."""
     (tmp_path / "secret").write_text("s3cret of etcd\n")
     (tmp_path / "card").write_text("s3cret of the card\n")
     etcd = ["--etcd", "https://vote.example.com:2379", "--etcd-user", "hb"]
@@ -326,8 +314,6 @@ def test_setup_copies_etcd_and_bmc_passwords_to_both_nodes(pair, tmp_path):
 
 
 def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
-    """An error is a JSON document, too."""
-
     def typed(*words):
         options = make_parser().parse_args(["setup", "n2", "--format", "json", *words])
         setup = Setup(options, pair.roots["n1"], pair.ask("n1"), pair.ask)
@@ -350,7 +336,6 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
 
 @pytest.mark.parametrize("words", [(), ("--dry-run",)])
 def test_setup_does_not_erase_non_empty_disk_without_consent(pair, disk, monkeypatch, words):
-    """It erases nothing without consent."""
     used = bytes(1080) + b"\x53\xef" + bytes(1 << 20)
     disk.write_bytes(used)
     with pytest.raises(SetupRefused, match=f"an ext file system.*on n1: hbmgr clear-disk {disk}$"):
@@ -392,7 +377,6 @@ def rebuilt(pair, disk, monkeypatch):
 
 @pytest.mark.parametrize("source", LOOPBACK)
 def test_reinstalled_node_receives_cluster_config_and_its_services(rebuilt, source):
-    """With their directories, modes and links; not a service that it may not run."""
     assert rebuilt.set_up(source=source)[0] is ExitCode.DONE
     etc = rebuilt.roots["n2"].etc
     assert rebuilt.files("n2") == rebuilt.files("n1")
@@ -422,7 +406,6 @@ def test_reinstalled_node_receives_service_symlinks_for_installed_agent(rebuilt,
 
 
 def test_failed_setup_leaves_reinstalled_node_unchanged(rebuilt):
-    """Its services are gone again, and it has the package's hb.conf."""
     before, rebuilt.refusing["n2"] = rebuilt.files("n2"), "check"
     with pytest.raises(HbError, match="all steps were undone"):
         rebuilt.set_up()
@@ -445,7 +428,6 @@ def test_joining_node_is_refused_if_its_heartbeat_disk_has_same_name_but_is_not_
 @pytest.mark.parametrize(("source", "other"), [("n1", "n3"), ("n3", "n2")])
 @pytest.mark.parametrize("failing", ["", "n1", "n2"])
 def test_a_third_node_joins_and_an_interrupted_join_is_continued(pair, disk, source, other, failing):
-    """Typed on an old node or on the new one; the old lines stay as they are."""
     pair.set_up("--disk", str(disk), "--timeout", "7")
     with_services(pair)
     old = pair.files("n1")["monitor"]
@@ -480,7 +462,6 @@ def test_no_node_joins_while_a_node_of_the_cluster_is_down(pair):
 
 
 def test_node_needs_its_own_bmc_to_join_cluster_that_uses_fencing(pair, tmp_path):
-    """Else nothing would prove it dead. Its password was saved by Notepad."""
     (tmp_path / "card").write_bytes(b"\xef\xbb\xbfs3cret\r\n")
     access = ["--card-user", "admin", "--card-password-file", str(tmp_path / "card")]
     pair.asks_nobody = True
@@ -495,7 +476,6 @@ def test_node_needs_its_own_bmc_to_join_cluster_that_uses_fencing(pair, tmp_path
 
 
 def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
-    """Multicast, etcd and OpenHA's long slots; a cable between the old nodes is left out."""
     monitor = """
         n1 net eth0 239.1.1.1 5010 8
         n2 net eth0 239.1.1.1 5011 8
@@ -534,7 +514,6 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
     ],
 )
 def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, said, remedy):
-    """The line has the words of ssh, too."""
     monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', said))
     with pytest.raises(
         SetupRefused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$"
@@ -549,7 +528,6 @@ def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, said, re
 def test_step_sent_to_node_of_older_release_names_both_versions(
     source_of, tmp_path, monkeypatch, commit, step
 ):
-    """The first requests of `add`, `remove` and `drill`, answered by the program of that release."""
     hbmgr = tmp_path / "hbmgr"
     environment = f"cd {source_of(commit)}\nunset PYTHONSAFEPATH"  # the working directory has the release
     hbmgr.write_text(f'#!/bin/sh\n{environment}\nexec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"\n')
@@ -590,7 +568,6 @@ node_steps.run_remote_step(Root(pathlib.Path(sys.argv[1])), "n2")
 
 @pytest.mark.patient
 def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp_path):
-    """The end of ssh closes the step's output."""
     argv, request = [sys.executable, "-c", LONG_STEP, str(tmp_path)], b'{"do": "long", "service": "web"}'
     with subprocess.Popen(
         argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
