@@ -1,7 +1,7 @@
 """Conversations: small plays in text, performed by a deterministic world of unchanged cores.
 
 A file is a comment that tells what happens and what must follow, then blocks. A block is
-commands, a line `----`, and what the world then said: its log, and where every instance
+commands, a line `----`, and the world's output: its log, and where every instance
 stands at the end. `perform` gives the whole file back with the answers of today.
 
     cluster [NODE ...] [links=net,unicast,dio] [timeout=5] [services=svc1,svc2] [wait_for_peer=0]
@@ -10,7 +10,7 @@ stands at the end. `perform` gives the whole file back with the answers of today
             [evaluate=5] [fence=2] [watch=0.5] [watchdog=yes] [twins=yes]
                              fence: each node can have the other switched off, which takes so long
                              watch: the disks of services are reserved, and looked at so often
-                             twins: a node that was off listens first whether it is a copy
+                             `twins`: a node that was off listens first whether it is a copy
     scene WORDS                  a cluster as the simulator draws it: clocks, delays, links with timeouts
     booted                       every node boots, and hears the others
     started SVC on NODE          unfrozen everywhere, running on NODE
@@ -81,10 +81,10 @@ class Play:
             for line in commands:
                 if not line.startswith("#"):
                     self._do(line)
-            blocks.append("\n".join([*commands, SEPARATOR, *self._said()]))
+            blocks.append("\n".join([*commands, SEPARATOR, *self._outcome()]))
         return "\n\n".join(blocks) + "\n"
 
-    def _said(self):
+    def _outcome(self):
         new = self.world.log[self._heard :]
         self._heard = len(self.world.log)
         lines = [f"{line.at:6.1f} {line.node} {line.text}" for line in new]

@@ -140,7 +140,7 @@ def make_beat(config, entries=(), sequence=60, incarnation=3, acked=0, us=7, hea
 
 
 def receive(state, beat, now=NOW, link=0):
-    """Give a beat to a node, on the first of the sender's links unless told otherwise."""
+    """Give a beat to a node, on the first of the sender's links by default."""
     link_id = state.config.links_from(beat.sender)[link].id
     return step(state, BeatReceived(link_id, beat), now)
 
@@ -157,7 +157,7 @@ def only(effects, kind):
 
 
 def answers(effects):
-    """What operators are told, the one who asked for the end of the daemon too."""
+    """The replies to operators, including the reply to a request to end the daemon."""
     return only(effects, fx.Reply) + [e.reply for e in only(effects, fx.Exit) if e.reply is not None]
 
 

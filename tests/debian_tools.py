@@ -44,8 +44,8 @@ def _fetch(package, suite, top):
 
 def _index(suite, work):
     """Read what this machine's mirror has of another Debian; return what tells apt-get to go by that."""
-    told = _apt(["indextargets", "--format", "$(REPO_URI)", "Created-By: Packages"], work)
-    mirror = next(uri for uri in told.split() if "security" not in uri)
+    listing = _apt(["indextargets", "--format", "$(REPO_URI)", "Created-By: Packages"], work)
+    mirror = next(uri for uri in listing.split() if "security" not in uri)
     (work / "lists/partial").mkdir(parents=True)
     (work / "sources.list").write_text(f"deb [signed-by={KEYS}] {mirror} {suite} main\n")
     places = {"Etc::SourceList": "sources.list", "State::Lists": "lists", "Cache": "cache"}

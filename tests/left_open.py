@@ -1,4 +1,4 @@
-"""Did a test leave a descriptor open? Told by name, not by how many: the process is not one test's alone.
+"""Did a test leave a descriptor open? Judged by name, not by how many: the process is not one test's alone.
 
 What an earlier test left to the garbage collector may be closed in the middle of this one.
 """

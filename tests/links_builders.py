@@ -120,7 +120,7 @@ class HandClock:
 
 
 class MemoryDisk:
-    """One slot in memory, which fails as told; `carrier` makes an end of a link of it.
+    """One slot in memory, which fails on request; `carrier` makes an end of a link of it.
 
     `failure` fails reads and writes, `read_failure` reads only; a write may be lost, or replaced
     at once by what another node writes.

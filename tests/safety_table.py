@@ -132,9 +132,9 @@ def _begin(world: World, hands: ScriptRunner, scene: Spec) -> dict[str, str]:
                     hands.do(f"unfreeze {name} on {node}")
         world.run(scene.timeout_s)
     assert all(world.nodes_running(name) == [home] for name, home in homes.items()), "each runs at home"
-    told: list[str] = []
-    world.on_send = lambda node, _beat: told.append(node)
-    while _FIRST not in told:
+    outcomes: list[str] = []
+    world.on_send = lambda node, _beat: outcomes.append(node)
+    while _FIRST not in outcomes:
         world.run(0.01)
     return homes
 
@@ -147,8 +147,8 @@ def _fate(world: World, since: float, service: str, home: str, starts: list[_Sta
     if not starts:
         return Fate(FailureOutcome.STAYS)
     after_s = starts[0].at - since
-    said = [line.text for line in world.log if since <= line.at <= starts[0].at]
-    asks_device = any(_SAYS_OFF.search(text) for text in said)
+    messages = [line.text for line in world.log if since <= line.at <= starts[0].at]
+    asks_device = any(_SAYS_OFF.search(text) for text in messages)
     after_s -= world.settings.fence_s if asks_device else 0.0
     if len(where) > 1:
         outcome = FailureOutcome.TWICE

@@ -131,7 +131,7 @@ class Cluster(ABC):
         self.begin()
         return begun_at
 
-    def after_power_cut(self) -> None:  # noqa: B027  # only a plain script must be told
+    def after_power_cut(self) -> None:  # noqa: B027  # only a plain script needs this call
         """Let the other node learn of a power cut; cluster software notices it by itself."""
 
     def timeout_ended_at(self, wire: Wire, dead: Node) -> float:

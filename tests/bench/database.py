@@ -183,8 +183,8 @@ class Database:
     def lost(self) -> list[int]:
         """Return the rows that were confirmed, and are not there."""
         confirmed = {number for number, _ in self._confirmed()}  # before the question: more come meanwhile
-        said = self.n2.run(f"psql -h {ADDRESS} -U postgres -Atc 'select number from rows'")
-        return sorted(confirmed - set(map(int, said.split())))
+        result = self.n2.run(f"psql -h {ADDRESS} -U postgres -Atc 'select number from rows'")
+        return sorted(confirmed - set(map(int, result.split())))
 
     def _confirmed(self) -> list[tuple[int, float]]:
         lines = [line.split() for line in self._log.read_text().split("\n")[:-1]]
@@ -298,7 +298,7 @@ class OpensvcDatabase(Database):
         )
 
     def start(self) -> None:
-        """Start the daemon where it does not run; the first time the service is told where to run."""
+        """Start the daemon where it does not run; the first time the service is started on a given node."""
         is_first = self.n2.status("systemctl is-active opensvc-hb") != "active"
         for node in (self.n1, self.n2):
             node.run("systemctl start opensvc-hb")
@@ -318,8 +318,8 @@ class OpensvcDatabase(Database):
             )
 
     def _states(self, node: SystemdNode) -> dict[str, str]:
-        said = node.status("hbmgr status --format json")
-        services = json.loads(said)["services"] if said.startswith("{") else {}
+        result = node.status("hbmgr status --format json")
+        services = json.loads(result)["services"] if result.startswith("{") else {}
         return {name: each["state"] for name, each in services.get("db", {}).get("instances", {}).items()}
 
 
@@ -370,10 +370,10 @@ class PacemakerDatabase(Database):
 
     def _state(self, node: SystemdNode) -> tuple[set[str], set[str]]:
         """Return which nodes are there, and which have the database."""
-        said = node.status("crm_mon --one-shot --output-as=xml")
-        if not said.startswith("<"):
+        result = node.status("crm_mon --one-shot --output-as=xml")
+        if not result.startswith("<"):
             return set(), set()
-        document = ElementTree.fromstring(said)
+        document = ElementTree.fromstring(result)
         there = {
             each.get("name")
             for each in document.findall("nodes/node[@online='true'][@pending='false'][@standby='false']")

@@ -33,7 +33,7 @@ class FalseMoves:
         stops: stop actions on the node that ran it, also those by which a lease ends.
         state_changes: entries of the journals that a service changed its state; 0 without a journal.
         longest_gap_s: longest pause between two frames of the owner, on any cable.
-        standstill_ms: longest time for which the whole machine stood still, as the program told
+        standstill_ms: longest time for which the whole machine stood still, as the program reported
             that comes before all others there.
     """
 

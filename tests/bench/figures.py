@@ -274,7 +274,7 @@ def text_table(results: Results) -> str:
     lines.append("")
     previous: tuple[str, ...] = ("",) * 3
     for row in cells:
-        # What is the same as above is not said again.
+        # A cell that equals the one above it is left empty.
         same = 0
         while same < 3 and row[same] == previous[same]:
             same += 1

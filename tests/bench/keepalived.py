@@ -38,8 +38,8 @@ class Keepalived(Cluster):
         """Return its version, "" when it is not installed."""
         if not shutil.which("keepalived"):
             return ""
-        said = subprocess.run(["keepalived", "--version"], capture_output=True, text=True, check=False)
-        return said.stderr.split()[1].lstrip("v")
+        result = subprocess.run(["keepalived", "--version"], capture_output=True, text=True, check=False)
+        return result.stderr.split()[1].lstrip("v")
 
     @property
     def detection_s(self) -> float:

@@ -3,7 +3,7 @@
 A client beside the cluster asks for the page all the time. The service is the tutorial's, or one with more of
 everything: file systems on disks that both nodes reach, addresses, web servers. Pacemaker runs the same with
 the agents that users take, Filesystem and IPaddr2. With a power cut the node's disks fail first, so what was
-being written is left to the journal; and the client keeps the dead node's hardware address until it is told
+being written is left to the journal; and the client keeps the dead node's hardware address until it gets
 another.
 """
 

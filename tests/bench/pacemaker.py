@@ -89,15 +89,15 @@ class Pacemaker(Cluster):
         """Return the versions of both, "" when one is not installed."""
         if not shutil.which("pacemakerd") or not shutil.which("corosync"):
             return ""
-        said = [
+        messages = [
             subprocess.run([command, option], capture_output=True, text=True, check=False).stdout
             for command, option in (("pacemakerd", "--version"), ("corosync", "-v"))
         ]
-        return f"{said[0].split()[1]}, corosync {said[1].split(chr(39))[1]}"
+        return f"{messages[0].split()[1]}, corosync {messages[1].split(chr(39))[1]}"
 
     @property
     def beat_interval_s(self) -> float:
-        """How long the token takes to come round when nothing is to be told."""
+        """How long the token takes to come round without any message."""
         return corosync_timeouts_ms(self.timeout_s)["token_ms"] / 1000 / 4
 
     def begin(self) -> None:

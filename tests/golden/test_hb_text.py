@@ -155,8 +155,10 @@ def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world,
     world.command(NODES[1], "registry", Verb.OFF, reason="its disk is moved")
     world.run(2)
     check("status-off.txt", status_text(page(world, NODES[0])))
-    told = instance_document(world.hosts[NODES[1]].core, world.hosts[NODES[1]].core.instances["registry"])
-    assert (told["wish"]["word"], told["wish"]["why"]) == ("off", "its disk is moved")
+    document_of_peer = instance_document(
+        world.hosts[NODES[1]].core, world.hosts[NODES[1]].core.instances["registry"]
+    )
+    assert (document_of_peer["wish"]["word"], document_of_peer["wish"]["why"]) == ("off", "its disk is moved")
 
 
 @pytest.mark.parametrize(

@@ -74,8 +74,8 @@ def test_events_explain_and_report_commands_show_the_same_outage(golden):
             text += "\n".join([f"{service}, as {node} knows it", *lines, "", ""])
     golden(GOLDEN / "events-of-an-evening.txt", text)
     now_s = parse_wall_s("2026-12-22T20:00:00Z")
-    told = build(both, {}, (), now_s - 7200, now_s).as_json()["services"]
-    for service, one in told.items():
+    services = build(both, {}, (), now_s - 7200, now_s).as_json()["services"]
+    for service, one in services.items():
         last = explain(Journals(both, []), [service]).as_json()
         outage = one["outages"][-1]
         assert (outage["source"], outage["target"]) == (last["from"], last["to"]) == ("n1", "n2")
@@ -85,12 +85,12 @@ def test_events_explain_and_report_commands_show_the_same_outage(golden):
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_takeover_notification_has_same_timestamps_as_event_history(node):
     [journal] = journals(node)
-    happenings, told = EventFilter(), []
+    happenings, notified = EventFilter(), []
     for record in journal:
         event = happenings.event_for(record, record.service)
         if event is not None and event["away_s"] is not None:
-            told.append((event["service"], event["peer"], event["away_s"]))
+            notified.append((event["service"], event["peer"], event["away_s"]))
     known = histories([journal])
     taken = [(name, one) for name in RAN for one in known[name].outages if one.is_takeover and one.end]
-    assert sorted(told) == sorted((name, one.source, round(one.away_s(0.0), 1)) for name, one in taken)
-    assert told
+    assert sorted(notified) == sorted((name, one.source, round(one.away_s(0.0), 1)) for name, one in taken)
+    assert notified

@@ -42,9 +42,9 @@ def test_metrics_after_takeover_match_golden_file(golden):
 
 def test_quotes_and_newlines_in_metric_labels_are_escaped():
     cluster = Cluster()
-    told = document(cluster, "n1", DaemonProblems())
-    told["services"] = {'a"b\\c\nd': told["services"]["web"]}
-    lines = metrics_text(told, NOW_S).splitlines()
+    status = document(cluster, "n1", DaemonProblems())
+    status["services"] = {'a"b\\c\nd': status["services"]["web"]}
+    lines = metrics_text(status, NOW_S).splitlines()
     assert 'opensvc_hb_service_running{service="a\\"b\\\\c\\nd",nodes="n1 n2"} 1' in lines
 
 

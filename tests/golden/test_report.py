@@ -20,7 +20,7 @@ GOLDEN = Path(__file__).parent / "hbmgr"
 HOSTILE = "<script src=//example.com/x.js></script> & \"quotes' \x1b[2J"
 
 
-def told(cluster, *nodes, since_s=0.0):
+def history_of(cluster, *nodes, since_s=0.0):
     """What the journals of these nodes tell, until a minute later."""
     now_s = BEGAN.timestamp() + cluster.world.now + 60
     journals = [cluster.journals[node] for node in nodes]
@@ -58,7 +58,7 @@ def night():
 
 
 def test_report_page_shows_full_history_of_service(night, golden):
-    page = page_text(told(night, "n1", "n2"), ZONE)
+    page = page_text(history_of(night, "n1", "n2"), ZONE)
     body = page.partition("<body>")[2]
     text = unescape(re.sub(r"<[^>]+>", "", re.sub(r"</td><td[^>]*>|</i>|</span>|<br>", " | ", body)))
     golden(GOLDEN / "report.txt", text)
@@ -82,7 +82,7 @@ class Reader(HTMLParser):
 
 
 def test_html_report_loads_no_external_resources_and_escapes_operator_text(night):
-    page = page_text(told(night, "n1", "n2"), ZONE)
+    page = page_text(history_of(night, "n1", "n2"), ZONE)
     reader = Reader()
     reader.feed(page)
     assert not reader.open
@@ -95,12 +95,12 @@ def test_html_report_loads_no_external_resources_and_escapes_operator_text(night
 
 
 def test_report_from_one_node_journal_shows_same_service_locations_as_from_both_journals(night):
-    both, alone = (told(night, *nodes).services[1] for nodes in (("n1", "n2"), ("n1",)))
+    both, alone = (history_of(night, *nodes).services[1] for nodes in (("n1", "n2"), ("n1",)))
     assert [run.node for run in alone.runs] == [run.node for run in both.runs]
 
 
 def test_report_omits_events_before_its_period(night):
-    whole, later = told(night, "n1", "n2"), told(night, "n1", "n2", since_s=900.0)
+    whole, later = history_of(night, "n1", "n2"), history_of(night, "n1", "n2", since_s=900.0)
     assert len(later.services[1].outages) == len(whole.services[1].outages) - 1
     assert later.services[1].runs[0].begin.at_s == later.begin_s == BEGAN.timestamp() + 900
     assert not [order for order in later.orders if order.at_s < later.begin_s]

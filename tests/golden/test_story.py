@@ -50,10 +50,10 @@ def test_notification_and_explain_command_show_same_outage_times():
     cluster.world.run(30)
     happenings = EventFilter()
     events = [happenings.event_for(record, "web") for record in cluster.journals["n2"]]
-    told = cluster.story("n2").as_json()
+    story_json = cluster.story("n2").as_json()
     assert events[-1] is not None
-    assert (events[-1]["peer"], events[-1]["away_s"]) == (told["from"], told["away_s"])
-    assert told["away_s"] > 18, "it was away since its stop began"
+    assert (events[-1]["peer"], events[-1]["away_s"]) == (story_json["from"], story_json["away_s"])
+    assert story_json["away_s"] > 18, "it was away since its stop began"
 
 
 def test_explain_shows_fence_device_result_and_duration(check):
@@ -165,8 +165,8 @@ def test_explain_does_not_count_manual_restart_on_same_node_as_a_move():
     cluster.world.run(150)
     assert cluster.world.state("n2", "web") == "STARTED"
     story = cluster.story("n2")
-    told = story.as_json()
-    assert [told[key] for key in ("from", "to", "takeover", "away_s")] == ["n1", "n2", True, 10.5]
+    story_json = story.as_json()
+    assert [story_json[key] for key in ("from", "to", "takeover", "away_s")] == ["n1", "n2", True, 10.5]
 
 
 def test_explain_warns_if_copy_of_peer_journal_is_missing_or_outdated(tmp_path):

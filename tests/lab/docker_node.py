@@ -31,7 +31,7 @@ BUSYBOX = Path("/bin/busybox")
 """Of Debian's package busybox-static: it runs in a tree without libraries."""
 APPLETS = ("sh", "date", "sleep", "true", "echo", "cat", "ls", "touch")
 FOREVER = "while trap exit TERM; do date; sleep 1 & wait; done"
-"""A container's work that ends when it is told to: without the trap a shell as process 1 ignores it."""
+"""A container's work that ends on SIGTERM: without the trap a shell as process 1 ignores it."""
 REMOVAL_LIMIT_S = 60.0
 LIMITS = 'default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]'
 """Without them podman raises its own, which a machine without that right refuses."""

@@ -56,8 +56,8 @@ class Made:
         self.recorder = Recorder()
         kind = driver(driver_name)
         resources = tuple(other.resource for other in around)
-        lent = context(work, self.recorder, run=run, service_resources=lambda: resources)
-        self.resource = kind(rid, converted(kind, **written), lent)
+        driver_context = context(work, self.recorder, run=run, service_resources=lambda: resources)
+        self.resource = kind(rid, converted(kind, **written), driver_context)
 
     def status(self):
         self.resource.messages.clear()
@@ -100,7 +100,7 @@ def disk(path):
 
 @contextlib.contextmanager
 def child(argv, **options):
-    """A process of the scenario, ended with it; it has told that it is ready by one line."""
+    """A process of the scenario, ended with it; it has reported that it is ready by one line."""
     process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options)
     try:
         assert select.select([process.stdout], [], [], DEADLINE_S)[0], f"{argv} does not get ready"

@@ -1,6 +1,6 @@
 """What the tests of the lease share: a pair with `web` on n1, and what its journals and logs say.
 
-Which of two instances ended when, and who began when, is told by the services' own log only
+Which of two instances ended when, and who began when, is read from the services' own log only
 (`probe_log`). The journals say why, and when a start was decided: how long its mounts take is a question of
 the machine's disk.
 """

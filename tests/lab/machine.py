@@ -170,17 +170,17 @@ class Machine:
                 data = b""
             if not data:
                 break
-            said = json.loads(data)
+            message = json.loads(data)
             with self._lock:
-                if "id" in said:  # comes before the end of the process it started: noted in time
-                    argv, waiting = self._asked.pop(said["id"])
-                    if argv and "pid" in said:
-                        self._processes[said["pid"]] = Process(self, argv, said["pid"])
-                        waiting.set_result(self._processes[said["pid"]])
+                if "id" in message:  # comes before the end of the process it started: noted in time
+                    argv, waiting = self._asked.pop(message["id"])
+                    if argv and "pid" in message:
+                        self._processes[message["pid"]] = Process(self, argv, message["pid"])
+                        waiting.set_result(self._processes[message["pid"]])
                     else:
-                        waiting.set_result(said.get("error"))
-                elif said["ended"] in self._processes:  # else an orphan
-                    self._processes.pop(said["ended"]).ended.set_result(said["status"])
+                        waiting.set_result(message.get("error"))
+                elif message["ended"] in self._processes:  # else an orphan
+                    self._processes.pop(message["ended"]).ended.set_result(message["status"])
         with self._lock:
             for process in self._processes.values():
                 process.ended.set_result(-signal.SIGKILL)

@@ -4,7 +4,7 @@ Both kinds find what they need on every node: the stand-in's tree below usr/loca
 node's root, with OpenHA's configuration and state files; our files where a test writes them, or an
 import. Which of the two runs is the test's choice.
 
-What is told by state files is read from them, without a process: the stand-in keeps its own, our
+A fact that the state files have is read from them, without a process: the stand-in keeps its own, our
 daemon keeps those of the compatible tree (`openha_tree`), in a directory beside it.
 """
 
@@ -178,7 +178,7 @@ class Pair:
         text = f"[hb]\nprotocol = {protocol}\nopenha_tree = {node.root / OUR_TREE}\n{more}"
         node.write("etc/opensvc/hb/hb.conf", text)
 
-    # What is told.
+    # Queries.
 
     def theirs(self, node: Node, service: str) -> dict[str, str]:
         """Return {node: state} by the stand-in's state files."""

@@ -96,7 +96,7 @@ class PowerStrip:
         slow = self.folder / "slow"
         slow.touch() if is_slow else slow.unlink()
 
-    def is_told(self, node):
+    def has_order_for(self, node):
         """Tell whether an agent was ever asked to switch a node off."""
         return (self.folder / f"{node}.told").exists()
 

@@ -98,7 +98,7 @@ class User:
     Args:
         lab: two nodes, configured.
         services: all of them.
-        witness: is told what happens.
+        witness: is notified of what happens.
     """
 
     def __init__(

@@ -6,7 +6,7 @@ test shows that what one wrote past its cache, the other reads.
 
 A device can fail (every access an error, at once), and hang, if it was made so: see `hung_disk`.
 
-A device is told to detach when its last user closes it, and the lab is one of its users, so
+A device is set to detach when its last user closes it, and the lab is one of its users, so
 that none is left behind even by a test that was killed.
 """
 

@@ -37,7 +37,7 @@ IN_A_TERMINAL = (
 
 
 @dataclass(frozen=True)
-class Said:
+class Reply:
     """What a command wrote, standard output and error in one, and its exit status."""
 
     text: str
@@ -45,7 +45,7 @@ class Said:
 
 
 def groups(entries: Sequence[Entry]) -> list[list[Entry]]:
-    """Return the entries in groups: snapshots by one command on one node are told in one go."""
+    """Return the entries in groups: snapshots by one command on one node are compared together."""
     found: list[list[Entry]] = []
     for entry in entries:
         before = found[-1][-1] if found else None
@@ -71,7 +71,7 @@ def in_order(seen: Sequence[str]) -> bool:
 
 
 class Replay:
-    """The tutorial's two nodes, and how its words are said on them.
+    """The tutorial's two nodes, and how its commands are run on them.
 
     Args:
         path: the directories in which commands are found, the service's own links first.
@@ -96,7 +96,7 @@ class Replay:
             text = text.replace(path, f"{self.place(node)}{path}")
         return text
 
-    def told(self, node: Node, text: str) -> str:
+    def adapted(self, node: Node, text: str) -> str:
         """Return a text of a node with the paths of the tutorial."""
         return text.replace(self.place(node), "")
 
@@ -121,18 +121,18 @@ class Replay:
         in_terminal = "$EZ_BIN/service" in command
         return [sys.executable, "-c", IN_A_TERMINAL, whole] if in_terminal else ["/bin/sh", "-c", whole]
 
-    def run(self, node: Node, command: str, timeout_s: float = COMMAND_LIMIT_S) -> Said:
+    def run(self, node: Node, command: str, timeout_s: float = COMMAND_LIMIT_S) -> Reply:
         """Run a command line; return its output in the tutorial's words."""
         self.typed.append((node.name.partition(".")[0], command))
         ended = node.run(self.shell(node, command), timeout_s)
         text = (ended.out + ended.err).replace("\r\n", "\n")
-        return Said(self.told(node, text), ended.status)
+        return Reply(self.adapted(node, text), ended.status)
 
     def must(self, node: Node, command: str, timeout_s: float = COMMAND_LIMIT_S) -> str:
         """Run a command line that has to succeed; return its output."""
-        said = self.run(node, command, timeout_s)
-        assert said.status == 0, f"{command}\n{said.text}\n{self.lab.report()}"
-        return said.text
+        reply = self.run(node, command, timeout_s)
+        assert reply.status == 0, f"{command}\n{reply.text}\n{self.lab.report()}"
+        return reply.text
 
     def node_of(self, entry: Entry) -> Node:
         """Return the node on which an entry was typed."""
@@ -149,15 +149,15 @@ class Replay:
         seen: list[str] = []
         deadline = time.monotonic() + limit_s
         while True:
-            said = self.run(node, command)
-            if not seen or seen[-1] != said.text:
-                seen.append(said.text)
-            found = self.neutral(command, said.text)
-            right = (found, said.status) == (expected, group[-1].exit_code or 0)
+            reply = self.run(node, command)
+            if not seen or seen[-1] != reply.text:
+                seen.append(reply.text)
+            found = self.neutral(command, reply.text)
+            right = (found, reply.status) == (expected, group[-1].exit_code or 0)
             if right:
                 break
             if not any(look in command for look in LOOKS) or time.monotonic() > deadline:
-                shown = f"{node.name}# {command}\n{said.text}[exit {said.status}]"
+                shown = f"{node.name}# {command}\n{reply.text}[exit {reply.status}]"
                 assert right, f"expected:\n{expected}\n{shown}\n{self.lab.report()}"
             self.pause(node, command)
         if "ez_svc_status" in command:

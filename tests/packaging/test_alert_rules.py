@@ -29,8 +29,8 @@ def promtool(*words, text=""):
 
 
 def test_metrics_pass_promtool_check():
-    told = (TOP / "tests/golden/hbmgr/metrics.txt").read_text(encoding="utf-8")
-    assert promtool("check", "metrics", text=told) == ""
+    metrics = (TOP / "tests/golden/hbmgr/metrics.txt").read_text(encoding="utf-8")
+    assert promtool("check", "metrics", text=metrics) == ""
 
 
 def test_prometheus_alert_rules_are_valid_and_fire_on_simulated_failures(tmp_path):

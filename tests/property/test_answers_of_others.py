@@ -132,7 +132,7 @@ def etcd(content, _folder):
 
 
 class Answering:
-    """A connection on which all has been said."""
+    """A connection whose other end has sent everything."""
 
     def __init__(self, content):
         self.content, self.sock, self.status, self.length = content, self, 200, len(content)
@@ -159,8 +159,8 @@ class Answering:
 def docker(content, _folder):
     """Judge what a docker daemon tells of a container and an image."""
     with docker_engine.parsing_docker_reply():
-        told = json.loads(content)
-        return docker_engine.parse_entry(told), docker_engine._parse_image(told)
+        document = json.loads(content)
+        return docker_engine.parse_entry(document), docker_engine._parse_image(document)
 
 
 WRONG = (ConfigurationError, ConfigurationErrors)

@@ -56,7 +56,7 @@ class Watched:
         self.now = BEGIN
         self.beats = 60
         self.there = State.STOPPED
-        self.told = []
+        self.reports = []
         self.restarts = []
         self.moves = []
 
@@ -74,12 +74,12 @@ class Watched:
             self.move()
 
     def restart(self):
-        assert self.told[-1] is ProbeStatus.DOWN
+        assert self.reports[-1] is ProbeStatus.DOWN
         self.restarts = [at for at in self.restarts if self.now - at < 60.0] + [self.now]
         assert len(self.restarts) <= self.monitoring.resources[0].restart_count_max
 
     def move(self):
-        assert self.told[-2:] == [ProbeStatus.DOWN, ProbeStatus.DOWN]
+        assert self.reports[-2:] == [ProbeStatus.DOWN, ProbeStatus.DOWN]
         assert self.there is State.STOPPED
         assert self.monitoring.action is not MonitorAction.NONE
         self.moves = [at for at in self.moves if self.now - at < 60.0] + [self.now]
@@ -89,7 +89,7 @@ class Watched:
         """An evaluation ends, unless an action runs: then it would be thrown away."""
         action = self.state.instances["svc1"].action
         if action is None:
-            self.told.append(answer)
+            self.reports.append(answer)
             self.give(ResourcesReported("svc1", Avail.MIXED, (ResourceReport("app#1", answer),)))
 
     def end(self, number):
@@ -106,7 +106,7 @@ class Watched:
             watching = self.state.instances["svc1"].monitored
             again = replace(make_instance(State.STARTED, epoch=4, highest_epoch=4), monitored=watching)
             self.state = replace(self.state, instances={"svc1": again})
-            self.told.clear()
+            self.reports.clear()
 
     def hear(self, state):
         """A beat of the peer, which acknowledges our newest."""

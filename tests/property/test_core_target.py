@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from opensvc_hb.core.model.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_target
 
 texts = st.sampled_from(["", "root", "a reason"])
-wishes = st.builds(
+targets = st.builds(
     TargetOrder,
     st.sampled_from(TargetState),
     st.integers(1, 4),
@@ -22,15 +22,15 @@ wishes = st.builds(
 )
 
 
-@given(st.lists(st.none() | wishes, min_size=1, max_size=4))
-def test_newest_on_off_or_hold_command_wins_regardless_of_message_order_and_repetition(given_wishes):
-    found = {reduce(newest, order) for order in permutations(given_wishes)}
+@given(st.lists(st.none() | targets, min_size=1, max_size=4))
+def test_newest_on_off_or_hold_command_wins_regardless_of_message_order_and_repetition(given_targets):
+    found = {reduce(newest, order) for order in permutations(given_targets)}
     assert len(found) == 1
     [best] = found
-    assert reduce(newest, given_wishes, best) == best
+    assert reduce(newest, given_targets, best) == best
 
 
-@given(st.none() | wishes, wishes, st.sampled_from(TargetState))
+@given(st.none() | targets, targets, st.sampled_from(TargetState))
 def test_new_on_off_or_hold_command_overrides_all_earlier_ones_known_to_its_node(before, other, word):
     known = newest(before, other)
     assert newest(known, next_target(known, word, "n1")).state is word

@@ -59,15 +59,15 @@ def failing_run(profile, seed, steps, nodes):
 @pytest.mark.nightly
 def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invariant(tmp_path):
     path = tmp_path / "failure.txt"
-    told = []
-    document = simulate(Profile.CHAOS, 1, 1000, path, told.append, failing_run)
+    reported = []
+    document = simulate(Profile.CHAOS, 1, 1000, path, reported.append, failing_run)
     assert document["ok"] is False
     assert document["violation"]["invariant"] == "two instances"
     assert "heal" not in [entry["deed"] for entry in document["violation"]["schedule"]]
     text = simulated_text(document)
     assert "VIOLATION: two instances: svc1 is up on deb1 and deb2 (trial 0)" in text
     assert str(path) in text
-    assert told == ["trial 0 failed; making its schedule shorter"]
+    assert reported == ["trial 0 failed; making its schedule shorter"]
     play = Play()
     play.perform(path.read_text(encoding="utf-8"))
     assert play.world.nodes_running("svc1") == ["deb1", "deb2"]

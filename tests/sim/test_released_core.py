@@ -17,7 +17,7 @@ from opensvc_hb.sim.scenarios.script import ScriptRunner
 STEPS = 25_000
 PROFILES = ("quiet", "lossy", "partition", "disk", "chaos", "resources", "silences")
 """Those about what the release has, too."""
-WISHES = ("on", "off", "hold", "retry")
+TARGET_COMMANDS = ("on", "off", "hold", "retry")
 """The release knows no such word."""
 
 
@@ -68,7 +68,7 @@ def perform(scene, deeds, released):
     with released_core.decides_on(released):
         for deed in deeds:
             world.timeline.run_until(deed.at)
-            if deed.line.partition(" ")[0] not in WISHES:
+            if deed.line.partition(" ")[0] not in TARGET_COMMANDS:
                 hands.do(deed.line)
         hands.do("calm")
         world.run(5 * scene.longest_timeout_s)

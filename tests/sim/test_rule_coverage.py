@@ -112,8 +112,8 @@ def test_every_decision_rule_fires_in_some_simulated_scenario(decided):
     for number in range(ROUNDS_MAX):
         for seed, (profile, plots) in enumerate(SUBJECTS, SEED):  # another seed, other clusters
             outcome = run_trial(profile, seed, number, plots, nodes=3 if plots == THREE_NODES else 2)
-            said = f"{profile.value}, seed {seed}, trial {number}, {plots}: {outcome.violation}"
-            assert outcome.violation is None, said
+            failure = f"{profile.value}, seed {seed}, trial {number}, {plots}: {outcome.violation}"
+            assert outcome.violation is None, failure
         if rows - decided <= NOT_BY_TRIALS:
             break
     assert rows - decided == NOT_BY_TRIALS, f"not hit in {ROUNDS_MAX} rounds, or more than is said above"

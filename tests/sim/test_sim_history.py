@@ -131,22 +131,27 @@ class HistoryWatch:
         ).items():
             truth = self._ran.get(service, [])
             for node in nodes:
-                told = [run for run in history.runs if run.node == node]
+                reported = [run for run in history.runs if run.node == node]
                 ran = [one for one in truth if one.node == node]
-                what = f"the journals tell of {service} on {node}: {_words(told)}; in truth: {ran}"
-                assert self._is_same(told, ran), what
+                what = f"the journals tell of {service} on {node}: {_words(reported)}; in truth: {ran}"
+                assert self._is_same(reported, ran), what
 
-    def _is_same(self, told, ran):
+    def _is_same(self, reported, ran):
         """Whether these are the same runs, but for those of no length: a step shows what it ends with."""
-        if not told and not ran:
+        if not reported and not ran:
             return True
         return (
-            bool(told and ran and self._is_told(told[0], ran[0]) and self._is_same(told[1:], ran[1:]))
-            or bool(told and _is_brief(told[0]) and self._is_same(told[1:], ran))
-            or bool(ran and ran[0].begin_s == ran[0].latest_s and self._is_same(told, ran[1:]))
+            bool(
+                reported
+                and ran
+                and self._is_reported(reported[0], ran[0])
+                and self._is_same(reported[1:], ran[1:])
+            )
+            or bool(reported and _is_brief(reported[0]) and self._is_same(reported[1:], ran))
+            or bool(ran and ran[0].begin_s == ran[0].latest_s and self._is_same(reported, ran[1:]))
         )
 
-    def _is_told(self, run, ran):
+    def _is_reported(self, run, ran):
         if not run.begin.earliest_s - EXACT_S <= ran.begin_s <= run.begin.latest_s + EXACT_S:
             return False
         if run.end is None:

@@ -281,10 +281,10 @@ def test_failing_fault_schedule_can_be_saved_as_replayable_scenario(shortest):
     play = Play()
     assert play.perform(text).startswith("# Found by the simulator (a test): two instances")
     assert play.world.nodes_running("svc1") == ["deb1", "deb2"]
-    said = [f"{line.node} {line.text}" for line in play.world.log if line.node != "-"]
+    messages = [f"{line.node} {line.text}" for line in play.world.log if line.node != "-"]
     seen = [line.split(maxsplit=1)[1] for line in shortest.violation.lines if line.split()[1] != "-"]
     assert seen
-    assert [line for line in seen if line not in said] == []
+    assert [line for line in seen if line not in messages] == []
 
 
 def test_shrinking_never_makes_the_pause_of_a_machine_longer():

@@ -77,7 +77,7 @@ FAMILIES = {"fs": "fs", "ip": "ip", "disk": "disk.fake", "share": "share.fake", 
 
 
 class Site:
-    """One node: files, services, and what was said.
+    """One node: files, services, and the messages.
 
     Args:
         top: an empty directory.

@@ -23,7 +23,7 @@ def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE,
     return make_node(config, [make_instance(own)], peer)
 
 
-def told(state, notices=None):
+def alarm_lines(state, notices=None):
     """Return the lines of the alarms about the service."""
     found = alarms(AlarmInput(state, NOW, notices or DaemonProblems()))
     return [alarm.line for alarm in found if alarm.service == "svc1"]

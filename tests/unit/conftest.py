@@ -29,7 +29,7 @@ def nothing_is_left_running():
 
 @pytest.fixture(autouse=True)
 def transcripts_are_used_up(request):
-    """A command that a transcript holds and nobody ran is a failure: the driver did less than was told."""
+    """If a command of a transcript was not run, the driver did too little, and the test fails."""
     RECORDERS.clear()
     yield
     left = [expected for recorder in RECORDERS for expected, _answer in recorder.transcript]

@@ -45,7 +45,7 @@ class Service:
         self.socket = top / ("var/lib/opensvc/svc1/docker.sock" if private else "system.sock")
         self.resources = [*others]
         kind = driver("container.docker")
-        lent = context(
+        driver_context = context(
             top,
             self.recorder,
             default=self.defaults.get,
@@ -57,7 +57,7 @@ class Service:
         self.containers = []
         for number in range(1, count + 1):
             options = converted(kind, **{"type": "docker", "run_image": "opensvc/busybox:date", **written})
-            resource = kind(f"container#{number}", options, lent)
+            resource = kind(f"container#{number}", options, driver_context)
             resource.system_socket = str(self.socket)
             resource.node_file = str(top / "daemon.json")
             resource.query_limit_s = 5.0

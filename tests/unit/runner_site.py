@@ -115,7 +115,7 @@ class World:
         return self.inbox.get(timeout=LIMIT_S)
 
     def finished_of(self, svcname):
-        """The end of this service's action; what else is told is left out."""
+        """The end of this service's action; other events are left out."""
         while True:
             event = self.finished()
             if isinstance(event, ActionFinished) and event.service == f"hb-{svcname}":

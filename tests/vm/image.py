@@ -242,10 +242,10 @@ def add_kernel(root: Path, directory: Path) -> None:
     shutil.copy(root / "bin/busybox", early / "bin")
     (early / "init").write_text(INITIAL)
     (early / "init").chmod(0o755)
-    told = run(
+    result = run(
         "chroot", root, "modprobe", "--set-version", version, "--show-depends", "--all", *EARLY_MODULES
     )
-    modules = dict.fromkeys(line.split()[1] for line in told.splitlines() if line.startswith("insmod"))
+    modules = dict.fromkeys(line.split()[1] for line in result.splitlines() if line.startswith("insmod"))
     for module in modules:
         shutil.copy(root / module.lstrip("/"), early / "modules")
     (early / "modules/order").write_text("".join(f"{Path(module).name}\n" for module in modules))

@@ -36,7 +36,7 @@ WRITE = f"dd if=/dev/zero of={STACK_DISK} bs=4096 count=1 seek=100000 oflag=dire
 
 
 def must_end(cluster, node, other):
-    """The other node has the disks: here nothing is held any more, no write goes through, and it is said."""
+    """The other node has the disks. This node holds nothing, cannot write, and reports that."""
     report = cluster.bed.report
     cluster.wait_state(other, WEB, "STARTED")
     ended = ("FROZEN_STOP", "STOPPED")

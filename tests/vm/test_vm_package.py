@@ -76,7 +76,7 @@ def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(be
 
 
 def waits_for_a_configuration(node):
-    """Without one the unit is skipped, which is no failure; a wrong one is told with file and line."""
+    """Without one the unit is skipped, which is no failure; a wrong one is reported with file and line."""
     assert node.run("systemctl start opensvc-hb").status == 0
     seen = shown(node, "ActiveState", "ConditionResult")
     assert seen == {"ActiveState": "inactive", "ConditionResult": "no"}

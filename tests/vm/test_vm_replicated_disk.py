@@ -87,7 +87,7 @@ class Replicated(Cluster):
         return node.run("drbdsetup events2 --now web").out.replace("connection:", "cstate:")
 
     def confirmed(self, node):
-        """The last line of which the application on a node was told that it is written."""
+        """The last line whose write was confirmed to the application on a node."""
         text = node.console.read_text(errors="replace")
         return max(map(int, re.findall(r"confirmed (\d+)", text)), default=0)
 
@@ -113,7 +113,7 @@ class Replicated(Cluster):
         wait(lambda: self.why_not(node) == "", STATE_LIMIT_S, f"{node.name} is fit", self.bed.report)
 
     def wait_unfit(self, node, word, seen_by=None):
-        """Return when it is told that a node cannot start the service, for a reason with this word."""
+        """Return when it is reported that a node cannot start the service, for a reason with this word."""
         what = f"{node.name} cannot start it: {word}"
         wait(lambda: word in (self.why_not(node, seen_by) or ""), STATE_LIMIT_S, what, self.bed.report)
 

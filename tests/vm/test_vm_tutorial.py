@@ -89,11 +89,11 @@ class RealServices(Services):
         if STATES_LOOK in command:
             self.states_before_look = states_of(node)
         began = time.monotonic()
-        said = super().run(node, command, timeout_s)
+        reply = super().run(node, command, timeout_s)
         took_s = time.monotonic() - began
         print(f"         {took_s:6.1f} s  {node.name}# {command}", flush=True)
         self.pause_s = min(max(SHORTEST_PAUSE_S, PAUSE_PER_LOOK * took_s), LONGEST_PAUSE_S)
-        return said
+        return reply
 
     def pause(self, node, command):
         """Repeat a look at the states when the daemon reports a change.

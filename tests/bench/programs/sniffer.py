@@ -53,7 +53,7 @@ def take_all(taps, out):
 
 
 def main():
-    """Write frames down until told to end."""
+    """Write frames down until a signal ends this program."""
     taps = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL))
     taps.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
     taps.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)

@@ -16,7 +16,7 @@ PRIORITY = 60
 
 
 def main():
-    """Stamp lines until told to end."""
+    """Stamp lines until a signal ends this program."""
     os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(PRIORITY))
     # Read and write: so there is always a reader, and never an end.
     fifo = os.open(sys.argv[1], os.O_RDWR | os.O_NONBLOCK)

@@ -280,7 +280,7 @@ class Player:
 
 
 def normal(text):
-    """Return an output without what is said of a daemon that does not run, in OpenHA's words or ours."""
+    """Return an output without the message about a daemon that does not run, in OpenHA's words or ours."""
     lines = [
         line
         for line in text.splitlines()

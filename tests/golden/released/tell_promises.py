@@ -76,19 +76,19 @@ def import_commands() -> None:
 
 def output_of(command: Callable[[], object], name: str, *words: str) -> str:
     """Return what a command prints. It may end its process in any way, so it has one of its own."""
-    heard, told = os.pipe()
+    heard, write_end = os.pipe()
     sys.stdout.flush()
     child = os.fork()
     if child == 0:
-        os.dup2(told, 1)
-        os.dup2(told, 2)
+        os.dup2(write_end, 1)
+        os.dup2(write_end, 2)
         os.close(heard)
         sys.argv = [name, *words]
         with contextlib.suppress(SystemExit):  # Python's orderly exit would take longer than the command
             command()
         sys.stdout.flush()
         os._exit(0)
-    os.close(told)
+    os.close(write_end)
     with open(heard, encoding="utf-8") as output:
         text = output.read()
     os.waitpid(child, 0)

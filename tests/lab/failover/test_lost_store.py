@@ -30,6 +30,6 @@ def test_nodes_that_lost_stored_state_still_exchange_heartbeats_over_disk(lab):
     lab.hand_over("web")
     assert [span.node for span in lab.spans("web")] == ["n1", "n1"]
     for node in lab.nodes:
-        told = [entry["reason"] for entry in node.hbmgr("events", "--format", "json").json()]
-        assert any(reason.endswith("its store was lost") for reason in told), node.journal_tail()
+        reasons = [entry["reason"] for entry in node.hbmgr("events", "--format", "json").json()]
+        assert any(reason.endswith("its store was lost") for reason in reasons), node.journal_tail()
         lab.wait_states(node, "web", {"n1": "STARTED", "n2": "STOPPED"})

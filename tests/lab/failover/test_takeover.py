@@ -50,8 +50,8 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
     assert n2.states("web")["n1"] == "UNKNOWN"
     assert n2.run(["cat", f"{web.fs_mount}/file"]).check().out == "written on n1\n"
     assert f" {web.address}/24 " in n2.run(["ip", "addr", "show", "eth1"]).out
-    told = n2.hbmgr("events", "web", "--all").check().out
-    assert "STARTED" in told
+    events = n2.hbmgr("events", "web", "--all").check().out
+    assert "STARTED" in events
     rids = ("app#1", "fs#1", "ip#1", "hb#0")
 
     def shows_all_up():
@@ -117,10 +117,10 @@ def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(l
     make_deaf(lab)
     lab.wait(lambda: not lab.living("web"), "web ends on n1")
 
-    def is_told():
+    def is_reported():
         return any("does not hear this node" in alarm["text"] for alarm in n2.status()["alarms"])
 
-    lab.wait(is_told, "n2 says that n1 does not hear it")
+    lab.wait(is_reported, "n2 says that n1 does not hear it")
     lab.hold(lambda: len(lab.living("web")) <= 1, 2 * TIMEOUT_S, "never two")
     mend_deafness(lab)
     lab.wait(lambda: len(lab.living("web")) == 1, "web is up in one place")

@@ -96,7 +96,7 @@ def neutral(text: str, top: str = "") -> str:
         (r"/dev/loop\d+", "/dev/loopN"),
         (r"logs in \S*/", "logs in FOLDER/"),
         (r"clean, .*", "clean, NUMBERS"),
-        (r"(?m)^waiting: .*\n", ""),  # said of what takes ten seconds
+        (r"(?m)^waiting: .*\n", ""),  # printed for a step that takes ten seconds
         # the kernel itself looks at the journal of a clean file system
         (r"(?m)^TIME INFO +\S+ +e2fsck -p \S+\n(TIME INFO +\S+ +output:\n.*clean, NUMBERS\n\n)?", ""),
     ):

@@ -88,7 +88,7 @@ def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
 
     _assert_refused(n2.agent("web", "resync"), "type stop, then sync resync, then start")
 
-    # a person's word is for both nodes, wherever it is said
+    # an order holds for both nodes, wherever it is typed
     n1.agent("web", "stop").check()
     assert n1.states("web") == {"n1": "FROZEN_STOP", "n2": "FROZEN_STOP"}
     n1.agent("web", "freeze", *here).check()
@@ -180,15 +180,15 @@ def test_service_of_same_name_in_another_namespace_is_managed_separately(lab):
         node.write("etc/opensvc/namespaces/test/svc/web.conf", text)
     lab.wait(lambda: all("web@test" in node.hbmgr("status").out for node in lab.nodes), "both know it")
 
-    def twin_on():
+    def namespaced_runs_on():
         return [it.name for it in lab.nodes if it.machine.is_on and "10.99.99.2/" in it.run(["ip", "a"]).out]
 
     for node, words, places in [(n1, "start", ["n1"]), (n2, "takeover", ["n2"]), (n1, "stop", [])]:
         node.agent("test/svc/web", words).check()
-        assert (twin_on(), _runs_on(lab)) == (places, ["n1"]), words
+        assert (namespaced_runs_on(), _runs_on(lab)) == (places, ["n1"]), words
     n2.agent("test/svc/web", "start").check()
     n1.kill()
-    lab.wait(lambda: twin_on() == ["n2"], "it is taken over")
+    lab.wait(lambda: namespaced_runs_on() == ["n2"], "it is taken over")
 
 
 @pytest.mark.nightly

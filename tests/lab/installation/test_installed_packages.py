@@ -106,7 +106,7 @@ class RedHat:
         return {path.name.partition("-0.")[0]: path for path in (self.folder / "ours").glob("*.rpm")}
 
     def rpm(self, *words, root=None):
-        """Run rpm on the system; return what it said. It must succeed."""
+        """Run rpm on the system; return its output. It must succeed."""
         argv = ["rpm", "--root", root or self.system.root, *words]
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
@@ -173,12 +173,12 @@ def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, sys
     used.run("mkdir -p /etc/opensvc/hb/conf.d && echo '[fence#1]' >/etc/opensvc/hb/conf.d/password.conf")
     copies = "/var/lib/opensvc/replaced"
     used.run(f"install -D /etc/opensvc/web.env {copies}/etc/opensvc/web.env.20260101-120000")
-    said = used.run("apt-get purge --yes 'opensvc-hb*'")
+    result = used.run("apt-get purge --yes 'opensvc-hb*'")
     used.run(f"rm -r {copies} && rmdir /var/lib/opensvc")
     names = ("hb/conf.d/password.conf", "hb/key", "hb/monitor", "hb/nodes", "web.env")
     yours = [f"/etc/opensvc/{name}" for name in names]
-    assert f"left, since they are yours: {' '.join(yours)} {copies} \n" in said
-    assert "/etc/opensvc/hb/key still opens what the other node sends" in said
+    assert f"left, since they are yours: {' '.join(yours)} {copies} \n" in result
+    assert "/etc/opensvc/hb/key still opens what the other node sends" in result
     folders = ["/etc/opensvc", "/etc/opensvc/hb", "/etc/opensvc/hb/conf.d"]
     assert sorted(used.run(FIND_OURS).split()) == sorted([*folders, *yours])
 
@@ -188,8 +188,8 @@ def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_ha
     red_hat.rpm("--install", *packages.values())
     assert red_hat.rpm("--verify", *packages) == ""
     used = take_over(workdir, red_hat.system, request)
-    said = red_hat.rpm("--erase", *packages, root=used.root)
-    assert "are left: /etc/opensvc /var/lib/opensvc /var/log/opensvc" in said
+    result = red_hat.rpm("--erase", *packages, root=used.root)
+    assert "are left: /etc/opensvc /var/lib/opensvc /var/log/opensvc" in result
     places = ("/etc/opensvc", "/var/lib/opensvc", "/var/tmp/opensvc")
     assert [path for path in used.run(FIND_OURS).split() if not path.startswith(places)] == []
 

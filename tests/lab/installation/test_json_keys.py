@@ -29,7 +29,7 @@ COMMANDS = (
 def keys_of(value, place, names):
     """The places of all keys in a JSON value, names of nodes, services and resources as `*`.
 
-    What a decision rested on (`inputs`) is told by names that are sentences, for people.
+    What a decision rested on (`inputs`) has keys that are sentences, for people.
     """
     if isinstance(value, list):
         for item in value:
@@ -58,7 +58,7 @@ class Reader:
 
 
 def watched(node):
-    """What the monitored resources of web said last, as the daemon tells it."""
+    """The last status of web's monitored resources, as the daemon reports it."""
     return [resource["answer"] for resource in node.status()["services"]["web"]["monitored"]]
 
 

@@ -27,7 +27,7 @@ DAEMON_PID = "systemctl show --value --property MainPID opensvc-hb"
 
 @pytest.fixture(params=[released.PREVIOUS, *released.LAST_TWO])
 def systems(workdir, needs_root, source_of, request):
-    """Two systems with a release, installed as its own page said; today's wheel lies ready."""
+    """Two systems with a release, installed as its own page describes; today's wheel lies ready."""
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {NEEDS}")
     subprocess.run([released.TOP / "packaging/copy-tree", workdir / "today"], check=True)

@@ -145,7 +145,7 @@ def follow(lab: ReadersLab, node: Node, step: Step) -> None:
 
 
 def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
-    """Do all that is told, in order."""
+    """Run all steps of the page, in order."""
     assert todo
     for step in todo:
         if step.path:

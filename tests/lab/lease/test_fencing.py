@@ -67,14 +67,14 @@ def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
     n1.hbmgr("switch", "web").check()
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
     for command in ("status", "check"):
-        said = " ".join(n2.hbmgr(command).out.split())
-        assert "n2 waits 16 s before it powers n1 off" in said
-        assert "fence_delay = 1 is too short" in said
+        message = " ".join(n2.hbmgr(command).out.split())
+        assert "n2 waits 16 s before it powers n1 off" in message
+        assert "fence_delay = 1 is too short" in message
     strip.take_long()
     cut_all(lab)
-    lab.wait(lambda: strip.is_told("n2"), "the strip has the order of n1")
+    lab.wait(lambda: strip.has_order_for("n2"), "the strip has the order of n1")
     lab.wait(lambda: "it is powered off in" in shown(n2), "n2 says how long it waits")
-    lab.hold(lambda: not strip.is_told("n1"), 3.0, "n2 waits for its turn")
+    lab.hold(lambda: not strip.has_order_for("n1"), 3.0, "n2 waits for its turn")
     strip.take_long(is_slow=False)
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n1"], "web lives on n1")
     assert strip.switched_off == ["n2"]
@@ -104,7 +104,7 @@ def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, s
     lab.hand_over("web")
     strip.take_long()
     cut_all(lab)
-    lab.wait(lambda: strip.is_told("n2"), "n2 is to be switched off")
+    lab.wait(lambda: strip.has_order_for("n2"), "n2 is to be switched off")
     heal_all(lab)
     events = lambda: " ".join(lab.node("n1").hbmgr("events", "--last", "20").out.split())  # noqa: E731
     lab.wait(lambda: "n2 may still be powered off" in events(), "n1 says who got the order")
@@ -143,7 +143,7 @@ def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     assert strip.switched_off == []
     assert "+ device" in n1.hbmgr("check", "--all").out
     assert "fence#n2 (fence_strip): n2 is on" in n1.hbmgr("guard", "test").out
-    assert not strip.is_told("n2")
+    assert not strip.has_order_for("n2")
     strip.break_down()
     assert "no route to the strip" in n1.hbmgr("guard", "test").out
     refused = n1.hbmgr("fence", "test", "n2")

@@ -90,8 +90,8 @@ def test_node_connected_to_different_etcd_than_its_peer_gets_no_lease(lab):
     network = ["nsenter", f"--net=/proc/{n1.machine.pid}/ns/net"]
     other = Etcd(folder_in_memory(), host, ports=(2379, 2380), before=network).start()
     try:
-        said = lambda: " ".join(n1.hbmgr("links").out.split())  # noqa: E731
-        lab.wait(lambda: "the other node does not write to it" in said(), "n1 writes there")
+        links_text = lambda: " ".join(n1.hbmgr("links").out.split())  # noqa: E731
+        lab.wait(lambda: "the other node does not write to it" in links_text(), "n1 writes there")
         assert places(lab) == ["n1"]
         begun_at = now()
         lab.cut_between()

@@ -264,19 +264,19 @@ def test_interrupted_openha_migration_resumes_when_command_is_run_again(lab, wor
     by_the_guide(n2, "service -A SVC freeze-stop", "registry").check()
     lab.wait(lambda: pair.theirs(n1, "registry")["n2"] == "FROZEN_STOP", "n1 knows that n2 is frozen")
 
-    def is_killed_behind(said, number, *words):
+    def is_killed_behind(phrase, number, *words):
         shown = workdir / f"shown-{number}"
-        argv = [sys.executable, "-c", KILLED_BEHIND_A_LINE, said, "migrate", str(n1.root / CLUSTER), *words]
+        argv = [sys.executable, "-c", KILLED_BEHIND_A_LINE, phrase, "migrate", str(n1.root / CLUSTER), *words]
         n1.spawn(argv, shown).wait(150)
-        assert said in shown.read_text().splitlines()[-1]
+        assert phrase in shown.read_text().splitlines()[-1]
         assert pair.same_instances() == instances
 
-    for number, said in enumerate(("have ended", "imported from", "opensvc-hb runs")):
-        is_killed_behind(said, number)
+    for number, phrase in enumerate(("have ended", "imported from", "opensvc-hb runs")):
+        is_killed_behind(phrase, number)
     by_the_guide(n1, "hbmgr migrate /usr/local/cluster", limit_s=150).check()
     wait_states(pair, n1, registry={"n1": "STARTED", "n2": "FROZEN_STOP"})
-    for number, said in enumerate(("has ended", "OpenHA runs"), 3):
-        is_killed_behind(said, number, "--back")
+    for number, phrase in enumerate(("has ended", "OpenHA runs"), 3):
+        is_killed_behind(phrase, number, "--back")
     by_the_guide(n1, "hbmgr migrate /usr/local/cluster --back", limit_s=150).check()
     lab.wait(lambda: pair.theirs(n1, "registry") == {"n1": "STARTED", "n2": "FROZEN_STOP"}, "OpenHA has it")
     assert pair.same_instances() == instances

@@ -67,8 +67,8 @@ def each_shows_the_process_of_the_other(pair, c, ours):
     theirs = [line.partition(" pid ")[2] for line in heard]
     listeners = [link for link in ours.status()["links"] if link["role"] == "listener"]
     pid = int(c.run(["cat", str(openha_program.RUN / "pid")]).check().out)
-    is_told = [(link["status"], link["pid"]) for link in listeners] == [("UP", pid)] * 3
-    return is_told and theirs == [f"{ours.daemon.pid} status UP"] * 3
+    is_shown = [(link["status"], link["pid"]) for link in listeners] == [("UP", pid)] * 3
+    return is_shown and theirs == [f"{ours.daemon.pid} status UP"] * 3
 
 
 def seen_by_openha(pair, c, ours, times):

@@ -72,9 +72,9 @@ class Cluster(Replay):
         """Return a text of the tutorial with the paths of a node."""
         return super().here(node, text).replace(DISK, str(self.lab.disk.path))
 
-    def told(self, node, text):
+    def adapted(self, node, text):
         """Return a text of a node with the paths of the tutorial."""
-        return super().told(node, text.replace(str(self.lab.disk.path), DISK))
+        return super().adapted(node, text.replace(str(self.lab.disk.path), DISK))
 
     def shell(self, node, command):
         """Return the program that runs a command line in the tutorial's setting."""

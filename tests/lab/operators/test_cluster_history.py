@@ -38,11 +38,11 @@ def test_explain_command_merges_journals_of_both_nodes_once_peer_is_back(lab: La
     for node, peer in ((n1, n2), (n2, n1)):
         copy, last = node.root / f"var/log/opensvc/hb.{peer.name}.journal", peer.events("web")[-1]
         lab.wait(lambda copy=copy, last=last: copy.exists() and last["wall"] in copy.read_text(), "a copy")
-        told = story(node)
-        assert told["steps"][-1]["text"].startswith("daemon started"), told
-        assert told["steps"][-1]["node"] == "n1"
-        assert told["away_s"] == pytest.approx(alone["away_s"], abs=0.11)
-    assert told["order"] == [], "both have the clock of this machine"
+        explained = story(node)
+        assert explained["steps"][-1]["text"].startswith("daemon started"), explained
+        assert explained["steps"][-1]["node"] == "n1"
+        assert explained["away_s"] == pytest.approx(alone["away_s"], abs=0.11)
+    assert explained["order"] == [], "both have the clock of this machine"
     month = n2.hbmgr("report", "--format", "json").check().json()
     assert [run["node"] for run in month["services"]["web"]["runs"]] == ["n1", "n2"]
     assert {deed["node"] for deed in month["deeds"]} == {"n1", "n2"}

@@ -31,10 +31,10 @@ def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
     assert [span.node for span in lab.living("registry")] == ["n1"]
     tree = n1.svcmgr("-s", "registry", "print", "status").out
     assert "hb#0           .... up " in tree
-    told = n1.hbmgr("events", "registry", "--all").check().out
+    events = n1.hbmgr("events", "registry", "--all").check().out
     steps = ["START_READY", "STARTING", "STARTED"]
-    places = [told.index(step) for step in steps]
-    assert places == sorted(places), told
+    places = [events.index(step) for step in steps]
+    assert places == sorted(places), events
 
     n2.hbmgr("unfreeze", "registry").check()
     lab.wait_state("n2", "registry", "STOPPED")

@@ -19,11 +19,11 @@ def test_missing_start_script_on_peer_blocks_move_and_start_is_retried_once_scri
     n1.hbmgr("on", "web").check()
     missing = f"app#1: script {away} does not exist on this node"
 
-    def said(node):
+    def status_text(node):
         return " ".join(alarm["text"] for alarm in node.status()["alarms"])
 
-    lab.wait(lambda: f"n2 cannot start it: {missing}" in said(n1), "n1 knows what n2 lacks")
-    assert missing.removeprefix("app#1") in said(n2)
+    lab.wait(lambda: f"n2 cannot start it: {missing}" in status_text(n1), "n1 knows what n2 lacks")
+    assert missing.removeprefix("app#1") in status_text(n2)
     refused = n1.hbmgr("switch", "web")
     assert (refused.status, "nobody could take it: n2 cannot start it" in refused.err) == (5, True)
     assert n1.state("web") == "STARTED"
@@ -33,6 +33,6 @@ def test_missing_start_script_on_peer_blocks_move_and_start_is_retried_once_scri
     lab.wait_state("n1", "web", "STARTED")
 
     n1.kill()
-    lab.wait(lambda: "its start failed here (app#1" in said(n2), "n2 tried, and says so")
+    lab.wait(lambda: "its start failed here (app#1" in status_text(n2), "n2 tried, and says so")
     away.symlink_to(script)
     lab.wait_state("n2", "web", "STARTED")

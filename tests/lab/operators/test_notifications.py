@@ -20,7 +20,7 @@ cat >>{folder}/events
 """
 
 
-def told(node):
+def notified(node):
     """The events that the command of a node has noted."""
     path = node.root / "told/events"
     return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
@@ -43,7 +43,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     lab.hand_over("web")
     steps = ["FROZEN_STOP", "STOPPED", "START_READY", "STARTING", "STARTED"]
     changes = lab.wait(
-        lambda: len([e for e in told(n1) if e["event"] == "state"]) >= 4 and told(n1),
+        lambda: len([e for e in notified(n1) if e["event"] == "state"]) >= 4 and notified(n1),
         "n1 tells its start",
     )
     changes.sort(key=lambda event: event["at"])
@@ -52,7 +52,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     n1.kill()
     lab.wait_state("n2", "web", "STARTED")
     [done] = lab.wait(
-        lambda: [event for event in told(n2) if event["event"] == "takeover"], "n2 tells the takeover"
+        lambda: [event for event in notified(n2) if event["event"] == "takeover"], "n2 tells the takeover"
     )
     assert (done["service"], done["peer"], done["to"]) == ("web", "n1", "STARTED")
     assert done["text"] == f"web runs on n2, taken over from n1, away for {done['away_s']:.1f} s"
@@ -65,7 +65,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
         assert ordinary in f"\n{process}", process
     assert process.endswith("\n0\n"), f"nice: {process}"
     alarm = lab.wait(
-        lambda: [e["text"] for e in told(n2) if e["event"] == "alarm" and "silent" in e["text"]],
+        lambda: [e["text"] for e in notified(n2) if e["event"] == "alarm" and "silent" in e["text"]],
         "n2 tells that n1 is silent",
     )
     assert alarm[0].startswith("n1 is silent")

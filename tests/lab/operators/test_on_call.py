@@ -63,9 +63,9 @@ def test_hung_service_stop_reports_blocking_process_and_continues_when_it_is_kil
     stop = threading.Thread(target=lambda: ended.append(n1.hbmgr("off", "web", timeout_s=90)))
     stop.start()
     lab.wait(lambda: "its stop has run for" in alarms(n1), "the long stop is an alarm")
-    said = alarms(n1)
-    assert "(app#1, process " in said
-    assert said.endswith("at once: hbmgr stop web --force")
+    raised = alarms(n1)
+    assert "(app#1, process " in raised
+    assert raised.endswith("at once: hbmgr stop web --force")
     n1.hbmgr("stop", "web", "--force", timeout_s=90).check()
     stop.join()
     assert ended[0].status == 0

@@ -37,7 +37,7 @@ RUNS_WITHIN_S = 60.0
 SILENT_FOR_S = 30.0
 """A command that takes longer says what it waits for."""
 SHOWN = 300
-"""Characters of what a command said."""
+"""Characters of a command's output."""
 DECIDED = 25
 """Lines of what a node decided about a service."""
 REPAIRS = 4
@@ -82,15 +82,19 @@ class Judge:
             self.blame(typed.service, f"{line}: did not end\n{typed.hangs}")
         if typed.result is None:
             return
-        said = f"{typed.result.out}{typed.result.err}".strip()
-        self.tell(typed.service, f"{line}: {typed.result.status} after {typed.took_s:.1f} s; {said[-SHOWN:]}")
-        if "Traceback" in said:
-            self.blame(typed.service, f"{line}: {said}")
-        if typed.took_s > SILENT_FOR_S + LATE_S and not said:
+        message = f"{typed.result.out}{typed.result.err}".strip()
+        self.tell(
+            typed.service, f"{line}: {typed.result.status} after {typed.took_s:.1f} s; {message[-SHOWN:]}"
+        )
+        if "Traceback" in message:
+            self.blame(typed.service, f"{line}: {message}")
+        if typed.took_s > SILENT_FOR_S + LATE_S and not message:
             self.blame(typed.service, f"{line}: {typed.took_s:.0f} s without a word")
         # a freeze is done whatever it freezes; half a file may start nothing
-        is_told = "; but " in said or "is not called" in said
-        untrue = self.untrue(typed) if not is_told and typed.result.status == 0 and typed.is_alone else ""
+        is_explained = "; but " in message or "is not called" in message
+        untrue = (
+            self.untrue(typed) if not is_explained and typed.result.status == 0 and typed.is_alone else ""
+        )
         if untrue:
             self.blame(typed.service, f"{line}: exit code 0, and {untrue}")
 
@@ -211,12 +215,12 @@ class Judge:
         where, found = self.user.where(), []
         pages = {node.name: node.status() for node in self.lab.nodes}
         # such as: somebody started it by hand
-        told = {alarm["service"] for page in pages.values() for alarm in page["alarms"]}
+        alarmed = {alarm["service"] for page in pages.values() for alarm in page["alarms"]}
         for node in self.lab.nodes:
             for name, service in pages[node.name]["services"].items():
                 says = {place for place, one in service["instances"].items() if one["state"] in RUNS}
                 runs_on = where.get(name, frozenset())  # a copy is a service, too, until its file is gone
-                if says != runs_on and name not in told:
+                if says != runs_on and name not in alarmed:
                     text = f"{node.name} says that it runs on {says}, and it does on {set(runs_on)}"
                     found.append((name, text))
         return found

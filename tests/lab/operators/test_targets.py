@@ -17,10 +17,10 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 2.0
 
 
-def wish(node, service="web"):
-    """What a node says that a service is to be: the word, who, why, and on which node it was said."""
-    said = node.status()["services"][service]["wish"]
-    return said and (said["word"], said["who"], said["why"], said["node"])
+def target_of(node, service="web"):
+    """A service's target as a node reports it: the word, who set it, why, and on which node."""
+    target = node.status()["services"][service]["wish"]
+    return target and (target["word"], target["who"], target["why"], target["node"])
 
 
 def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(lab):
@@ -31,11 +31,11 @@ def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(
     assert "STARTED on n1" in n2.hbmgr("on", "web").check().out
     assert n1.state("web") == "STARTED"
 
-    said = n2.hbmgr("off", "web", "--reason", "the disk is moved").check().out
-    assert "FROZEN_STOP on n1" in said
+    output = n2.hbmgr("off", "web", "--reason", "the disk is moved").check().out
+    assert "FROZEN_STOP on n1" in output
     assert not lab.living("web")
     off = ("off", "root", "the disk is moved", "n2")
-    assert [wish(node) for node in lab.nodes] == [off, off]
+    assert [target_of(node) for node in lab.nodes] == [off, off]
     assert "target: off by root on n2 at" in n1.hbmgr("status").check().out
     refused = n1.hbmgr("start", "web")
     assert (refused.status, "hbmgr on web" in refused.err) == (5, True)
@@ -45,7 +45,7 @@ def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(
     lab.boot("n1")
     n1.start_daemon()
     lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_STOP", "n1 is back")
-    assert wish(n1) == off
+    assert target_of(n1) == off
     assert len(lab.spans("web")) == 1, "nothing took it over, and no boot started it"
     n1.hbmgr("on", "web").check()
     assert len(lab.living("web")) == 1
@@ -57,14 +57,14 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    script, told = lab.script_of("web"), lab.workdir / "told"
+    script, marker = lab.script_of("web"), lab.workdir / "told"
     hangs = '[ "$1:$OSVC_NODENAME" != status:n1 ] || exec sleep 600'
     script.write_text(script.read_text().replace("#!/bin/sh", f"#!/bin/sh\n{hangs}"))
-    asked = n1.spawn([sys.executable, "-m", "opensvc_hb.cli.hbmgr", "force-stop", "web"], told)
+    asked = n1.spawn([sys.executable, "-m", "opensvc_hb.cli.hbmgr", "force-stop", "web"], marker)
     lab.wait(lambda: any("force-stop by" in event["text"] for event in n1.events("web")), "it is taken in")
     assert "FROZEN_STOP on n1" in n2.hbmgr("off", "web").check().out
-    assert asked.wait(LIMIT_S) == 0, told.read_text()
-    assert "web: FROZEN_STOP: the service's target is off: it stops here" in told.read_text()
+    assert asked.wait(LIMIT_S) == 0, marker.read_text()
+    assert "web: FROZEN_STOP: the service's target is off: it stops here" in marker.read_text()
     assert not lab.living("web")
 
 
@@ -75,8 +75,8 @@ def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
     lab.hand_over("web")
-    told = n1.hbmgr("off", "web", "--reason", "x" * 300).check().out
-    assert "n2 has a program that knows no such word" in told
+    output = n1.hbmgr("off", "web", "--reason", "x" * 300).check().out
+    assert "n2 has a program that knows no such word" in output
     lab.hold(lambda: not lab.living("web"), 2 * TIMEOUT_S, "n2 leaves it alone")
     lab.wait_states(n2, "web", {"n1": "FORCE_STOP", "n2": "STOPPED"})
     assert not [link for link in n2.hbmgr("links", "--format", "json").json() if link["rejected"]]

@@ -3,7 +3,7 @@
 Run by path, never imported by a node's own programs. The lab holds the other end of one
 SEQPACKET socket; each message is one JSON object, and a request to start a program comes
 with its standard input, output and error as file descriptors. When that socket closes,
-because the lab said so or because the test was killed, this process ends, and with it
+because the lab ordered it or because the test was killed, this process ends, and with it
 every process of the node: inside a PID namespace the kernel sees to that.
 
     requests   {"id", "verb": "spawn", "argv", "environment"} with three descriptors

@@ -296,7 +296,7 @@ def hear_net(kind, device, address, port, timeout, segment):
             sock.settimeout(None)
             continue
         segment.show(True, take_states(buffer))
-        if ran_out:  # the first beat after a silence: nothing is said, and no timer runs
+        if ran_out:  # the first beat after a silence: nothing is logged, and no timer runs
             ran_out = False
             continue
         if not is_up:
@@ -482,11 +482,11 @@ def daemon():
     RUN.mkdir(exist_ok=True)
     (RUN / "pid").write_text(str(os.getpid()))
 
-    def told_to_end(_number, _frame):
+    def on_end_signal(_number, _frame):
         if scripts_running == 0:
             os._exit(0)
 
-    signal.signal(signal.SIGTERM, told_to_end)
+    signal.signal(signal.SIGTERM, on_end_signal)
     heard = start_links()
     time.sleep(CONVERGE_S)
     log("nmond starting ...")

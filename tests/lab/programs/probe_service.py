@@ -1,7 +1,7 @@
 """A service that leaves evidence: the lab's app script, run by path as `probe_service.py OPTIONS VERB`.
 
 `start` leaves one process behind that writes a line to a log shared by all nodes when it
-begins, every 50 ms while it lives, and when it is told to end. So it is the service itself
+begins, every 50 ms while it lives, and when it gets a signal to end. So it is the service itself
 that tells where it ran and when, not the software under test. All nodes of a lab share one
 kernel, hence one CLOCK_BOOTTIME, which each line begins with:
 
@@ -65,21 +65,21 @@ def holder(options):
     return lock_holder(lock_path(options.log, options.node, options.service))
 
 
-def live(options, told):
+def live(options, ready_fd):
     """Be the service, until SIGTERM. A second one at the same time does not get past the lock."""
     run = os.urandom(4).hex()
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGHUP, signal.SIGINT})
     lock = open(lock_path(options.log, options.node, options.service), "a+")  # noqa: SIM115  # held for life
     fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     write_line(options, run, "started")
-    os.write(told, b"+")
-    os.close(told)
-    while not told_to_end() or options.stubborn:
+    os.write(ready_fd, b"+")
+    os.close(ready_fd)
+    while not on_end_signal() or options.stubborn:
         write_line(options, run, "alive")
     write_line(options, run, "stopped")
 
 
-def told_to_end():
+def on_end_signal():
     """Wait a moment for SIGTERM. After a pause sigtimedwait may return without any signal: look twice."""
     received = signal.sigtimedwait({signal.SIGTERM}, ALIVE_EVERY_S)
     return received is not None and received.si_signo == signal.SIGTERM
@@ -94,16 +94,16 @@ def start(options):
     time.sleep(options.start_takes)
     while options.start_waits and not os.path.exists(go_path(options.log, options.service)):
         time.sleep(ALIVE_EVERY_S)
-    heard, told = os.pipe()
+    heard, ready_fd = os.pipe()
     if os.fork() == 0:
         os.close(heard)
         os.setsid()
         nothing = os.open(os.devnull, os.O_RDWR)
         for standard in (0, 1, 2):
             os.dup2(nothing, standard)
-        live(options, told)
+        live(options, ready_fd)
         os._exit(0)
-    os.close(told)
+    os.close(ready_fd)
     up = os.read(heard, 1) == b"+"
     print("up" if up else "did not come up")
     return 0 if up else 1

@@ -69,7 +69,7 @@ class Cluster(ReadersLab):
         return facts
 
 
-class Twins:
+class ClusterPair:
     """Collects the differences between the cluster that keeps its release and the upgraded one."""
 
     def __init__(self, release: str, kept: Cluster, upgraded: Cluster) -> None:

@@ -9,7 +9,7 @@ import pytest
 import released
 from installation.test_two_nodes_steps import BEATS, DATA, ROOT
 from releases.release_facts import exit_code, json_types, json_values, metrics
-from releases.release_twins import NOTIFIED, Cluster, Twins
+from releases.release_twins import NOTIFIED, Cluster, ClusterPair
 
 from opensvc_hb import __version__
 from opensvc_hb.node.status_types import states_of
@@ -86,13 +86,13 @@ OTHER_QUERIES = {
 
 
 @pytest.fixture(params=released.LAST_TWO)
-def twins(request, workdir, needs_root, source_of):
+def clusters(request, workdir, needs_root, source_of):
     source = source_of(request.param)
     with (
         Cluster(workdir / "cluster-old", source, source) as kept,
         Cluster(workdir / "cluster-new", source, released.TOP) as upgraded,
     ):
-        yield Twins(request.param, kept, upgraded)
+        yield ClusterPair(request.param, kept, upgraded)
 
 
 def set_up(cluster):
@@ -116,55 +116,55 @@ def set_up(cluster):
     cluster.type(n1, f"hbmgr add db --script {ROOT}/bin/db {checks} --start")
 
 
-def wait_for_states(twins, service, n1, n2, nodes=NODES):
+def wait_for_states(clusters, service, n1, n2, nodes=NODES):
     def has_states(status):
         return states_of(status["services"].get(service, {})) == {"n1": n1, "n2": n2}
 
     for node in nodes:
-        twins.wait(node, has_states, f"{node} sees {service} {n1} on n1, and {n2} on n2")
+        clusters.wait(node, has_states, f"{node} sees {service} {n1} on n1, and {n2} on n2")
 
 
-def wait_for_alarm(twins, node, alarm_id, is_raised=True):
+def wait_for_alarm(clusters, node, alarm_id, is_raised=True):
     def is_reached(status):
         return any(alarm["id"] == alarm_id for alarm in status["alarms"]) == is_raised
 
-    twins.wait(node, is_reached, f"{alarm_id} {'begins' if is_raised else 'ends'} on {node}")
+    clusters.wait(node, is_reached, f"{alarm_id} {'begins' if is_raised else 'ends'} on {node}")
 
 
-def look(twins, *nodes):
+def look(clusters, *nodes):
     for node in nodes:
-        twins.ask(node, MONITORING_QUERIES)
-        twins.compare_notifications(node)
+        clusters.ask(node, MONITORING_QUERIES)
+        clusters.compare_notifications(node)
 
 
-def patch_day(twins):
+def patch_day(clusters):
     """The commands of ansible-patch-day.yml; n2 is upgraded with its services running."""
-    twins.type("n1", "hbmgr standby --reason patch")
-    twins.both(lambda cluster: cluster.upgrade("n1"))
-    wait_for_states(twins, "web", "STOPPED", "STARTED")
-    twins.ask("n1", PLAYBOOK_QUERIES)
-    twins.type("n1", "hbmgr online")
-    twins.ask("n2", PLAYBOOK_QUERIES)
-    twins.both(lambda cluster: cluster.upgrade("n2"))
+    clusters.type("n1", "hbmgr standby --reason patch")
+    clusters.both(lambda cluster: cluster.upgrade("n1"))
+    wait_for_states(clusters, "web", "STOPPED", "STARTED")
+    clusters.ask("n1", PLAYBOOK_QUERIES)
+    clusters.type("n1", "hbmgr online")
+    clusters.ask("n2", PLAYBOOK_QUERIES)
+    clusters.both(lambda cluster: cluster.upgrade("n2"))
     for service in ("web", "db"):
-        wait_for_states(twins, service, "STOPPED", "STARTED")
+        wait_for_states(clusters, service, "STOPPED", "STARTED")
     for node in NODES:
-        assert twins.kept.node(node).status()["version"] == released.shown_version(twins.release)
-        assert twins.upgraded.node(node).status()["version"] == __version__
+        assert clusters.kept.node(node).status()["version"] == released.shown_version(clusters.release)
+        assert clusters.upgraded.node(node).status()["version"] == __version__
 
 
-def upgraded(twins):
-    twins.ask("n1", {**PLAYBOOK_QUERIES, "hbmgr health": exit_code})
-    for node in twins.upgraded.nodes:
-        node.write("etc/opensvc/hb/hb.conf", SETTINGS + SETTINGS_AFTER_UPGRADE.get(twins.release, ""))
-        twins.type(node.name, f"hbmgr reload {JSON}")
-    twins.type("n1", f"hbmgr giveback --all {JSON}")
+def upgraded(clusters):
+    clusters.ask("n1", {**PLAYBOOK_QUERIES, "hbmgr health": exit_code})
+    for node in clusters.upgraded.nodes:
+        node.write("etc/opensvc/hb/hb.conf", SETTINGS + SETTINGS_AFTER_UPGRADE.get(clusters.release, ""))
+        clusters.type(node.name, f"hbmgr reload {JSON}")
+    clusters.type("n1", f"hbmgr giveback --all {JSON}")
 
 
-def healthy(twins):
-    look(twins, *NODES)
-    twins.ask("n1", OTHER_QUERIES)
-    twins.type(
+def healthy(clusters):
+    look(clusters, *NODES)
+    clusters.ask("n1", OTHER_QUERIES)
+    clusters.type(
         "n1",
         f"hbmgr switch web {JSON}",
         f"hbmgr giveback web {JSON}",
@@ -175,8 +175,8 @@ def healthy(twins):
     )
 
 
-def mistakes(twins):
-    twins.type(
+def mistakes(clusters):
+    clusters.type(
         "n1",
         f"hbmgr status nosuch {JSON}",
         f"hbmgr on web,nosuch {JSON}",
@@ -189,8 +189,8 @@ def mistakes(twins):
     )
 
 
-def repeated_options(twins):
-    twins.type(
+def repeated_options(clusters):
+    clusters.type(
         "n1",
         "hbmgr --format json status --format text",
         "hbmgr events --last 5 --last 9",
@@ -199,128 +199,128 @@ def repeated_options(twins):
     )
 
 
-def held(twins):
-    twins.type("n1", f"hbmgr hold web {JSON}")
-    look(twins, "n1")
+def held(clusters):
+    clusters.type("n1", f"hbmgr hold web {JSON}")
+    look(clusters, "n1")
 
 
-def by_hand(twins):
+def by_hand(clusters):
     for action in ("stopip", "stopapp", "stopfs", "stop --rid fs#1", "stop --rid app#1,fs#1"):
-        twins.type("n1", f"svcmgr -s web --cluster {action}", "svcmgr -s web --cluster start")
-    twins.type("n1", f"hbmgr on web {JSON}")
+        clusters.type("n1", f"svcmgr -s web --cluster {action}", "svcmgr -s web --cluster start")
+    clusters.type("n1", f"hbmgr on web {JSON}")
 
 
-def off(twins):
-    twins.type("n1", f"hbmgr off db {JSON}")
-    look(twins, "n1")
-    twins.type("n1", f"hbmgr on db {JSON}")
+def off(clusters):
+    clusters.type("n1", f"hbmgr off db {JSON}")
+    look(clusters, "n1")
+    clusters.type("n1", f"hbmgr on db {JSON}")
 
 
-def frozen(twins):
-    twins.type("n2", f"hbmgr freeze-stop web {JSON}")
-    wait_for_states(twins, "web", "STARTED", "FROZEN_STOP")
-    look(twins, "n1")
-    twins.type("n1", f"hbmgr switch web {JSON}")
-    twins.type("n2", f"hbmgr unfreeze web {JSON}")
+def frozen(clusters):
+    clusters.type("n2", f"hbmgr freeze-stop web {JSON}")
+    wait_for_states(clusters, "web", "STARTED", "FROZEN_STOP")
+    look(clusters, "n1")
+    clusters.type("n1", f"hbmgr switch web {JSON}")
+    clusters.type("n2", f"hbmgr unfreeze web {JSON}")
 
 
-def standby(twins):
-    twins.type("n2", f"hbmgr standby --reason patch {JSON}")
-    look(twins, *NODES)
-    twins.type("n2", f"hbmgr online {JSON}")
+def standby(clusters):
+    clusters.type("n2", f"hbmgr standby --reason patch {JSON}")
+    look(clusters, *NODES)
+    clusters.type("n2", f"hbmgr online {JSON}")
 
 
-def start_hand_written(twins, triggers):
-    for node in (*twins.kept.nodes, *twins.upgraded.nodes):
+def start_hand_written(clusters, triggers):
+    for node in (*clusters.kept.nodes, *clusters.upgraded.nodes):
         node.write("etc/opensvc/site.env", HAND_WRITTEN + triggers)
     for node in NODES:
-        twins.prepare(node, "hbmgr reload")
-    twins.ask("n1", {"hbmgr check": exit_code})
-    twins.prepare("n1", "hbmgr on site")
-    wait_for_states(twins, "site", "STARTED", "STOPPED")
-    twins.ask("n1", {**PLAYBOOK_QUERIES, "svcmgr -s site validate config": exit_code})
+        clusters.prepare(node, "hbmgr reload")
+    clusters.ask("n1", {"hbmgr check": exit_code})
+    clusters.prepare("n1", "hbmgr on site")
+    wait_for_states(clusters, "site", "STARTED", "STOPPED")
+    clusters.ask("n1", {**PLAYBOOK_QUERIES, "svcmgr -s site validate config": exit_code})
 
 
-def advice(twins):
+def advice(clusters):
     """A file with a site's driver, and with a trigger whose program is gone."""
-    start_hand_written(twins, "post_start = /nowhere/inventory\n")
+    start_hand_written(clusters, "post_start = /nowhere/inventory\n")
     for action in ("stop --rid fs#1", "start --rid fs#1", "restart --rid fs#2"):
-        twins.type("n1", f"svcmgr -s site --cluster {action}")
+        clusters.type("n1", f"svcmgr -s site --cluster {action}")
 
 
-def start_provides(twins):
+def start_provides(clusters):
     """One trigger needs a shell, and another one's program comes with the start."""
     triggers = (
         f"blocking_pre_start = {ROOT}/bin/no-first-line >/dev/null\n"
         "pre_start = /bin/cp /bin/true /run/control\n"
         "blocking_post_start = /run/control\n"
     )
-    start_hand_written(twins, triggers)
-    twins.type("n1", "hbmgr switch site --to n2", "hbmgr remove site")
+    start_hand_written(clusters, triggers)
+    clusters.type("n1", "hbmgr switch site --to n2", "hbmgr remove site")
 
 
-def settings_differ(twins):
-    twins.prepare("n2", f"echo port 2 >{ROOT}/db.conf")
-    look(twins, "n1")
-    twins.prepare("n2", f"echo port 1 >{ROOT}/db.conf")
+def settings_differ(clusters):
+    clusters.prepare("n2", f"echo port 2 >{ROOT}/db.conf")
+    look(clusters, "n1")
+    clusters.prepare("n2", f"echo port 1 >{ROOT}/db.conf")
 
 
-def check_fails(twins):
-    twins.prepare("n2", "touch /run/unfit")
-    wait_for_alarm(twins, "n1", "peer-check-failed")
-    look(twins, *NODES)
-    twins.type("n1", f"hbmgr switch db {JSON}")
-    twins.prepare("n2", "rm /run/unfit")
-    wait_for_alarm(twins, "n1", "peer-check-failed", is_raised=False)
+def check_fails(clusters):
+    clusters.prepare("n2", "touch /run/unfit")
+    wait_for_alarm(clusters, "n1", "peer-check-failed")
+    look(clusters, *NODES)
+    clusters.type("n1", f"hbmgr switch db {JSON}")
+    clusters.prepare("n2", "rm /run/unfit")
+    wait_for_alarm(clusters, "n1", "peer-check-failed", is_raised=False)
 
 
-def script_missing(twins):
-    twins.prepare("n2", f"mv {ROOT}/bin/db {ROOT}/bin/db.away && hbmgr reload")
-    twins.ask("n2", {"hbmgr check": exit_code})
-    wait_for_alarm(twins, "n1", "peer-cannot-start")
-    look(twins, "n1")
-    twins.type("n1", f"hbmgr switch db {JSON}")
-    twins.prepare("n2", f"mv {ROOT}/bin/db.away {ROOT}/bin/db && hbmgr reload")
-    twins.ask("n2", {"hbmgr check": exit_code})
-    wait_for_alarm(twins, "n1", "peer-cannot-start", is_raised=False)
+def script_missing(clusters):
+    clusters.prepare("n2", f"mv {ROOT}/bin/db {ROOT}/bin/db.away && hbmgr reload")
+    clusters.ask("n2", {"hbmgr check": exit_code})
+    wait_for_alarm(clusters, "n1", "peer-cannot-start")
+    look(clusters, "n1")
+    clusters.type("n1", f"hbmgr switch db {JSON}")
+    clusters.prepare("n2", f"mv {ROOT}/bin/db.away {ROOT}/bin/db && hbmgr reload")
+    clusters.ask("n2", {"hbmgr check": exit_code})
+    wait_for_alarm(clusters, "n1", "peer-cannot-start", is_raised=False)
 
 
-def application_restarted(twins):
-    twins.prepare("n1", "rm /run/web.up && until test -e /run/web.up; do sleep 0.2; done")
-    look(twins, "n1")
+def application_restarted(clusters):
+    clusters.prepare("n1", "rm /run/web.up && until test -e /run/web.up; do sleep 0.2; done")
+    look(clusters, "n1")
 
 
-def link_down(twins):
-    twins.both(lambda cluster: cluster.cut("n2", "eth2"))
-    wait_for_alarm(twins, "n1", "link-down")
-    look(twins, "n1")
-    twins.both(lambda cluster: cluster.heal("n2", "eth2"))
-    wait_for_alarm(twins, "n1", "link-down", is_raised=False)
+def link_down(clusters):
+    clusters.both(lambda cluster: cluster.cut("n2", "eth2"))
+    wait_for_alarm(clusters, "n1", "link-down")
+    look(clusters, "n1")
+    clusters.both(lambda cluster: cluster.heal("n2", "eth2"))
+    wait_for_alarm(clusters, "n1", "link-down", is_raised=False)
 
 
-def start_failed(twins):
-    twins.prepare("n2", "touch /run/db.broken")
-    twins.type("n1", f"hbmgr switch db {JSON}")
-    twins.wait("n2", lambda status: states_of(status["services"]["db"])["n1"] == "STARTED", "db is back")
-    look(twins, *NODES)
-    twins.prepare("n2", "rm /run/db.broken")
-    twins.type("n2", f"hbmgr retry db {JSON}")
+def start_failed(clusters):
+    clusters.prepare("n2", "touch /run/db.broken")
+    clusters.type("n1", f"hbmgr switch db {JSON}")
+    clusters.wait("n2", lambda status: states_of(status["services"]["db"])["n1"] == "STARTED", "db is back")
+    look(clusters, *NODES)
+    clusters.prepare("n2", "rm /run/db.broken")
+    clusters.type("n2", f"hbmgr retry db {JSON}")
 
 
-def node_dead(twins):
-    twins.both(lambda cluster: cluster.node("n1").kill())
+def node_dead(clusters):
+    clusters.both(lambda cluster: cluster.node("n1").kill())
     for service in ("web", "db"):
-        wait_for_states(twins, service, "UNKNOWN", "STARTED", ["n2"])
-    look(twins, "n2")
-    twins.ask("n2", OTHER_QUERIES)
-    twins.type("n2", f"hbmgr switch web {JSON}", f"hbmgr confirm-dead n1 --reason off {JSON}")
+        wait_for_states(clusters, service, "UNKNOWN", "STARTED", ["n2"])
+    look(clusters, "n2")
+    clusters.ask("n2", OTHER_QUERIES)
+    clusters.type("n2", f"hbmgr switch web {JSON}", f"hbmgr confirm-dead n1 --reason off {JSON}")
 
 
-def no_daemon(twins):
-    twins.type("n2", f"hbmgr leave {JSON}")
-    twins.both(lambda cluster: cluster.wait(lambda: not cluster.node("n2").daemon.running, "n2 has left"))
-    twins.ask("n2", MONITORING_QUERIES)
-    twins.type("n2", f"hbmgr switch web {JSON}", f"hbmgr leave {JSON}")
+def no_daemon(clusters):
+    clusters.type("n2", f"hbmgr leave {JSON}")
+    clusters.both(lambda cluster: cluster.wait(lambda: not cluster.node("n2").daemon.running, "n2 has left"))
+    clusters.ask("n2", MONITORING_QUERIES)
+    clusters.type("n2", f"hbmgr switch web {JSON}", f"hbmgr leave {JSON}")
 
 
 STATES = (
@@ -347,12 +347,12 @@ STATES = (
 )
 
 
-def test_each_difference_from_a_release_is_a_listed_correction(twins):
-    twins.both(set_up)
+def test_each_difference_from_a_release_is_a_listed_correction(clusters):
+    clusters.both(set_up)
     for play in STATES:
-        twins.state = play.__name__.replace("_", " ")
-        print(f"--- {twins.state}")
-        play(twins)
-    print(f"{twins.comparison_count} comparisons, {len(twins.differences)} differences")
-    unlisted = twins.unlisted(twins.differences)
+        clusters.state = play.__name__.replace("_", " ")
+        print(f"--- {clusters.state}")
+        play(clusters)
+    print(f"{clusters.comparison_count} comparisons, {len(clusters.differences)} differences")
+    unlisted = clusters.unlisted(clusters.differences)
     assert not unlisted, "\n".join(unlisted)

@@ -273,7 +273,10 @@ class Site:
         first = CleanSystem(workdir / "n1", SUITE, NEEDS)
         subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
         write_image(first.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
-        services = {f"etc/opensvc/{name}.env": SERVICE.format(said[0]) for name, said in applications.items()}
+        services = {
+            f"etc/opensvc/{name}.env": SERVICE.format(definition[0])
+            for name, definition in applications.items()
+        }
         for place, text in {**files, **services}.items():
             (first.root / place).parent.mkdir(parents=True, exist_ok=True)
             (first.root / place).write_text(text)

@@ -84,8 +84,8 @@ class Site:
     def expect_answers(self, *names) -> None:
         """Each service is reached on its port, once its container listens, and sees the client as it is."""
         for name in names:
-            told = self.lab.wait(lambda name=name: self.ask(name), f"{name} answers")
-            assert told == f"of-{name} {self.client_address}"
+            reply = self.lab.wait(lambda name=name: self.ask(name), f"{name} answers")
+            assert reply == f"of-{name} {self.client_address}"
 
 
 @pytest.fixture

@@ -268,7 +268,7 @@ def scenario_btrfs(work):
 
 
 def scenario_memory(work):
-    """A tmpfs is told by its mount point, and goes from wherever it is shown."""
+    """A tmpfs is identified by its mount point, and goes from wherever it is shown."""
     made = Made("fs.tmpfs", "fs#1", work, type="tmpfs", dev="none", mnt=f"{work}/srv/mnt")
     made.resource.grace_s = 2.0
     ways = [used_as_is, bound, bound_and_busy, mounted_over]

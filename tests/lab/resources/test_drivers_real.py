@@ -242,7 +242,7 @@ except ActionError as error:  # the other one has spoken between the probe and t
 print(refused or "taken", flush=True)
 sys.stdin.read()
 """
-"""Starts when it is told to, as a node does."""
+"""Starts on request, as a node does."""
 
 
 def scenario_both_want_it(work):
@@ -266,7 +266,7 @@ def scenario_both_want_it(work):
 
 
 def scenario_announced_later(work):
-    """The neighbours are told again after 2 s, and the start has ended long before."""
+    """The address is announced again after 2 s, and the start has ended long before."""
     with two_nodes() as peer:
         sh("ip", "addr", "add", "10.9.0.1/24", "dev", "eth1")
         with peer.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806)) as sniffer:
@@ -274,11 +274,11 @@ def scenario_announced_later(work):
             made = Made("ip.host", "ip#1", work, ipname="10.9.0.50", ipdev="eth1")
             began = time.monotonic()
             made.start()
-            parse_arp, told = module("ip._frames").parse_arp, 0
-            while told <= module("ip._announce").ANNOUNCE_COUNT:
+            parse_arp, announcements = module("ip._frames").parse_arp, 0
+            while announcements <= module("ip._announce").ANNOUNCE_COUNT:
                 frame = sniffer.recv(2048)
                 arp = parse_arp(frame)
-                told += str(arp.sender) == str(arp.target) == "10.9.0.50" and frame[21] == 1
+                announcements += str(arp.sender) == str(arp.target) == "10.9.0.50" and frame[21] == 1
             assert time.monotonic() - began > 1.5
         made.stop()
 
@@ -297,11 +297,11 @@ def scenario_a_hung_node_answers_on(work):
             sniffer.settimeout(DEADLINE_S)
             made.start()
             parse_arp, announce = module("ip._frames").parse_arp, module("ip._announce")
-            told = 0
-            while told <= (1 + len(announce.REPEAT_AFTER_S)) * announce.ANNOUNCE_COUNT:
+            announcements = 0
+            while announcements <= (1 + len(announce.REPEAT_AFTER_S)) * announce.ANNOUNCE_COUNT:
                 frame = sniffer.recv(2048)
                 arp = parse_arp(frame)
-                told += str(arp.sender) == str(arp.target) == "10.9.0.50" and frame[21] == 1
+                announcements += str(arp.sender) == str(arp.target) == "10.9.0.50" and frame[21] == 1
         made.stop()
 
 
@@ -311,9 +311,9 @@ def scenario_a_node_that_leaves_is_asked_once_for_all(work):
     def both(leaves):
         second = Made("ip.host", "ip#2", work, ipname="10.9.0.51", ipdev="eth1")
         first = Made("ip.host", "ip#1", work, [second], ipname="10.9.0.50", ipdev="eth1")
-        told = {"cards": {card: {"node": "n2", "gone": False, "leaves": leaves}}}
+        reply = {"cards": {card: {"node": "n2", "gone": False, "leaves": leaves}}}
         for made in (first, second):
-            made.resource.context = made.resource.context._replace(ask_daemon=lambda _request: told)
+            made.resource.context = made.resource.context._replace(ask_daemon=lambda _request: reply)
         return first.resource, second.resource
 
     with two_nodes() as peer:

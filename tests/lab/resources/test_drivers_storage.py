@@ -269,8 +269,8 @@ def scenario_held_by_a_loop_device(work):
     made = Made("fs.tmpfs", "fs#1", work, type="tmpfs", dev="none", mnt=str(work / "mnt"))
     made.start()
     with disk(image(work / "mnt")) as device:
-        said = rf"mnt is busy: {device} is bound to {work}/mnt/a\.img: .*losetup -d {device}$"
-        with pytest.raises(ActionError, match=said):
+        message = rf"mnt is busy: {device} is bound to {work}/mnt/a\.img: .*losetup -d {device}$"
+        with pytest.raises(ActionError, match=message):
             made.stop()
     made.stop()
 

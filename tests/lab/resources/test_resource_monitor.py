@@ -88,8 +88,8 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     quiet = n1.svcmgr("-s", "web", "resource", "monitor").check()
     assert quiet.out + quiet.err == ""
     n1.svcmgr("-s", "web", "--cluster", "stop", "--rid", "app#1").check()  # the daemon would notice a crash
-    told = n1.svcmgr("-s", "web", "resource", "monitor").check()
-    words = told.out + told.err
+    result = n1.svcmgr("-s", "web", "resource", "monitor").check()
+    words = result.out + result.err
     assert "restart resource app#1. try number 1/1" in words
     assert "monitored resource app#1 restarted. abording TOC." in words
     assert [span.node for span in lab.living("web")] == ["n1"]

@@ -41,7 +41,7 @@ def with_commands(lab):
         node.machine.environment["PATH"] += f":{programs}"
 
 
-def said(result):
+def messages_of(result):
     return [" ".join(line[LOG_TIME:].split()) for line in result.err.splitlines()]
 
 
@@ -55,7 +55,7 @@ def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     n1.write("etc/opensvc/web.env", SERVICE)
     refused = n1.svcmgr("-s", "web", "syncnodes", "--force")
     assert refused.status == 1
-    assert said(refused) == [
+    assert messages_of(refused) == [
         "INFO WEB.SYNC#1 won't sync this resource for a service not up",
         "INFO WEB.SYNC#I0 won't sync this resource for a service not up",
         "INFO WEB nothing was sent: type this command on the node that runs the service",
@@ -64,7 +64,7 @@ def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     n1.run(["mkdir", "/srv/web/data"]).check()
     n1.run(["tee", "/srv/web/data/page"], text="hello\n").check()
     done = n1.run(["env", "allupservices", "syncnodes", "--force"]).check()
-    assert said(done) == [
+    assert messages_of(done) == [
         "INFO WEB.SYNC#1 /srv/web/data sent to n2:/srv/copy of web: 1 files, 6 bytes",
         "INFO WEB exec 'svcmgr -s web --waitlock 3600 postsync' on node n2",
     ]
@@ -82,5 +82,5 @@ def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     server.wait(LIMIT_S)
     lost = n1.svcmgr("-s", "web", "syncnodes", "--force")
     assert lost.status == 1
-    [line] = said(lost)
+    [line] = messages_of(lost)
     assert line.startswith("ERROR WEB node n2 synchronization failed: ssh: connect to host n2 port 22: ")

@@ -86,8 +86,8 @@ class Sweep:
     def _is_accounted_for(self) -> bool:
         status = self._node.status()
         has_alarm = any(finding["id"] in DOWN_ALARMS for finding in status["findings"])
-        wish = status["services"]["web"]["wish"] or {}
-        return self.lab.active() is not None or has_alarm or wish.get("word") == "off"
+        target = status["services"]["web"]["wish"] or {}
+        return self.lab.active() is not None or has_alarm or target.get("word") == "off"
 
     def _frozen_flags(self) -> list[Path]:
         flags = []

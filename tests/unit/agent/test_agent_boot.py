@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from agent_site import BASE, Site
-from alarm_builders import pair, told
+from alarm_builders import alarm_lines, pair
 from core_builders import NOW
 
 from opensvc_hb.agent.actions.run import run_action
@@ -54,12 +54,14 @@ def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts
     (alarm,) = resource_alarms("svc1", "svc", read_status(background_status(site.loader, "svc")))
     assert (alarm.cause[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
     notices = DaemonProblems(resources=[alarm])
-    for state, age_s, is_told in [
+    for state, age_s, is_reported in [
         (State.STOPPED, 60, True),
         (State.STOPPED, 1, False),
         (State.STARTED, 60, False),
     ]:
-        assert (alarm.line in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
+        assert (
+            alarm.line in alarm_lines(replace(pair(state), started_at=NOW - age_s), notices)
+        ) is is_reported
     assert (boot(site), site.journal) == (0, [])
     assert not list(resource_alarms("svc1", "svc", read_status(background_status(site.loader, "svc"))))
 

@@ -39,22 +39,24 @@ def daemon():
 
 
 def test_one_daemon_query_finds_service_by_its_file_name_and_by_its_name_in_the_cluster(daemon):
-    told = InstanceCache(daemon.answer, ["web", "db"])
+    cache = InstanceCache(daemon.answer, ["web", "db"])
     assert (
-        told.instance("web") == told.instance("hb-web") == {"ok": True, "service": "web", "state": "STARTED"}
+        cache.instance("web")
+        == cache.instance("hb-web")
+        == {"ok": True, "service": "web", "state": "STARTED"}
     )
-    assert told.instance("db")["state"] == "STOPPED"
-    assert told.instance("mail") == {"ok": False, "error": "mail: no such service"}
+    assert cache.instance("db")["state"] == "STOPPED"
+    assert cache.instance("mail") == {"ok": False, "error": "mail: no such service"}
     assert daemon.asked == [{"request": "instances", "services": ["web", "db"]}]
 
 
 def test_daemon_is_queried_again_after_cache_expires(daemon):
     now = 100.0
-    told = InstanceCache(daemon.answer, clock=lambda: now)
-    assert told.instance("web")["ok"]
+    cache = InstanceCache(daemon.answer, clock=lambda: now)
+    assert cache.instance("web")["ok"]
     now += CACHE_TTL_S + 0.1
     daemon.runs = False
-    assert told.instance("web") == {"ok": False, "running": False, "error": "it does not run"}
+    assert cache.instance("web") == {"ok": False, "running": False, "error": "it does not run"}
     assert daemon.asked == [{"request": "instances"}] * 2
 
 

@@ -104,9 +104,9 @@ def test_disks_are_reserved_before_activation_and_released_after_deactivation(
     site.service("svc", BASE + VG + "scsireserv = true\n")
     chosen = Options(dry_run=True, rids=options.rids)
     assert run_action(site.loader, site.loader.service("svc"), action, chosen) == 0
-    said = [line for line in site.log if "VG#1" in line]
+    messages = [line for line in site.log if "VG#1" in line]
     assert [
-        line.partition("VG#1")[2].partition(" ")[2].replace("disks of vg#1", "preserv") for line in said
+        line.partition("VG#1")[2].partition(" ")[2].replace("disks of vg#1", "preserv") for line in messages
     ] == expected
 
 
@@ -132,9 +132,9 @@ def test_every_disk_is_reserved_before_anything_is_activated(site):
     site.service("svc", BASE + TWO_GROUPS)
     for action, first in (("start", True), ("stop", False)):
         assert run_action(site.loader, site.loader.service("svc"), action, Options(dry_run=True)) == 0
-        said = [line for line in site.log if f" {action} " in line]
-        reserved = [place for place, line in enumerate(said) if "disks of vg" in line]
-        assert reserved == ([0, 1] if first else [len(said) - 2, len(said) - 1]), said
+        messages = [line for line in site.log if f" {action} " in line]
+        reserved = [place for place, line in enumerate(messages) if "disks of vg" in line]
+        assert reserved == ([0, 1] if first else [len(messages) - 2, len(messages) - 1]), messages
 
 
 def failing(site, monkeypatch, which):
@@ -176,8 +176,12 @@ def test_optional_volume_group_is_not_activated_when_its_reservation_fails(site,
 def test_reservation_key_and_force_option_are_passed_to_drivers(site):
     site.service("svc", BASE + VG)
     (site.root.etc / "node.conf").write_text("[node]\nprkey = 0xabc\n")
-    lent = site.loader.service("svc", cluster=True, force=True).members[0].resource.context
-    assert (lent.reservation_key, lent.cluster, lent.force) == (0xABC, True, True)
+    driver_context = site.loader.service("svc", cluster=True, force=True).members[0].resource.context
+    assert (driver_context.reservation_key, driver_context.cluster, driver_context.force) == (
+        0xABC,
+        True,
+        True,
+    )
 
 
 @pytest.mark.parametrize("text", ["0", "0x0", "key", "0x12345678901234567", ""])

@@ -53,7 +53,7 @@ class Asked:
         return ResourceMonitorCommand(self.site.loader, self.slept.append).run("svc")
 
     @property
-    def told(self):
+    def requests_sent(self):
         return [request["resources"] for request in self.requests if request["request"] == "monitor"]
 
 
@@ -164,14 +164,14 @@ def test_monitor_command_prints_nothing_while_all_resources_are_up(site):
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     (site.top / "up").touch()
     asked = Asked(site)
-    assert (asked.run(), site.log, asked.told) == (0, [], [])
+    assert (asked.run(), site.log, asked.requests_sent) == (0, [], [])
 
 
 def test_monitor_command_ignores_service_that_is_stopped_on_this_node(site):
     site.answers["instance"] = {**STARTED, "state": "FROZEN_STOP"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     asked = Asked(site)
-    assert (asked.run(), site.log, asked.told) == (0, [], [])
+    assert (asked.run(), site.log, asked.requests_sent) == (0, [], [])
 
 
 def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
@@ -182,7 +182,7 @@ def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
         "INFO SVC restart resource fs#1. try number 1/1",
         "INFO SVC monitored resource fs#1 restarted. abording TOC.",
     ]
-    assert asked.told == []
+    assert asked.requests_sent == []
 
 
 def test_monitor_command_reports_failed_resources_to_daemon(site):
@@ -196,7 +196,7 @@ def test_monitor_command_reports_failed_resources_to_daemon(site):
         "INFO SVC start monitor action 'freezestop'",
     ]
     assert asked.slept == [1.0]
-    assert asked.told == [[["fs#1", "down", ""]]]
+    assert asked.requests_sent == [[["fs#1", "down", ""]]]
 
 
 def test_monitor_command_reports_when_no_monitor_action_is_configured(site):
@@ -204,7 +204,7 @@ def test_monitor_command_reports_when_no_monitor_action_is_configured(site):
     asked = Asked(site)
     assert asked.run() == 0
     assert site.log == ["INFO SVC Would TOC but no (or unknown) resource monitor action set."]
-    assert asked.told == []
+    assert asked.requests_sent == []
 
 
 def test_monitor_command_fails_if_daemon_is_unreachable(site):

@@ -52,10 +52,10 @@ def test_command_returns_although_its_background_daemon_keeps_pipe_open():
 def test_long_output_is_truncated_in_the_middle(tmp_path):
     result = run(["sh", "-c", "echo first; head -c 30000000 /dev/zero; echo; echo last"], 300)
     assert len(result.stdout) < OUTPUT_BYTES_MAX + 100
-    said = []
-    ServiceLog("svc", tmp_path, said.append).info(result.stdout)
+    messages = []
+    ServiceLog("svc", tmp_path, messages.append).info(result.stdout)
     assert len((tmp_path / "svc.log").read_text()) < 5 * ENTRY_CHARS_MAX
-    for text in (result.stdout, said[0]):
+    for text in (result.stdout, messages[0]):
         assert ("first\n" in text, text.rstrip()[-5:], text.count("left out here")) == (True, "\nlast", 1)
 
 
@@ -67,8 +67,8 @@ def test_system_directories_are_always_added_to_path_variable():
 
 
 def test_log_file_is_rotated_and_five_old_files_are_kept(tmp_path):
-    said = []
-    log = ServiceLog("svc", tmp_path, said.append)
+    messages = []
+    log = ServiceLog("svc", tmp_path, messages.append)
     for number in range(OLD_LOGS_MAX + 2):
         log.info(f"line {number}")
         path = tmp_path / "svc.log"
@@ -76,14 +76,14 @@ def test_log_file_is_rotated_and_five_old_files_are_kept(tmp_path):
     names = sorted(path.name for path in tmp_path.iterdir())
     assert names == ["svc.log", *(f"svc.log.{n}" for n in range(1, OLD_LOGS_MAX + 1))]
     assert "line 1\n" in (tmp_path / f"svc.log.{OLD_LOGS_MAX}").read_text()[:100]
-    assert len(said) == OLD_LOGS_MAX + 2
+    assert len(messages) == OLD_LOGS_MAX + 2
 
 
 def test_unwritable_log_file_does_not_prevent_terminal_output(tmp_path):
-    said = []
+    messages = []
     (tmp_path / "file").write_text("")
-    ServiceLog("svc", tmp_path / "file/folder", said.append).error("text")
-    assert said[0].endswith("ERROR   SVC         text\n")
+    ServiceLog("svc", tmp_path / "file/folder", messages.append).error("text")
+    assert messages[0].endswith("ERROR   SVC         text\n")
 
 
 def test_options_may_precede_or_follow_action():

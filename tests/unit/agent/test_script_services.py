@@ -222,10 +222,10 @@ def test_script_runs_with_default_signal_handlers_and_service_marker_variables(s
 
 def test_script_starts_even_if_its_output_file_cannot_be_written(site):
     (site.top / "file").touch()
-    said = []
-    end = run_script(make_script(site, "s.sh", "echo x"), "start", site.top / "file/out", said.append)
+    messages = []
+    end = run_script(make_script(site, "s.sh", "echo x"), "start", site.top / "file/out", messages.append)
     assert end.status == 0
-    assert said == [f"its output is lost: {site.top}/file/out: File exists"]
+    assert messages == [f"its output is lost: {site.top}/file/out: File exists"]
 
 
 def test_services_are_listed_in_order_of_services_file(site, adapter):
@@ -453,7 +453,7 @@ def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox)
 
 
 def test_stop_kills_processes_left_running_by_start_script(site, adapter):
-    """The script says 0 and has told nobody; su - would have given its program a new environment."""
+    """The script exits with 0 and stops nothing. `su -` would give its program a new environment."""
     begins = f"test $1 = stop || env -i setsid sleep 300 >/dev/null 2>&1 & echo $! >>{site.top}/pids"
     registry(site, begins)
     assert adapter.start("registry") == 0

@@ -237,8 +237,8 @@ def test_manual_sync_outside_schedule_exits_with_error(pair):
     day = DAY_NAMES[(time.localtime().tm_wday + 3) % 7]
     schedule = f'sync_days = ["{day}"]\nsync_period = ["00:00", "23:59"]\n'
     pair.n1.service("svc", BASE.replace("nodes =", f"{schedule}nodes =") + FS)
-    said = f"INFO SVC.SYNC#I0 skip sync: not in allowed days (['{day}']): --force sends it now"
-    assert pair.sync("syncnodes") == (1, [said])
+    message = f"INFO SVC.SYNC#I0 skip sync: not in allowed days (['{day}']): --force sends it now"
+    assert pair.sync("syncnodes") == (1, [message])
     assert pair.sync("syncnodes", "--cron") == (0, [])
 
 
@@ -404,8 +404,8 @@ def test_invalid_sync_sections_are_refused(pair):
     pair.n1.service(
         "svc", BASE + "sync_period = 12:00-13\n[sync#1]\ntype = copy\nsrc = /a\nsnap = true\ntarget = all\n"
     )
-    said = pair.call("-s", "svc", "validate", "config").stderr.replace(f"{pair.n1.root.etc}/", "")
-    assert [line.partition(" (")[0] for line in said.splitlines()] == [
+    output = pair.call("-s", "svc", "validate", "config").stderr.replace(f"{pair.n1.root.etc}/", "")
+    assert [line.partition(" (")[0] for line in output.splitlines()] == [
         "svc.env:4: DEFAULT.sync_period: malformed parameter value '12:00-13'",
         "svc.env:5: sync#1.dst: dst must be set in section sync#1",
         "svc.env:6: sync#1.type: 'copy' is not allowed",
@@ -580,9 +580,9 @@ def test_replaced_file_is_backed_up_on_remote_node(pair):
     assert pair.sync()[0] == 0
     there = pair.n2.root.etc / "svc.env"
     there.write_text("[DEFAULT]\ncomment = a night's work\n")
-    code, said = pair.sync()
+    code, output = pair.sync()
     assert code == 0
-    [line] = [line for line in said if "another" in line]
+    [line] = [line for line in output if "another" in line]
     found = re.search(r"n2 had another etc/opensvc/svc.env: kept there as (\S+)", line)
     assert "a night's work" in Path(found.group(1)).read_text()
     assert there.read_text() == (pair.n1.root.etc / "svc.env").read_text()

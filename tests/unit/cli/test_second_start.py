@@ -34,9 +34,9 @@ def test_service_of_unreachable_node_counts_as_possibly_running():
 
 
 def test_service_with_unknown_state_on_peer_counts_as_possibly_running():
-    untold = daemon("STOPPED", "UNKNOWN", "UNKNOWN")
+    unknown = daemon("STOPPED", "UNKNOWN", "UNKNOWN")
     assert (
-        SecondStartCheck(untold, "web", "startapp")
+        SecondStartCheck(unknown, "web", "startapp")
         .refusal()
         .startswith("n2 does not tell whether it runs there; ")
     )

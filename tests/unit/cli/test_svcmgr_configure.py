@@ -29,7 +29,7 @@ def site(tmp_path):
 
 @pytest.fixture
 def svcmgr(site, capfd):
-    """Runs one action on one service; returns its exit code and all that was said."""
+    """Runs one action on one service; returns its exit code and all its output."""
 
     def run(*words, svcname="svc"):
         line = read_command_line(words)
@@ -68,8 +68,8 @@ def test_several_keywords_are_set_together_or_not_at_all(site, svcmgr):
 
 def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
     site.service("svc", BASE + FS)
-    code, said = svcmgr("set", "--param", "fs#1.optional", "--value", "perhaps")
-    assert (code, said) == (
+    code, output = svcmgr("set", "--param", "fs#1.optional", "--value", "perhaps")
+    assert (code, output) == (
         1,
         "svc.env:7: fs#1.optional: 'perhaps' is not a boolean (1 yes true on, 0 no false off)\n"
         "svc.env: left as it is: the change would cause the errors above\n",
@@ -81,7 +81,7 @@ def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         (["get"], "no parameter. set --param"),
         (["set", "--value", "x"], "no parameter. set --param"),
@@ -97,9 +97,9 @@ def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
         (["disable", "--rid", "ip"], "no section and no family ip in this file"),
     ],
 )
-def test_impossible_config_change_gives_one_line_error_and_exit_1(site, svcmgr, words, said):
+def test_impossible_config_change_gives_one_line_error_and_exit_1(site, svcmgr, words, message):
     site.service("svc", BASE + FS)
-    assert svcmgr(*words) == (1, f"{said}\n")
+    assert svcmgr(*words) == (1, f"{message}\n")
     assert text_of(site) == BASE + FS
 
 
@@ -178,27 +178,27 @@ def test_service_file_with_password_is_not_world_readable(site, svcmgr):
 
 def test_unparsable_file_is_reported_with_line_number(site, svcmgr, tmp_path):
     site.service("svc", BASE + "garbage\n")
-    said = "svc.env:4: 'garbage' is neither a [section] nor keyword = value"
+    message = "svc.env:4: 'garbage' is neither a [section] nor keyword = value"
     for words in (["set", "--param", "DEFAULT.app", "--value", "a"], ["unset", "--param", "DEFAULT.nodes"]):
         with pytest.raises(ConfigurationErrors) as caught:
             svcmgr(*words)
-        assert str(caught.value).replace(f"{site.root.etc}/", "") == said
+        assert str(caught.value).replace(f"{site.root.etc}/", "") == message
     model = tmp_path / "model.conf"
     model.write_text("garbage\n")
-    code, said = svcmgr(
+    code, message = svcmgr(
         "create", "--config", str(model), "--param", "DEFAULT.app", "--value", "a", svcname="x"
     )
-    assert (code, said) == (1, f"{model}:1: 'garbage' is neither a [section] nor keyword = value\n")
+    assert (code, message) == (1, f"{model}:1: 'garbage' is neither a [section] nor keyword = value\n")
 
 
 def test_create_refuses_existing_service_and_invalid_name(site, svcmgr):
     site.service("svc", BASE, ".conf")
-    code, said = svcmgr("create")
-    assert (code, said) == (1, "svc.conf: exists already; change it with: svcmgr edit config, set, unset\n")
+    code, output = svcmgr("create")
+    assert (code, output) == (1, "svc.conf: exists already; change it with: svcmgr edit config, set, unset\n")
     for name in ("node", "a/b", "web.cluster"):
-        code, said = svcmgr("create", svcname=name)
+        code, output = svcmgr("create", svcname=name)
         assert code == 1
-        assert said.startswith(f"'{name}' cannot name a service: ")
+        assert output.startswith(f"'{name}' cannot name a service: ")
 
 
 def test_symlinked_service_file_is_edited_at_its_target(site, svcmgr, tmp_path):

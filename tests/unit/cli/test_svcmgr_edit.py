@@ -86,9 +86,9 @@ def test_edit_without_changes_leaves_file_untouched(site, editor):
 
 
 def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site, editor):
-    code, said = edit(site, editor('echo "foo = bar" >> "$1"'))
+    code, output = edit(site, editor('echo "foo = bar" >> "$1"'))
     [copy] = kept(site)
-    assert (code, said) == (
+    assert (code, output) == (
         1,
         "svc.env:4: DEFAULT.foo: unknown keyword\n"
         "svc.env: left as it is: the change would cause the errors above\n"
@@ -100,19 +100,19 @@ def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site
 
 def test_an_editor_that_fails_or_does_not_exist_changes_nothing(site, editor):
     assert edit(site, editor("exit 3")) == (1, "svc.env: left as it is: the editor failed (exit status 3)\n")
-    code, said = edit(site, editor('echo "app = web" >> "$1"', "exit 1"))
-    assert (code, f"your text is kept in {kept(site)[0]}" in said) == (1, True)
-    code, said = edit(site, "/nosuch/editor")
+    code, output = edit(site, editor('echo "app = web" >> "$1"', "exit 1"))
+    assert (code, f"your text is kept in {kept(site)[0]}" in output) == (1, True)
+    code, output = edit(site, "/nosuch/editor")
     assert code == 1
-    assert said.startswith("/nosuch/editor: No such file or directory: set EDITOR")
+    assert output.startswith("/nosuch/editor: No such file or directory: set EDITOR")
     assert (site.root.etc / "svc.env").read_text() == BASE
 
 
 def test_service_file_changed_by_someone_else_during_edit_is_not_overwritten(site, editor):
     theirs = editor(f'echo "app = theirs" >> {site.root.etc}/svc.env', 'echo "app = mine" >> "$1"')
-    code, said = edit(site, theirs)
+    code, output = edit(site, theirs)
     [copy] = kept(site)
-    assert (code, said) == (
+    assert (code, output) == (
         1,
         f"svc.env: was changed by somebody else meanwhile, left as it is\nyour text is kept in {copy}\n",
     )
@@ -166,7 +166,7 @@ def test_editor_is_chosen_from_environment():
 
 
 def test_unbalanced_quote_in_editor_variable_gives_one_line_error(site):
-    code, said = edit(site, "vim -c 'set nu")
+    code, output = edit(site, "vim -c 'set nu")
     reason = "EDITOR: 'vim -c 'set nu' cannot be split into words: no closing quotation\n"
-    assert (code, said.count("\n"), said.endswith(reason)) == (1, 1, True)
+    assert (code, output.count("\n"), output.endswith(reason)) == (1, 1, True)
     assert kept(site) == []

@@ -64,33 +64,33 @@ def test_failed_precondition_refuses_switch_before_anything_is_stopped(site, mon
 
 
 @pytest.mark.parametrize(
-    ("status", "stderr", "said"),
+    ("status", "stderr", "message"),
     [
         (255, "ssh: connect to host n2: refused\n", " (ssh: connect to host n2: refused)"),
         (1, "12:00:00 ERROR   SVC.FS#1 broken\n", ""),
     ],
 )
-def test_failed_start_on_target_node_is_reported_by_switch_command(site, capfd, status, stderr, said):
+def test_failed_start_on_target_node_is_reported_by_switch_command(site, capfd, status, stderr, message):
     site.service("svc", BASE + FS)
     site.results["ssh"] = CommandResult(("ssh",), status, "", stderr)
     assert command(site, "n2").switch("svc") == 1
-    assert site.log[-1] == f"ERROR SVC start on node n2 failed{said}: the service is stopped here"
+    assert site.log[-1] == f"ERROR SVC start on node n2 failed{message}: the service is stopped here"
     assert capfd.readouterr().err == stderr
 
 
 @pytest.mark.parametrize(
-    ("to", "said"),
+    ("to", "message"),
     [
         (None, "a destination node must be provided for the switch action"),
         ("n9", "destination node n9 is not in service node list"),
         ("n1", "destination node n1 is this node"),
     ],
 )
-def test_switch_target_must_be_another_node_in_service_node_list(site, to, said):
+def test_switch_target_must_be_another_node_in_service_node_list(site, to, message):
     site.service("svc", BASE + FS)
     (site.top / "up").touch()
     assert command(site, to).switch("svc") == 1
-    assert (site.log, site.journal, site.commands) == ([f"ERROR SVC {said}"], [], [])
+    assert (site.log, site.journal, site.commands) == ([f"ERROR SVC {message}"], [], [])
 
 
 @pytest.mark.parametrize("cluster", [False, True])

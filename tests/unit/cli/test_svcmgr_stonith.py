@@ -63,10 +63,10 @@ def test_fencing_succeeds_when_agent_confirms_power_off_and_logs_no_password(sit
     site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = fence_card\npassword = s3cret\n")
     silent(site)
     monkeypatch.setattr(stonith, "perform", lambda do, _devices: PowerState(is_off, f"{do}: the card's word"))
-    code, said = run(site, "--cluster")
+    code, output = run(site, "--cluster")
     assert code == (0 if is_off else 1)
-    assert "off: the card's word" in said[-1]
-    assert not any("s3cret" in line for line in said)
+    assert "off: the card's word" in output[-1]
+    assert not any("s3cret" in line for line in output)
 
 
 @pytest.fixture
@@ -83,33 +83,33 @@ def command(site):
 
 def test_stonith_powers_off_node_only_if_it_sends_no_heartbeats(site, command):
     asked = site.top / "asked"
-    code, said = run(site, "--cluster")
+    code, output = run(site, "--cluster")
     assert code == 0
-    assert "it is unknown whether a node is silent" in said[-1]
+    assert "it is unknown whether a node is silent" in output[-1]
     silent(site, "alive")
     assert run(site, "--cluster")[0] == 0
     assert not asked.exists()
     silent(site)
-    code, said = run(site, "--cluster")
+    code, output = run(site, "--cluster")
     assert (code, asked.read_text()) == (0, "n 2 n2\n")
-    assert f"({command}) says that it is off" in said[-1]
+    assert f"({command}) says that it is off" in output[-1]
 
 
 def test_stonith_fails_if_several_nodes_are_silent(site, command, monkeypatch):
     """The section powers off one node, so exit status 0 would be wrong about the other one."""
     monkeypatch.setattr(stonith, "silent_nodes", lambda *_: ["n2", "n3"])
-    code, said = run(site, "--cluster")
-    assert (code, "n2 and n3 are silent" in said[-1]) == (1, True)
+    code, output = run(site, "--cluster")
+    assert (code, "n2 and n3 are silent" in output[-1]) == (1, True)
     assert not (site.top / "asked").exists()
 
 
 def test_failed_stonith_command_exits_1(site, command):
     silent(site)
     (site.top / "status").write_text("4")
-    code, said = run(site, "--cluster")
+    code, output = run(site, "--cluster")
     assert code == 1
-    assert "n2 is not known to be off" in said[-1]
-    assert "exit status 4: no route" in said[-1]
+    assert "n2 is not known to be off" in output[-1]
+    assert "exit status 4: no route" in output[-1]
     command.unlink()
     assert run(site, "--cluster")[0] == 1
 
@@ -117,7 +117,7 @@ def test_failed_stonith_command_exits_1(site, command):
 def test_manual_stonith_needs_cluster_option(site):
     site.service("svc", BASE + HB + SECTION)
     silent(site)
-    code, _said = run(site)
+    code, _output = run(site)
     assert (code, site.commands) == (1, [])
     called = parse_command_name("/etc/opensvc/svc.stonith")
     assert (called.svcname, called.cluster, called.action) == ("svc", True, "stonith")

@@ -16,7 +16,7 @@ IP = "[ip#1]\nipname = 192.0.2.9\nipdev = "
 WORDS = "[env]\na0 = x\n" + "".join(f"a{n} = {{env.a{n - 1}}}\n" for n in range(1, 13))
 
 
-def told(tmp_path, text, name="web"):
+def messages_for(tmp_path, text, name="web"):
     site = Site(tmp_path)
     site.service(name, text)
     return " ".join(str(error) for error in site.loader.validate(name)[0])
@@ -36,13 +36,13 @@ def told(tmp_path, text, name="web"):
     ],
 )
 def test_typo_in_config_file_is_reported_with_suggested_correction(tmp_path, typed, answer):
-    assert answer in told(tmp_path, BASE + typed)
+    assert answer in messages_for(tmp_path, BASE + typed)
 
 
 def test_keyword_missing_on_other_node_is_reported_with_node_name(tmp_path):
     text = BASE.replace("nodes = n1 n2", "nodes = n1 n2\ndrpnodes = n3")
     text += "[ip#1]\nipname = 192.0.2.9\nipdev@n1 = eth0\nipdev@n2 = eth0\n"
-    assert "ipdev must be set in section ip#1 (on n3)" in told(tmp_path, text)
+    assert "ipdev must be set in section ip#1 (on n3)" in messages_for(tmp_path, text)
 
 
 def test_huge_timeout_is_capped_to_longest_possible_wait(tmp_path):

@@ -83,11 +83,11 @@ def test_output_folder_created_by_other_user_is_moved_aside(tmp_path, made):
         path.chmod(0o777)
     else:
         os.chown(path, 65534, 65534, follow_symlinks=False)
-    told = own_folder(path)
+    notice = own_folder(path)
     assert (path.is_dir(), path.is_symlink(), path.stat().st_uid, os.listdir(path)) == (True, False, 0, [])
-    aside = told.rpartition(" ")[2]
+    aside = notice.rpartition(" ")[2]
     assert os.path.lexists(aside)
-    assert told.startswith(f"{path} was not root's alone (uid ")
+    assert notice.startswith(f"{path} was not root's alone (uid ")
     assert mode(tmp_path / aside.split("/")[-2]) == 0o700
 
 

@@ -185,7 +185,7 @@ def test_removing_service_keeps_other_lines_and_comments(root):
 
 
 @pytest.mark.parametrize(
-    ("change", "said", "stream", "alone"),
+    ("change", "message", "stream", "alone"),
     [
         ({"name": "x" * 64}, "Error : service name is too long. 64 out of 63", "stderr", True),
         ({"name": "busybox"}, "Service busybox already created.", "stdout", False),
@@ -202,7 +202,7 @@ def test_removing_service_keeps_other_lines_and_comments(root):
         ({"script": "{noexec}"}, "Startup script {noexec} mode not valid", "stdout", False),
     ],
 )
-def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, change, said, stream, alone):
+def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, change, message, stream, alone):
     text = "busybox /b.sh n2 n1 /bin/true\n"
     path = write(root, text)
     noexec = tmp_path / "noexec.sh"
@@ -212,7 +212,7 @@ def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, ch
     values = {name: value.format(noexec=noexec) for name, value in values.items()}
     with pytest.raises(edit.ServiceEditRefused) as refused:
         add(root, **values)
-    assert str(refused.value) == said.format(noexec=noexec)
+    assert str(refused.value) == message.format(noexec=noexec)
     assert (refused.value.is_on_stdout, refused.value.is_bare) == (stream == "stdout", alone)
     assert path.read_text() == text
 

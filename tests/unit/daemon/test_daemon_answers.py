@@ -23,7 +23,7 @@ from opensvc_hb.links.threads.base import LinkCounters
 
 
 @pytest.mark.parametrize(
-    ("asked", "told"),
+    ("asked", "expected"),
     [
         ({}, {"svc1", "svc2"}),
         ({"services": None}, {"svc1", "svc2"}),
@@ -32,18 +32,18 @@ from opensvc_hb.links.threads.base import LinkCounters
         ({"services": []}, set()),
     ],
 )
-def test_query_finds_services_by_cluster_name_or_agent_name_and_skips_unknown_names(asked, told):
+def test_query_finds_services_by_cluster_name_or_agent_name_and_skips_unknown_names(asked, expected):
     config = make_config(services=("svc1", "svc2"))
     services = {**config.services, "svc1": replace(config.services["svc1"], svcname="agent1")}
     config = replace(config, services=services)
     state = make_node(config, [make_instance(State.STARTED, name) for name in services])
     sources = Sources(lambda: state, None, None, None, None, None)
-    said = []
+    replies = []
     RequestHandler(None, sources).handle(
-        {"request": "instances", **asked}, PeerCredentials(1, 0, 0), said.append
+        {"request": "instances", **asked}, PeerCredentials(1, 0, 0), replies.append
     )
-    assert said[0]["ok"]
-    assert said[0]["instances"].keys() == told
+    assert replies[0]["ok"]
+    assert replies[0]["instances"].keys() == expected
 
 
 def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
@@ -57,16 +57,16 @@ def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
             file.write(encode_record(entry))
     state = make_node(make_config(), [make_instance(State.STOPPED)])
 
-    def told(service):
-        said = []
+    def reply_for(service):
+        replies = []
         until = partial(last_ran_elsewhere, tmp_path / "hb.journal", "n2")
         sources = Sources(lambda: state, None, None, None, None, None, ran_elsewhere_at=until)
         request = {"request": "ran", "service": service}
-        RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
-        return said[0]["elsewhere_until"]
+        RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+        return replies[0]["elsewhere_until"]
 
-    assert told("svc1") == parse_wall_s("2014-06-12T03:04:00Z")
-    assert told("gone") is None
+    assert reply_for("svc1") == parse_wall_s("2014-06-12T03:04:00Z")
+    assert reply_for("gone") is None
 
 
 @pytest.mark.parametrize(
@@ -78,15 +78,15 @@ def test_unfreeze_is_refused_while_peer_speaks_only_openha_protocol(age_s, force
     state = make_node(config, [make_instance(State.FROZEN_STOP)])
     theirs = next(link for link in config.links if link.node == "deb2")
     counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, openha_at=NOW - age_s)}
-    said, inbox = [], SimpleQueue()
+    replies, inbox = [], SimpleQueue()
     sources = Sources(lambda: state, lambda: counters, None, None, lambda: NOW, None)
     request = {"request": "command", "verb": "unfreeze", "services": ["svc1"], "force": force}
-    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
+    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), replies.append)
     assert inbox.empty() is is_refused
     if is_refused:
-        assert said[0]["code"] == ExitCode.REFUSED
-        assert "deb2 runs OpenHA" in said[0]["error"]
-        assert "set protocol = both in hb.conf" in said[0]["error"]
+        assert replies[0]["code"] == ExitCode.REFUSED
+        assert "deb2 runs OpenHA" in replies[0]["error"]
+        assert "set protocol = both in hb.conf" in replies[0]["error"]
 
 
 @pytest.mark.parametrize("is_behind", [True, False])
@@ -102,29 +102,29 @@ def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_beh
 
     sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: is_behind)
     request = {"request": "command", "verb": "on", "services": ["svc1", "new"]}
-    said = []
-    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
+    replies = []
+    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), replies.append)
     if is_behind:
         assert batches == [["svc1", "new"]], "one turn gets the whole command"
-        assert (reloads, said) == ([False], [])
+        assert (reloads, replies) == ([False], [])
     else:
         assert reloads == []
-        assert said[0]["code"] == ExitCode.NOT_RUNNING
+        assert replies[0]["code"] == ExitCode.NOT_RUNNING
 
 
 @pytest.mark.parametrize("names", [["web"], None])
 def test_command_does_not_deny_a_service_while_the_agent_has_not_listed_the_services(names):
     """Which services there are is unknown, so neither "no such service" nor "done for all" is true."""
-    state, said = make_node(make_config(services=()), []), []
+    state, replies = make_node(make_config(services=()), []), []
     sources = Sources(lambda: state, dict, None, None, lambda: NOW, None, are_services_listed=lambda: False)
     request = {"request": "command", "verb": "unfreeze", "services": names}
-    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
-    assert (said[0]["ok"], said[0]["code"]) == (False, ExitCode.UNKNOWN)
-    assert "the agent has not listed this node's services" in said[0]["error"]
+    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+    assert (replies[0]["ok"], replies[0]["code"]) == (False, ExitCode.UNKNOWN)
+    assert "the agent has not listed this node's services" in replies[0]["error"]
 
 
 def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
-    state, said, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [], [True]
+    state, replies, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [], [True]
 
     def reload(done, _is_final, _removed):
         listed[0] = False
@@ -133,5 +133,5 @@ def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
     sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: True)
     sources = replace(sources, are_services_listed=lambda: listed[0])
     request = {"request": "command", "verb": "on", "services": ["new"]}
-    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
-    assert [answer["code"] for answer in said] == [ExitCode.UNKNOWN]
+    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+    assert [answer["code"] for answer in replies] == [ExitCode.UNKNOWN]

@@ -29,7 +29,7 @@ class Recorder:
 
 
 class FakeStore:
-    """Stands for the store's thread: its disk fails while `broken`, and takes what is `late` when told."""
+    """Stands for the store's thread: its disk fails while `broken`, and takes what is `late` on request."""
 
     def __init__(self):
         self.broken = self.late = False
@@ -105,8 +105,8 @@ def test_last_announced_states_are_repeated_while_storing_fails():
     store.broken = True
     newest = beat(5, State.STOPPED, State.START_READY, State.STOPPED, acked=9)
     performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(newest, with_table=False)])
-    said = beat(5, State.STARTED, State.UNKNOWN, State.STOPPED)
-    assert rest.calls[1:] == [("put", BeatRepeated(said)), ("send", said, True)]
+    announced = beat(5, State.STARTED, State.UNKNOWN, State.STOPPED)
+    assert rest.calls[1:] == [("put", BeatRepeated(announced)), ("send", announced, True)]
     performer.perform([fx.SendNow(replace(newest, incarnation=2, sequence=1), with_table=False)])
     assert rest.calls[3:] == []
 
@@ -220,9 +220,9 @@ def test_poison_pill_resets_node_before_any_service_is_stopped():
     for others in (0, 2 * SLICE):
         store, rest, performer = make()
         stop = fx.RunAction("svc1", "svc1.env", 7, ActionVerb.STOP, 60.0)
-        told = [fx.Journal("", "alarm", "", "n2 has taken over", "")] * (others + 1)
+        entries = [fx.Journal("", "alarm", "", "n2 has taken over", "")] * (others + 1)
         reset = fx.ResetNode("", False, "n2 has taken over")
-        performer.perform([fx.Persist(Stored()), *told, reset, stop, fx.SendNow(BEAT, with_table=True)])
+        performer.perform([fx.Persist(Stored()), *entries, reset, stop, fx.SendNow(BEAT, with_table=True)])
         assert store.written
         first = next(call for call in rest.calls if call[0] != "stamp")
         assert isinstance(first[1], NodeNotReset), "asked for before the stop, and before the beat"
@@ -239,12 +239,16 @@ def test_journal_and_log_writes_are_deferred_only_briefly():
 
 def test_heartbeats_and_starts_run_before_journal_writes():
     store, rest, performer = make()
-    told = [fx.Journal("", "state", "", f"line {n}", "") for n in range(2 * SLICE)]
-    performer.perform([*told, start(), fx.Persist(Stored(incarnation=3)), fx.SendNow(BEAT, with_table=True)])
+    entries = [fx.Journal("", "state", "", f"line {n}", "") for n in range(2 * SLICE)]
+    performer.perform(
+        [*entries, start(), fx.Persist(Stored(incarnation=3)), fx.SendNow(BEAT, with_table=True)]
+    )
     assert store.written == [Stored(incarnation=3)]
-    assert [call[1] for call in rest.calls[: len(told)]] == told, "stamped with the moment of the decision"
+    assert [call[1] for call in rest.calls[: len(entries)]] == entries, (
+        "stamped with the moment of the decision"
+    )
     performer.run_deferred()
-    calls = rest.calls[len(told) :]
+    calls = rest.calls[len(entries) :]
     assert [call[0] for call in calls] == ["send", "run", "action_began", *["put"] * SLICE]
     assert performer.is_busy
 
@@ -252,7 +256,7 @@ def test_heartbeats_and_starts_run_before_journal_writes():
     performer.run_deferred()
     assert (performer.is_busy, performer.exit_reason) == (True, None)
     performer.run_deferred()
-    assert [call[0] for call in rest.calls].count("put") == len(told)
+    assert [call[0] for call in rest.calls].count("put") == len(entries)
     assert (performer.is_busy, performer.exit_reason) == (False, "done with it")
 
 

@@ -55,8 +55,10 @@ class Guardian:
 
     def __init__(self, tmp_path, refusal=""):
         self.journal, self.log = tmp_path / "hb.journal", tmp_path / "guardian.log"
-        self.told = []
-        self.notice = ResetNotice(self.say, lambda _services, what: self.told.append(what), lambda: refusal)
+        self.reports = []
+        self.notice = ResetNotice(
+            self.say, lambda _services, what: self.reports.append(what), lambda: refusal
+        )
         self.order = GuardOrder(106.0, T, (("web", "web"),))
         self.say("the guardian of / begins, process 70, release 0.2.0; SCHED_FIFO")
 
@@ -78,16 +80,16 @@ def test_node_reset_is_detected_from_guardian_log_when_no_daemon_was_running(tmp
     guardian.looks(KILL_SHARE - 0.01)
     assert guardian.last_reset() is None
     guardian.looks(KILL_SHARE + 0.02)
-    told = (
+    reports = (
         "this node was reset by its guardian at 2026-12-21 07:50:56: 7.7 s after the last renewal something "
         "is still held here: mount point /srv/web of web"
     )
-    assert guardian.last_reset() == told
-    assert not guardian.told, "the daemon hears of it when it is certain"
+    assert guardian.last_reset() == reports
+    assert not guardian.reports, "the daemon hears of it when it is certain"
     guardian.looks(NOTICE_SHARE)
     guardian.looks(NOTICE_SHARE + 0.02)
-    assert len(guardian.told) == 1
-    assert guardian.last_reset() == told
+    assert len(guardian.reports) == 1
+    assert guardian.last_reset() == reports
     guardian.say("the guardian of / begins, process 71, release 0.2.0; SCHED_FIFO")
     assert guardian.last_reset() is None, "it was told after the boot before"
 

@@ -30,29 +30,29 @@ WHY = "/var is full: free some space"
 
 def test_lasting_problem_is_reported_once_and_transient_one_never():
     answers = iter(["", "slow", "", WHY, "another", "a third", "", "", ""])
-    told = []
-    health = NodeHealth(lambda: next(answers), lambda writable: writable, told.append)
+    reported = []
+    health = NodeHealth(lambda: next(answers), lambda writable: writable, reported.append)
     for _ in range(9):
         health.check()
-    assert told == [NodeHealthChanged("another"), NodeHealthChanged("")]
+    assert reported == [NodeHealthChanged("another"), NodeHealthChanged("")]
 
 
 def test_loss_of_the_guardian_is_reported_although_the_node_has_another_problem():
     """A full disk only warns the peers, but a missing guardian refuses their switches."""
     losses = iter([False, False, True, True, True])
-    told = []
-    health = NodeHealth(lambda: WHY, lambda why: why, told.append, lacks_guardian=lambda: next(losses))
+    reported = []
+    health = NodeHealth(lambda: WHY, lambda why: why, reported.append, lacks_guardian=lambda: next(losses))
     for _ in range(5):
         health.check()
-    assert told == [NodeHealthChanged(WHY), NodeHealthChanged(WHY, lacks_guardian=True)]
+    assert reported == [NodeHealthChanged(WHY), NodeHealthChanged(WHY, lacks_guardian=True)]
 
 
 def test_a_node_that_cannot_fork_reports_it(monkeypatch):
     def refuse(_thread):
         raise RuntimeError("can't start new thread")
 
-    told = []
-    health = NodeHealth(lambda: "", lambda _room: health.processes, told.append)
+    reported = []
+    health = NodeHealth(lambda: "", lambda _room: health.processes, reported.append)
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", refuse)
         health.check()
@@ -61,16 +61,16 @@ def test_a_node_that_cannot_fork_reports_it(monkeypatch):
     assert "cannot-fork" in [alarm.id for alarm in alarms(sight)]
     health.check()
     health.check()
-    assert [bool(event.why) for event in told] == [True, False]
+    assert [bool(event.why) for event in reported] == [True, False]
 
 
 def test_own_mac_addresses_are_sent_to_peers_when_they_change():
-    cards, told = iter([b"first.", b"first.", b"second"]), []
-    health = NodeHealth(lambda: "", lambda writable: writable, told.append, lambda: next(cards))
+    cards, reported = iter([b"first.", b"first.", b"second"]), []
+    health = NodeHealth(lambda: "", lambda writable: writable, reported.append, lambda: next(cards))
     for _ in range(3):
         health.check()
-    assert told == [MacAddressesSeen(b"first."), MacAddressesSeen(b"second")]
-    state, _effects = step(make_node(make_config()), told[-1], NOW)
+    assert reported == [MacAddressesSeen(b"first."), MacAddressesSeen(b"second")]
+    state, _effects = step(make_node(make_config()), reported[-1], NOW)
     assert make_beat(state).macs == b"second"
 
 

@@ -149,7 +149,7 @@ class NotedLinks:
         self.log.append(("closed", self.config.protocol))
 
 
-class SaidServices:
+class FixedServices:
     """An agent that declares what the test says; the part of the runner that is asked for it."""
 
     def __init__(self, declared):
@@ -164,7 +164,7 @@ class SaidServices:
 def running(site):
     """A configuration in force, and how to reload it; its thread ends with the test."""
     root = site()
-    agent, log, inbox = SaidServices(services(2)), [], queue.SimpleQueue()
+    agent, log, inbox = FixedServices(services(2)), [], queue.SimpleQueue()
     # The device is none of this machine's: networks only, which loopback has.
     networks = "".join(MONITOR.splitlines(keepends=True)[:2])
     (root.hb / "monitor").write_text(networks)
@@ -208,9 +208,9 @@ def test_protocol_change_restarts_links(running):
     loaded = reload("protocol = both")
     assert loaded.config.protocol is Protocol.BOTH
     assert [log[0], log[-1]] == [("closed", Protocol.NATIVE), ("started", Protocol.BOTH)]
-    told = inbox.get(timeout=LIMIT_S)
-    assert isinstance(told.event, ConfigurationChanged)
-    assert told.event.config.protocol is Protocol.BOTH
+    event = inbox.get(timeout=LIMIT_S)
+    assert isinstance(event.event, ConfigurationChanged)
+    assert event.event.config.protocol is Protocol.BOTH
     log.clear()
     reload("protocol = both\ntakeover = ask", count=3)
     assert log == [("order", ("svc000", "svc001", "svc002"))]

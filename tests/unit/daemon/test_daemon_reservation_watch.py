@@ -59,10 +59,10 @@ def keys():
     made = []
 
     def make(text):
-        told = queue.Queue()
-        made.append(ReservationWatch(told.put, {}, (sys.executable, "-c", text), retry_s=0.01))
+        events = queue.Queue()
+        made.append(ReservationWatch(events.put, {}, (sys.executable, "-c", text), retry_s=0.01))
         made[-1].start()
-        return made[-1], told
+        return made[-1], events
 
     yield make
     for each in made:
@@ -82,9 +82,9 @@ def test_only_services_holding_scsi_reservations_on_this_node_are_watched():
 
 
 def test_foreign_reservation_key_is_reported_to_decision_logic(keys):
-    watch, told = keys(SAYS % (True, "deb2 has it"))
+    watch, events = keys(SAYS % (True, "deb2 has it"))
     watch.follow(node(State.STARTED))
-    assert told.get(timeout=LIMIT_S) == DisksTaken("svc0", 3, "deb2 has it")
+    assert events.get(timeout=LIMIT_S) == DisksTaken("svc0", 3, "deb2 has it")
     assert watch.problems == {}
 
 
@@ -93,9 +93,9 @@ def test_release_of_reservation_by_peer_is_reported_for_service_blocked_by_it(ke
     assert disks_to_watch(state, ["svc0"]) == WatchedDisks()
     away = replace(state.instances["svc0"], freeze=Freeze(BY_WATCH, "deb2 has them", ""))
     state = replace(state, instances={"svc0": away})
-    watch, told = keys(SAYS % (True, ""))
+    watch, events = keys(SAYS % (True, ""))
     watch.follow(state)
-    assert told.get(timeout=LIMIT_S) == DisksReleased("svc0", 3)
+    assert events.get(timeout=LIMIT_S) == DisksReleased("svc0", 3)
 
 
 def replicating(state, replica=None):
@@ -115,20 +115,20 @@ def test_replicated_disks_are_watched_even_when_service_is_stopped_locally():
 def test_replica_state_is_reported_to_decision_logic(keys):
     seen = json.dumps({"lacks": "it is old", "is_cut": False})
     again = f'        said["what"] = {seen!r}\n        print(json.dumps(said), flush=True)\n'
-    watch, told = keys(SAYS % (False, "it does not answer") + again)
+    watch, events = keys(SAYS % (False, "it does not answer") + again)
     watch.follow(replicating(State.STOPPED))
-    said = told.get(timeout=LIMIT_S)
-    assert said == ReplicaReported("svc0", "it is old", wall=said.wall)
-    assert said.wall
+    event = events.get(timeout=LIMIT_S)
+    assert event == ReplicaReported("svc0", "it is old", wall=event.wall)
+    assert event.wall
 
 
 def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
-    watch, told = keys(SAYS % (False, "/dev/sdb does not answer"))
+    watch, events = keys(SAYS % (False, "/dev/sdb does not answer"))
     watch.follow(node(State.STARTED))
     assert wait_for(lambda: watch.problems, "the trouble to be told") == {"svc0": "/dev/sdb does not answer"}
     watch.follow(node(State.STOPPED))
     assert watch.problems == {}
-    assert told.empty()
+    assert events.empty()
 
 
 def test_exited_disk_watch_process_is_restarted(keys, tmp_path):
@@ -142,16 +142,16 @@ if not place.exists():
 """
         + SAYS % (True, "deb2 has it")
     )
-    watch, told = keys(ends_once)
+    watch, events = keys(ends_once)
     watch.follow(node(State.STARTED))
-    assert told.get(timeout=LIMIT_S).detail == "deb2 has it"
+    assert events.get(timeout=LIMIT_S).detail == "deb2 has it"
 
 
 def test_no_disk_watch_process_runs_without_reserved_disks(keys):
-    watch, told = keys(SAYS % (True, "never said"))
+    watch, events = keys(SAYS % (True, "never said"))
     watch.follow(node(State.STARTED, reserves=False))
     watch.follow(node(State.STARTED))
-    assert told.get(timeout=LIMIT_S)
+    assert events.get(timeout=LIMIT_S)
 
 
 def orders(every_s=0.01, **services):
@@ -160,7 +160,7 @@ def orders(every_s=0.01, **services):
 
 def test_hung_disk_does_not_delay_watching_other_disks():
     hangs = threading.Event()
-    said = queue.Queue()
+    reports = queue.Queue()
 
     def looks(svcname, how):
         assert how == "started"
@@ -168,9 +168,9 @@ def test_hung_disk_does_not_delay_watching_other_disks():
             raise HbError("its file is wrong\nand more")
         return [(lambda: (hangs.wait(), "")) if svcname == "slow" else (lambda: (True, "deb2 has it"))]
 
-    watch = WatcherSet(looks, lambda line: said.put(json.loads(line)))
+    watch = WatcherSet(looks, lambda line: reports.put(json.loads(line)))
     watch.update(orders(slow=1, wrong=1))
-    assert said.get(timeout=LIMIT_S) == {
+    assert reports.get(timeout=LIMIT_S) == {
         "svcname": "wrong",
         "epoch": 1,
         "how": "started",
@@ -179,7 +179,7 @@ def test_hung_disk_does_not_delay_watching_other_disks():
     }
     watch.update(orders(slow=1, web=7))
     for _ in range(2):  # again and again, as long as it is so
-        assert said.get(timeout=LIMIT_S) == {
+        assert reports.get(timeout=LIMIT_S) == {
             "svcname": "web",
             "epoch": 7,
             "how": "started",

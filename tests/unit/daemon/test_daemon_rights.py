@@ -59,12 +59,12 @@ def answers(inbox, rights=ROOT_ONLY):
     return RequestHandler(inbox, sources, rights)
 
 
-def told(request, peer=ROOT, rights=ROOT_ONLY):
+def handled(request, peer=ROOT, rights=ROOT_ONLY):
     """Return what a request is answered at once, and what it puts into the monitor's inbox."""
-    said, events = [], []
+    replies, events = [], []
     inbox = SimpleNamespace(put=lambda *items: events.extend(items))
-    answers(inbox, rights).handle(request, peer, said.append)
-    return said, [getattr(item, "event", item) for item in events]
+    answers(inbox, rights).handle(request, peer, replies.append)
+    return replies, [getattr(item, "event", item) for item in events]
 
 
 @as_root
@@ -107,18 +107,18 @@ def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder
 def test_connected_user_loses_revoked_rights_at_next_request():
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("status", "journal", "reload"):
-        said, events = told({"request": request}, peer, ROOT_ONLY)
+        replies, events = handled({"request": request}, peer, ROOT_ONLY)
         assert not events
-        assert (said[0]["code"], "may not ask any more" in said[0]["error"]) == (ExitCode.REFUSED, True)
+        assert (replies[0]["code"], "may not ask any more" in replies[0]["error"]) == (ExitCode.REFUSED, True)
 
 
 def test_command_refused_to_read_only_user_mentions_admin_group_setting():
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
-        said, events = told({"request": request, "verb": "stop"}, peer, AccessRights(LOOKS, ACTS))
+        replies, events = handled({"request": request, "verb": "stop"}, peer, AccessRights(LOOKS, ACTS))
         assert not events
-        assert said[0]["code"] == ExitCode.REFUSED
-        assert said[0]["error"] == (
+        assert replies[0]["code"] == ExitCode.REFUSED
+        assert replies[0]["error"] == (
             "nobody may look, not act: that is for root and control_admin_group (hb.conf)"
         )
 
@@ -133,14 +133,14 @@ def test_command_refused_to_read_only_user_mentions_admin_group_setting():
     ],
 )
 def test_leave_reload_and_monitor_requests_are_journaled_with_their_user(request_, what):
-    _, events = told(request_, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
+    _, events = handled(request_, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
     assert events[0] == OrderGiven(what, "nobody")
 
 
 def test_command_records_calling_user_and_sanitized_reason():
     reason = "disk\nfull \x1b[31m" + "x" * 5000
     request = {"request": "command", "verb": "off", "services": ["svc1"], "reason": reason, "who": "root"}
-    _, (event,) = told(request, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
+    _, (event,) = handled(request, PeerCredentials(1, 65534, ACTS), AccessRights(LOOKS, ACTS))
     assert isinstance(event, CommandGiven)
     assert event.who == "nobody"
     assert event.reason.startswith("disk full \\x1b[31mxxx")
@@ -151,9 +151,9 @@ def test_command_records_calling_user_and_sanitized_reason():
 @pytest.mark.parametrize("count", [NAMES_MAX + 1, 100_000])
 @pytest.mark.parametrize("word", ["command", "instances"])
 def test_request_with_too_many_service_names_is_refused(count, word):
-    said, events = told({"request": word, "verb": "off", "services": ["x"] * count})
+    replies, events = handled({"request": word, "verb": "off", "services": ["x"] * count})
     assert not events
-    assert said == [
+    assert replies == [
         {
             "ok": False,
             "code": ExitCode.USAGE,
@@ -163,7 +163,7 @@ def test_request_with_too_many_service_names_is_refused(count, word):
 
 
 def test_service_named_twice_in_request_is_handled_once():
-    _, events = told({"request": "command", "verb": "off", "services": ["svc1", "svc2", "svc1"]})
+    _, events = handled({"request": "command", "verb": "off", "services": ["svc1", "svc2", "svc1"]})
     assert [event.service for event in events] == ["svc1", "svc2"]
 
 
@@ -179,7 +179,7 @@ def test_service_named_twice_in_request_is_handled_once():
     ],
 )
 def test_request_error_is_one_readable_line(request_):
-    (answer,), events = told(request_)
+    (answer,), events = handled(request_)
     assert not events
     assert answer["error"].isprintable()
     assert len(answer["error"]) < 3000

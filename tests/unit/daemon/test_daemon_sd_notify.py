@@ -30,7 +30,7 @@ def manager(request, tmp_path):
             yield receiver, "@" + receiver.getsockname()[1:].decode()
 
 
-def said(receiver):
+def received(receiver):
     return receiver.recv(65536).decode().splitlines()
 
 
@@ -38,27 +38,27 @@ def test_systemd_is_notified_of_each_lifecycle_step(manager):
     receiver, address = manager
     notifier = Notifier(address, watchdog_s=10.0)
     notifier.ready("2 services,\n1 link")
-    assert said(receiver) == ["READY=1", "STATUS=2 services, 1 link"]
+    assert received(receiver) == ["READY=1", "STATUS=2 services, 1 link"]
     notifier.status("peer deb2 silent")
-    assert said(receiver) == ["STATUS=peer deb2 silent"]
+    assert received(receiver) == ["STATUS=peer deb2 silent"]
     before = time.monotonic_ns() // 1000
     notifier.reloading()
-    reloading, moment = said(receiver)
+    reloading, moment = received(receiver)
     assert reloading == "RELOADING=1"
     assert before <= int(moment.partition("=")[2]) <= time.monotonic_ns() // 1000
     notifier.ready()
-    assert said(receiver) == ["READY=1"]
+    assert received(receiver) == ["READY=1"]
     notifier.feed_watchdog()
-    assert said(receiver) == ["WATCHDOG=1"]
+    assert received(receiver) == ["WATCHDOG=1"]
     notifier.stopping("services run on")
-    assert said(receiver) == ["STOPPING=1", "STATUS=services run on"]
+    assert received(receiver) == ["STOPPING=1", "STATUS=services run on"]
 
 
 def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
     """`leave_within` may be longer than the limit in the daemon's unit."""
     receiver, address = manager
     SystemdStatus(Notifier(address)).report(replace(make_node(make_config()), phase=Phase.LEAVING))
-    assert said(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
+    assert received(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
 
 
 def test_systemd_notify_variables_are_not_inherited_by_children():

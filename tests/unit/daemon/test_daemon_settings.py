@@ -177,7 +177,7 @@ def test_unknown_group_does_not_block_daemon_start(tmp_path):
 
 @pytest.fixture
 def directory(monkeypatch):
-    """A directory server that hangs until it is told to go on."""
+    """A directory server that hangs until the test releases it."""
     goes_on = threading.Event()
 
     def hang(name):

@@ -43,7 +43,7 @@ class Disk:
         self.is_closed = True
 
 
-class Told:
+class Reports:
     """Takes events, and waits for them."""
 
     def __init__(self):
@@ -64,33 +64,33 @@ def disk():
 
 
 @pytest.fixture
-def told():
-    return Told()
+def reports():
+    return Reports()
 
 
 def record(number):
     return Stored(incarnation=number)
 
 
-def make(disk, told, quick_s, clock=lambda: 0.0):
-    thread = StoreThread(disk, told, quick_s, clock)
+def make(disk, reports, quick_s, clock=lambda: 0.0):
+    thread = StoreThread(disk, reports, quick_s, clock)
     thread.start()
     return thread
 
 
-def test_fast_state_write_completes_without_waking_event_loop(disk, told):
-    thread = make(disk, told, LIMIT_S)
+def test_fast_state_write_completes_without_waking_event_loop(disk, reports):
+    thread = make(disk, reports, LIMIT_S)
     disk.may_end.release()
     thread.write(1, record(1))
     assert (thread.answer(), disk.written, thread.problem) == ((1, 0), [record(1)], "")
     thread.close(LIMIT_S)
     assert disk.is_closed
-    assert told.events == []
+    assert reports.events == []
 
 
-def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, told, caplog):
+def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, reports, caplog):
     now = [100.0]
-    thread = make(disk, told, 0.0, lambda: now[0])
+    thread = make(disk, reports, 0.0, lambda: now[0])
     thread.write(1, record(1))
     assert disk.began.acquire(timeout=LIMIT_S)
     thread.write(2, record(2))
@@ -99,10 +99,10 @@ def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, to
     now[0] += 4.0
     assert thread.problem == f"{PATH}: a write takes 4 s by now: see what else uses its disk"
     disk.may_end.release(2)
-    told.wait()
-    told.wait()
+    reports.wait()
+    reports.wait()
     assert (thread.answer(), disk.written) == ((3, 0), [record(1), record(3)])
-    assert told.events == [StatesStored(), StatesStored()]
+    assert reports.events == [StatesStored(), StatesStored()]
     assert (
         f"{PATH}: a write took 4.0 s, and decisions had to wait: see what else uses its disk"
         in caplog.messages
@@ -110,8 +110,8 @@ def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, to
     thread.close(LIMIT_S)
 
 
-def test_failed_write_is_reported_until_a_write_succeeds(disk, told, caplog):
-    thread = make(disk, told, LIMIT_S)
+def test_failed_write_is_reported_until_a_write_succeeds(disk, reports, caplog):
+    thread = make(disk, reports, LIMIT_S)
     disk.may_end.release(3)
     thread.write(1, record(1))
     disk.broken = True
@@ -125,19 +125,19 @@ def test_failed_write_is_reported_until_a_write_succeeds(disk, told, caplog):
     thread.close(LIMIT_S)
 
 
-def test_failed_slow_write_is_retried_with_next_heartbeat(disk, told):
+def test_failed_slow_write_is_retried_with_next_heartbeat(disk, reports):
     """An immediate retry would make the daemon spin."""
     disk.broken = True
-    thread = make(disk, told, 0.0)
+    thread = make(disk, reports, 0.0)
     thread.write(1, record(1))
     disk.may_end.release()
     thread.close(LIMIT_S)
-    assert (told.events, thread.answer()) == ([], (0, 1))
+    assert (reports.events, thread.answer()) == ([], (0, 1))
 
 
-def test_store_grows_in_advance_and_full_disk_is_reported(disk, told, caplog):
+def test_store_grows_in_advance_and_full_disk_is_reported(disk, reports, caplog):
     disk.broken = True
-    thread = StoreThread(disk, told, 0.0, lambda: 0.0)
+    thread = StoreThread(disk, reports, 0.0, lambda: 0.0)
     thread.request_capacity(200)
     thread.write(1, record(1))
     disk.may_end.release()
@@ -147,16 +147,16 @@ def test_store_grows_in_advance_and_full_disk_is_reported(disk, told, caplog):
     assert any("no room for the states of all services" in line for line in caplog.messages)
 
 
-def test_pending_state_is_written_before_daemon_exits(disk, told):
-    thread = make(disk, told, 0.0)
+def test_pending_state_is_written_before_daemon_exits(disk, reports):
+    thread = make(disk, reports, 0.0)
     thread.write(1, record(1))
     disk.may_end.release()
     thread.close(LIMIT_S)
     assert (disk.written, disk.is_closed) == ([record(1)], True)
 
 
-def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk, told):
-    thread = make(disk, told, LIMIT_S)
+def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk, reports):
+    thread = make(disk, reports, LIMIT_S)
     disk.may_end.release()
     thread.write(1, record(1))
     disk.broken = True
@@ -173,13 +173,13 @@ def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk,
     thread.write(2, record(4))
     assert (thread.answer(), thread.problem) == ((2, 0), "")
     assert disk.written == [record(1), record(4)]
-    assert told.events == []
+    assert reports.events == []
     thread.close()
 
 
-def test_flush_waits_for_newest_state_to_be_written_but_not_for_hung_disk(disk, told):
+def test_flush_waits_for_newest_state_to_be_written_but_not_for_hung_disk(disk, reports):
     """The node is reset next, and must be reset even if its disk hangs."""
-    thread = make(disk, told, quick_s=0.0)
+    thread = make(disk, reports, quick_s=0.0)
     thread.write(1, record(1))
     thread.flush(0.01)
     assert disk.written == []

@@ -17,15 +17,15 @@ from opensvc_hb.node.paths import Root
 
 
 def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
-    told = threading.Event()
-    watch = DirectoryWatch((tmp_path,), told.set)
+    reported = threading.Event()
+    watch = DirectoryWatch((tmp_path,), reported.set)
     watch.start()
 
-    def is_told():
+    def is_reported():
         (tmp_path / "svc1.env").write_text("[DEFAULT]")
-        return told.wait(1.0)
+        return reported.wait(1.0)
 
-    wait_for(is_told, "the change to be told")
+    wait_for(is_reported, "the change to be told")
     watch.close()
 
 

@@ -44,8 +44,10 @@ def script(tmp_path, text, name="db"):
 
 def app(tmp_path, recorder, rid="app#1", environment=None, around=(), **written):
     simple = driver("app.simple")
-    lent = context(tmp_path, recorder, environment=environment or {}, service_resources=lambda: tuple(around))
-    return simple(rid, converted(simple, **written), lent)
+    driver_context = context(
+        tmp_path, recorder, environment=environment or {}, service_resources=lambda: tuple(around)
+    )
+    return simple(rid, converted(simple, **written), driver_context)
 
 
 class NotMounted:
@@ -84,13 +86,13 @@ def test_slow_start_is_logged_while_script_still_runs(tmp_path):
     os.mkfifo(f"{waits}.go")
     info = recorder.log("INFO")
 
-    def told(text):
+    def status_after(text):
         info(text)
         if text.startswith("spawn: "):
             Path(f"{waits}.go").write_text("go\n")
 
     resource = app(tmp_path, recorder, script=str(waits), start="10")
-    resource.context = resource.context._replace(info=told)
+    resource.context = resource.context._replace(info=status_after)
     resource.start()
     assert [text.split()[0] for text in recorder.texts("INFO")] == ["spawn:", "start"]
 

@@ -313,7 +313,7 @@ def test_run_command_keyword_is_one_argument_in_env_file_and_split_into_words_in
 @pytest.mark.parametrize("how", ["ends_at_once", "ends_soon"])
 def test_start_fails_if_container_exits_immediately(top, how):
     service = Service(top)
-    service.first.settle_s = LIMIT_S  # it is told of its end before, by a thread of a busy process
+    service.first.settle_s = LIMIT_S  # it is notified of its end before, by a thread of a busy process
     with (
         engine(service, named(1, state="exited", **{how: 3})),
         pytest.raises(

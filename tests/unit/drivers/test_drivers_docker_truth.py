@@ -87,15 +87,15 @@ def test_run_command_parsed_differently_after_service_file_rename_counts_as_chan
 
 
 def test_error_explains_run_command_that_docker_treats_as_program_name(top):
-    said = 'unable to start container process: exec: "httpd -f": stat httpd -f: no such file or directory'
+    message = 'unable to start container process: exec: "httpd -f": stat httpd -f: no such file or directory'
     for is_conf, command, is_ours in [
         (False, "httpd -f", True),
         (True, "httpd -f", False),
         (False, "sh", False),
     ]:
         definition = Service(top, run_command=command, is_conf=is_conf).first._definition
-        assert definition.explain(said).startswith("run_command is one argument in SVC.env") == is_ours
-        assert definition.explain(said).endswith(said)
+        assert definition.explain(message).startswith("run_command is one argument in SVC.env") == is_ours
+        assert definition.explain(message).endswith(message)
 
 
 @pytest.mark.parametrize("case", ["told to keep it", "image is not here"])

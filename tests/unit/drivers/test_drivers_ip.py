@@ -87,7 +87,7 @@ class FakeNetwork:
         self.did.append(" ".join(["remind", *(str(taken.address) for taken in records)]))
 
 
-def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
+def ip(tmp_path, network, transcript=(), rid="ip#1", context_changes=None, **written):
     """An ip resource on a network of the test's own, without this machine's hosts file.
 
     Two of one `tmp_path` are the same resource in two actions: what was noted stays.
@@ -105,7 +105,7 @@ def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
     recorder = Recorder(transcript)
     options = {"ipname": "37.59.71.26", "ipdev": "eth0", **written}
     return OnFakeNetwork(
-        rid, converted(kind, **options), context(tmp_path, recorder, **(lent or {}))
+        rid, converted(kind, **options), context(tmp_path, recorder, **(context_changes or {}))
     ), recorder
 
 
@@ -146,8 +146,14 @@ def test_second_start_or_stop_changes_nothing(tmp_path):
 def test_all_addresses_of_service_are_probed_at_once(tmp_path):
     network, resources = FakeNetwork(), []
     for number in (26, 27, 28):
-        lent = {"service_resources": lambda: resources}
-        made, _recorder = ip(tmp_path, network, rid=f"ip#{number}", lent=lent, ipname=f"37.59.71.{number}")
+        context_changes = {"service_resources": lambda: resources}
+        made, _recorder = ip(
+            tmp_path,
+            network,
+            rid=f"ip#{number}",
+            context_changes=context_changes,
+            ipname=f"37.59.71.{number}",
+        )
         resources.append(made)
     assert [made.may_start() for made in resources] == [None, None, None]
     assert network.did == [
@@ -164,16 +170,22 @@ def test_expired_ip_conflict_probes_of_remaining_addresses_are_repeated_together
     monkeypatch.setattr(host, "boottime", lambda: clock[0])
     network = FakeNetwork()
     everyone = []
-    lent = {"service_resources": lambda: everyone}
+    context_changes = {"service_resources": lambda: everyone}
     for number in range(1, 31):
-        made, _ = ip(tmp_path, network, rid=f"ip#{number}", lent=lent, ipname=f"37.59.71.{100 + number}")
+        made, _ = ip(
+            tmp_path,
+            network,
+            rid=f"ip#{number}",
+            context_changes=context_changes,
+            ipname=f"37.59.71.{100 + number}",
+        )
         everyone.append(made)
     for made in everyone:
         assert made.may_start() is None
     for made in everyone:
         made.start()
         clock[0] += 0.9
-    asked = [said.count(" beside ") for said in network.did if said.startswith("probe")]
+    asked = [step.count(" beside ") for step in network.did if step.startswith("probe")]
     assert len(network.addresses) == 31
     assert [count for count in asked if count] == [29, 17, 5], "at the veto, and whenever 10 s are over"
 
@@ -211,8 +223,14 @@ def test_gratuitous_arp_is_sent_at_each_status_check(tmp_path):
     network = FakeNetwork()
     everyone = []
     for number in range(1, 4):
-        lent = {"service_resources": lambda: everyone}
-        made, _ = ip(tmp_path, network, rid=f"ip#{number}", lent=lent, ipname=f"37.59.71.{100 + number}")
+        context_changes = {"service_resources": lambda: everyone}
+        made, _ = ip(
+            tmp_path,
+            network,
+            rid=f"ip#{number}",
+            context_changes=context_changes,
+            ipname=f"37.59.71.{100 + number}",
+        )
         everyone.append(made)
         made.start()
     everyone[1].stop()
@@ -245,7 +263,7 @@ def cards_of_deb2(*, gone):
 def test_arp_reply_from_node_proven_dead_is_not_an_address_conflict(tmp_path):
     """The kernel of a hung node may answer ARP requests for hours."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
-    made, recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=True))
+    made, recorder = ip(tmp_path, network, context_changes=cards_of_deb2(gone=True))
     assert made.may_start() is None
     made.start()
     assert network.did[:3] == ["probe 37.59.71.26 eth0"] * 2 + ["add 37.59.71.26/24 eth0"]
@@ -259,19 +277,23 @@ def test_late_announcement_of_the_former_node_is_no_conflict(tmp_path):
             self.elsewhere = ()
             return answer
 
-    made, _recorder = ip(tmp_path, Announcing(elsewhere=("37.59.71.26",)), lent=cards_of_deb2(gone=False))
+    made, _recorder = ip(
+        tmp_path, Announcing(elsewhere=("37.59.71.26",)), context_changes=cards_of_deb2(gone=False)
+    )
     assert made.may_start() is None
 
 
 def test_address_is_not_taken_from_node_not_proven_dead(tmp_path):
     network = FakeNetwork(elsewhere=("37.59.71.26",))
-    made, _recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=False))
+    made, _recorder = ip(tmp_path, network, context_changes=cards_of_deb2(gone=False))
     assert made.may_start() == f"37.59.71.26 is already up on another host: deb2 ({STRANGER})"
 
 
 def test_conflict_message_says_when_conflicting_host_is_not_a_cluster_node(tmp_path):
-    lent = {"ask_daemon": lambda _request: {"cards": {"02:00:00:00:00:02": {"node": "deb2", "gone": True}}}}
-    made, _recorder = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
+    context_changes = {
+        "ask_daemon": lambda _request: {"cards": {"02:00:00:00:00:02": {"node": "deb2", "gone": True}}}
+    }
+    made, _recorder = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), context_changes=context_changes)
     assert made.may_start().endswith(f": {STRANGER}, which is none of this cluster's nodes")
 
 
@@ -409,7 +431,7 @@ def test_simultaneous_arp_probe_by_other_host_counts_as_address_conflict(tmp_pat
     made, _ = ip(tmp_path, FakeNetwork(wanted=("37.59.71.26",)))
     wanted = "37.59.71.26 is wanted by 02:00:00:00:00:99 at the same time"
     assert made.may_start() == f"{wanted}: a switch that probes, if it never takes it"
-    made, _ = ip(tmp_path, FakeNetwork(wanted=("37.59.71.26",)), lent=cards_of_deb2(gone=False))
+    made, _ = ip(tmp_path, FakeNetwork(wanted=("37.59.71.26",)), context_changes=cards_of_deb2(gone=False))
     assert made.may_start() == f"{wanted}: deb2"
 
 
@@ -641,7 +663,7 @@ def test_host_name_that_could_not_be_resolved_at_takeover_is_reported(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "states", "is_said"),
+    ("nodes", "states", "is_reported"),
     [
         (("deb1",), (), True),
         (("deb1", "deb2"), ("STOPPED", "FROZEN_STOP"), True),
@@ -649,18 +671,18 @@ def test_host_name_that_could_not_be_resolved_at_takeover_is_reported(tmp_path):
         (("deb1", "deb2"), (), False),
     ],
 )
-def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, states, is_said):
+def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, states, is_reported):
     instances = {node: {"state": state} for node, state in zip(nodes, states)}
     status = {"ok": True, "status": {"services": {"svc1": {"service": "svc1", "instances": instances}}}}
-    lent = {"nodes": nodes, "ask_daemon": lambda request: status if states else {"ok": False}}
-    made, _ = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
-    assert len(checked(made)) == is_said
-    if is_said:
+    context_changes = {"nodes": nodes, "ask_daemon": lambda request: status if states else {"ok": False}}
+    made, _ = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), context_changes=context_changes)
+    assert len(checked(made)) == is_reported
+    if is_reported:
         assert checked(made)[0].startswith("37.59.71.26 is answered for by 02:00:00:00:00:99")
 
 
 @pytest.mark.parametrize(
-    ("state", "written", "is_said"),
+    ("state", "written", "is_reported"),
     [
         ("ADMIN_STATE=configured", {}, True),
         ("ADMIN_STATE=configured", {"10.network": "[Network]\nKeepConfiguration=dhcp\n"}, True),
@@ -674,7 +696,7 @@ def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, stat
     ],
 )
 def test_systemd_networkd_config_that_would_remove_service_address_is_reported(
-    tmp_path, state, written, is_said
+    tmp_path, state, written, is_reported
 ):
     concerns = module("ip._concerns").networkd_concerns
     folder = tmp_path / "systemd/network"
@@ -682,10 +704,10 @@ def test_systemd_networkd_config_that_would_remove_service_address_is_reported(
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
     (tmp_path / "2").write_text(f"{state}\nNETWORK_FILE={folder}/10.network\n")
-    said = concerns(FakeNetwork().interfaces[1], ADDRESS, tmp_path, [str(tmp_path)])
-    assert len(said) == is_said
-    if is_said:
-        assert said[0].endswith(
+    findings = concerns(FakeNetwork().interfaces[1], ADDRESS, tmp_path, [str(tmp_path)])
+    assert len(findings) == is_reported
+    if is_reported:
+        assert findings[0].endswith(
             "KeepConfiguration=static into /etc/systemd/network/10.network.d/opensvc-hb.conf"
         )
 
@@ -695,14 +717,14 @@ def test_address_is_announced_again_at_growing_intervals(at_s):
     due = module("ip._announce").due_addresses
     taken = IpRecord("web", ADDRESS, "eth0", sent_at=at_s)
     gone = IpRecord("db", ADDRESS, "eth0", is_active=False, sent_at=at_s)
-    said, since, now = [], at_s, at_s
+    sent, since, now = [], at_s, at_s
     while True:
         these, next_at = due([taken, gone], since, now)
-        said += [(now - at_s, *these)] if these else []
+        sent += [(now - at_s, *these)] if these else []
         if next_at is None:
             break
         since, now = now, next_at
-    assert said == [(after_s, taken) for after_s in (2.0, 7.0, 15.0, 30.0, 50.0)]
+    assert sent == [(after_s, taken) for after_s in (2.0, 7.0, 15.0, 30.0, 50.0)]
 
 
 def test_address_on_loopback_is_not_announced(tmp_path):
@@ -783,11 +805,11 @@ def test_competing_ipv6_probe_is_detected():
 
 def test_neighbour_advertisement_identifies_holder_of_address():
     frames = module("ip._frames")
-    said = frames.neighbour_advertisement(MAC, SIX)
-    assert frames.advertised_mac(said, SIX) == MAC
-    assert frames.advertised_mac(said, ipaddress.ip_address("fd00:9::51")) is None
+    frame = frames.neighbour_advertisement(MAC, SIX)
+    assert frames.advertised_mac(frame, SIX) == MAC
+    assert frames.advertised_mac(frame, ipaddress.ip_address("fd00:9::51")) is None
     assert frames.advertised_mac(frames.neighbour_solicitation(MAC, SIX), SIX) is None
-    assert all(frames.advertised_mac(said[:length], SIX) is None for length in range(len(said)))
+    assert all(frames.advertised_mac(frame[:length], SIX) is None for length in range(len(frame)))
 
 
 @given(st.binary(max_size=80))
@@ -820,14 +842,14 @@ def test_address_lost_with_its_link_reports_link_as_cause(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("state", "is_said"), [("managed=true", True), ("managed=false", False), ("", False)]
+    ("state", "is_reported"), [("managed=true", True), ("managed=false", False), ("", False)]
 )
-def test_network_manager_config_that_would_remove_service_address_is_reported(tmp_path, state, is_said):
+def test_network_manager_config_that_would_remove_service_address_is_reported(tmp_path, state, is_reported):
     made, _ = ip(tmp_path, FakeNetwork())
     (tmp_path / "devices").mkdir()
     (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
-    said = [text for text in checked(made) if "NetworkManager" in text]
-    assert [(text.keyword, text.prevents) for text in said] == [("monitor", False)] * is_said
+    messages = [text for text in checked(made) if "NetworkManager" in text]
+    assert [(text.keyword, text.prevents) for text in messages] == [("monitor", False)] * is_reported
 
 
 class AnsweringSocket:

@@ -22,8 +22,10 @@ def machine(tmp_path):
 
     def make(*transcript):
         recorder = Recorder(transcript)
-        lent = context(tmp_path, recorder, default=lambda _: None)
-        return type("Kvm", (kind,), {"top": tmp_path})("container#1", converted(kind, type="kvm"), lent)
+        driver_context = context(tmp_path, recorder, default=lambda _: None)
+        return type("Kvm", (kind,), {"top": tmp_path})(
+            "container#1", converted(kind, type="kvm"), driver_context
+        )
 
     return make
 
@@ -126,7 +128,7 @@ def test_vm_firmware_state_is_copied_to_other_node(machine, tmp_path, nvram):
     )
     paths = [tmp_path / NVRAM[1:], tmp_path / "var/lib/libvirt/swtpm/11-22"]
     assert machine().files_to_push()[1:] == tuple(map(str, paths))
-    assert [str(path) in told for path, told in zip(paths, alarms_of(machine()))] == [True, True]
+    assert [str(path) in alarm for path, alarm in zip(paths, alarms_of(machine()))] == [True, True]
     for path in paths:
         path.mkdir(parents=True)
     assert alarms_of(machine()) == ()
@@ -153,8 +155,8 @@ class Guest:
 
     def resource(self, is_urgent=False):
         kind = type("Kvm", (driver("container.kvm"),), {"top": self.top})
-        lent = context(self.top, Recorder(), run=self.run, default=lambda _: None)
-        made = kind("container#1", converted(kind, type="kvm"), lent)
+        driver_context = context(self.top, Recorder(), run=self.run, default=lambda _: None)
+        made = kind("container#1", converted(kind, type="kvm"), driver_context)
         made.stop_by = None if is_urgent else boottime() + 60
         return made
 

@@ -66,8 +66,8 @@ def test_ocf_agent_gets_timeouts_from_its_metadata(agent, tmp_path, default, lim
     resource = agent(default)
     resource.start()
     resource.stop()
-    told = [line.split()[3] for line in (tmp_path / "calls").read_text().splitlines()]
-    assert list(dict.fromkeys(told)) == limits.split()
+    timeouts = [line.split()[3] for line in (tmp_path / "calls").read_text().splitlines()]
+    assert list(dict.fromkeys(timeouts)) == limits.split()
     assert resource.status_limit_s == 20.0
 
 

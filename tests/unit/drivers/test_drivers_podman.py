@@ -19,7 +19,7 @@ ID = "a" * 64
 VOLUME = "b" * 64
 
 
-def told(state, code=0, policy="", **more):
+def inspected(state, code=0, policy="", **more):
     found = {
         "Id": ID,
         "Name": "svc1.container.1",
@@ -38,12 +38,14 @@ def web(tmp_path, monkeypatch):
     monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
 
     def make(*transcript, lives=lambda: False, **written):
-        lent = context(
+        driver_context = context(
             tmp_path, Recorder(transcript), default=lambda _: None, service_resources=lambda: (around,)
         )
-        around = kind("container#0", converted(kind, type="podman", image="pause", name="net"), lent)
+        around = kind(
+            "container#0", converted(kind, type="podman", image="pause", name="net"), driver_context
+        )
         options = converted(kind, type="podman", **{"image": "web:1", **written})
-        resource = kind("container#1", options, lent)
+        resource = kind("container#1", options, driver_context)
         monkeypatch.setattr(type(resource.managed), "processes", lambda _: (object(),) if lives() else ())
         return resource
 
@@ -59,10 +61,10 @@ def options_of(resource):
     ("answer", "lives", "status"),
     [
         (NONE, False, Status.DOWN),
-        (told("running"), True, Status.UP),
-        (told("running"), False, Status.DOWN),
-        (told("exited", 1), False, Status.DOWN),
-        (told("exited"), True, Status.WARN),
+        (inspected("running"), True, Status.UP),
+        (inspected("running"), False, Status.DOWN),
+        (inspected("exited", 1), False, Status.DOWN),
+        (inspected("exited"), True, Status.WARN),
         (ActionError("podman did not end within 5 s"), True, Status.WARN),
         ((125, "", "Error: database is locked\n"), True, Status.WARN),
     ],
@@ -93,7 +95,7 @@ def test_keywords_of_opensvc_agent_2_1_are_translated_to_podman_options(web):
 
 def test_unstartable_container_is_recreated(web, tmp_path):
     volumes = [{"Name": VOLUME, "Destination": "/var/lib/db"}, {"Name": "shared", "Destination": "/s"}]
-    killed = told("running", Mounts=volumes)
+    killed = inspected("running", Mounts=volumes)
     alive = []
 
     def start():
@@ -108,9 +110,9 @@ def test_unstartable_container_is_recreated(web, tmp_path):
         *[(LOOK, killed)] * 3,
         ("podman rm --force svc1.container.1", (125, "", "Error: it could not be stopped\n")),
         (making, (0, f"{ID}\n", "")),
-        (LOOK, told("created")),
+        (LOOK, inspected("created")),
         ("podman start svc1.container.1", start),
-        (LOOK, told("running")),
+        (LOOK, inspected("running")),
     ]
     resource.start()
     assert resource.activated
@@ -119,7 +121,7 @@ def test_unstartable_container_is_recreated(web, tmp_path):
 def test_container_is_recreated_only_when_its_config_changes(web):
     for labels, is_made in ((None, False), ({"opensvc.definition": "other"}, True)):
         resource = web()
-        found = told("exited", Config={"Labels": labels})
+        found = inspected("exited", Config={"Labels": labels})
         label = f"--label=opensvc.definition={resource.managed._digest}"
         making = (f"podman create --replace {label} {options_of(resource)}", (0, "", ""))
         resource.context.run.__self__.transcript = [
@@ -132,7 +134,7 @@ def test_container_is_recreated_only_when_its_config_changes(web):
 
 def test_container_with_restart_policy_is_refused(web):
     """A stop would last for a moment, and then it would run on both nodes."""
-    restless = (LOOK, told("running", policy="always"))
+    restless = (LOOK, inspected("running", policy="always"))
     with pytest.raises(PersonNeededError, match="podman update --restart=no svc1"):
         web(*[restless] * 2, lives=lambda: True).start()
     resource = web(restless)
@@ -151,10 +153,10 @@ def test_stop_signals_container_and_waits_for_it_to_exit(web, tmp_path, monkeypa
         return 0, "", ""
 
     resource = web(
-        *[(LOOK, told("paused"))] * 2,  # before the stop, and for the signal
+        *[(LOOK, inspected("paused"))] * 2,  # before the stop, and for the signal
         ("podman unpause svc1.container.1", (0, "", "")),
         ("podman kill --signal 15 svc1.container.1", end),
-        (LOOK, told("exited")),
+        (LOOK, inspected("exited")),
     )
     living = read_pid(program.pid)
     monkeypatch.setattr(
@@ -167,7 +169,7 @@ def test_stop_signals_container_and_waits_for_it_to_exit(web, tmp_path, monkeypa
 
 def test_stop_signal_is_not_repeated(web):
     """Many programs abort their save at a second one."""
-    running = (LOOK, told("running"))
+    running = (LOOK, inspected("running"))
     container = web(running, ("podman kill --signal 15 svc1.container.1", (0, "", "")), running).managed
     container.order_stop()
     container.order_stop()
@@ -175,7 +177,7 @@ def test_stop_signal_is_not_repeated(web):
 
 def test_container_name_is_not_matched_as_prefix_of_another_container_id(web):
     """Podman takes a name for that where no container is called so."""
-    assert web((LOOK, told("running", Name="shop"))).managed.inspect() is None
+    assert web((LOOK, inspected("running", Name="shop"))).managed.inspect() is None
 
 
 @pytest.mark.parametrize(

@@ -127,10 +127,12 @@ class Bed:
 
     def share(self, opts, path=None, around=()):
         kind = driver("share.nfs")
-        lent = context(
+        driver_context = context(
             self.folder, self.recorder, run=self.exportfs.run, service_resources=lambda: tuple(around)
         )
-        made = kind("share#1", converted(kind, type="nfs", path=str(path or self.path), opts=opts), lent)
+        made = kind(
+            "share#1", converted(kind, type="nfs", path=str(path or self.path), opts=opts), driver_context
+        )
         made.proc_path = self.folder / "proc"
         made.etab = self.exportfs.etab
         made.exports_folder = self.folder / "exports.d"

@@ -53,7 +53,7 @@ class Daemon:
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
         self.standby = {}
-        self.wish, self.warnings, self.changes = None, [], 0
+        self.target, self.warnings, self.changes = None, [], 0
         self.verbs = set("on off hold start stop switch giveback freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
@@ -77,7 +77,7 @@ class Daemon:
         one = {
             "service": "web",
             "state": self.state,
-            "wish": self.wish,
+            "wish": self.target,
             "notes": [],
             "warnings": self.warnings,
         }
@@ -243,7 +243,7 @@ def test_refused_stop_of_frozen_service_does_not_turn_it_off_and_thaw_still_work
     assert (status, "web is frozen on n2, and was not stopped: thaw it first" in output) == (1, True)
     assert daemon.orders == []
 
-    daemon.wish = {"word": "off"}
+    daemon.target = {"word": "off"}
     assert (node.svcmgr("freeze")[0], daemon.orders) == (0, []), "there is nothing to freeze"
     assert (node.svcmgr("thaw")[0], daemon.orders) == (0, ["unfreeze"]), "somebody may have frozen it, too"
     daemon.error = "web: its target is off: hbmgr on web changes that"
@@ -498,8 +498,8 @@ for action in ("status", "stop", "start"):
 
 def test_application_start_or_stop_waits_for_running_status_check(python):
     """An agent that met a running check skipped the program, and still unmounted its file system."""
-    said = subprocess.check_output([python, "-B", "-E", "-c", LOCKED], cwd=DRIVER.parent, text=True)
-    assert said == "status 0, stop 5, start 5, "
+    output = subprocess.check_output([python, "-B", "-E", "-c", LOCKED], cwd=DRIVER.parent, text=True)
+    assert output == "status 0, stop 5, start 5, "
 
 
 NAMED = """

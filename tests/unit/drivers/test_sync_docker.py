@@ -37,11 +37,11 @@ def images(tmp_path, monkeypatch):
         (tmp_path / node).mkdir()
     kind, container = driver("sync.docker"), driver("container.docker")
     defaults = {"docker_exe": "docker"}
-    lent = context(tmp_path, Recorder(), run=run, default=defaults.get)
+    driver_context = context(tmp_path, Recorder(), run=run, default=defaults.get)
     options = converted(container, type="docker", run_image="web:1")
-    containers = [container(f"container#{number}", options, lent) for number in (1, 2)]
-    lent = lent._replace(service_resources=lambda: tuple(containers))
-    made = kind("sync#1", converted(kind, type="docker", target="nodes"), lent)
+    containers = [container(f"container#{number}", options, driver_context) for number in (1, 2)]
+    driver_context = driver_context._replace(service_resources=lambda: tuple(containers))
+    made = kind("sync#1", converted(kind, type="docker", target="nodes"), driver_context)
     made.rest = Status.UP
     made.defaults = defaults
     return made

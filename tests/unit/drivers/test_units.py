@@ -251,7 +251,7 @@ After={}
 
 
 @pytest.mark.parametrize(
-    ("after", "told"),
+    ("after", "reported"),
     [
         ("multi-user.target", ""),
         (
@@ -261,12 +261,12 @@ After={}
         ),
     ],
 )
-def test_unit_ordering_cycle_at_boot_is_reported(after, told):
-    said = ordering_cycle(
+def test_unit_ordering_cycle_at_boot_is_reported(after, reported):
+    output = ordering_cycle(
         lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=SHOWN.format(after), stderr="")
     )
-    assert said.endswith(told)
-    assert bool(said) is bool(told)
+    assert output.endswith(reported)
+    assert bool(output) is bool(reported)
 
 
 # -- start and stop ------------------------------------------------------------------------------
@@ -334,8 +334,8 @@ def test_unit_without_processes_gets_its_stop_order_while_its_state_is_unknown(o
 
 def test_stop_completes_when_all_unit_processes_have_exited(ours):
     for says in (DOWN, UNKNOWN):
-        thing, said = ours(says), []
-        external_manager.stop(thing, boottime() + LIMIT_S, said.append)
+        thing, messages = ours(says), []
+        external_manager.stop(thing, boottime() + LIMIT_S, messages.append)
         assert thing.processes() == ()
         assert thing.orders == (0 if says is DOWN else 1)
 
@@ -348,11 +348,11 @@ def test_stop_is_repeated_if_someone_restarts_unit(ours, monkeypatch):
 
 
 def test_unit_that_does_not_stop_in_time_is_killed(ours):
-    thing, said = ours(UNKNOWN, script="trap '' TERM; echo; while :; do sleep 1; done"), []
+    thing, messages = ours(UNKNOWN, script="trap '' TERM; echo; while :; do sleep 1; done"), []
     thing.child.stdout.readline()
-    external_manager.stop(thing, boottime() + 0.1, said.append)
+    external_manager.stop(thing, boottime() + 0.1, messages.append)
     assert thing.processes() == ()
-    assert "killed" in said[0]
+    assert "killed" in messages[0]
 
 
 def test_unit_still_active_without_process_does_not_count_as_stopped(ours):
@@ -364,10 +364,10 @@ def test_unit_still_active_without_process_does_not_count_as_stopped(ours):
 
 
 def test_unit_is_not_started_while_processes_of_its_earlier_run_remain(ours):
-    thing, said = ours(UP), []
-    external_manager.start(thing, LIMIT_S, said.append)
+    thing, messages = ours(UP), []
+    external_manager.start(thing, LIMIT_S, messages.append)
     assert thing.processes() == ()
-    assert "ended first" in said[0]
+    assert "ended first" in messages[0]
 
 
 # -- the resource --------------------------------------------------------------------------------
@@ -382,10 +382,10 @@ def test_unit_keyword_selects_systemd_driver():
 
 def test_units_and_scripts_share_one_start_order(tmp_path):
     unit, script = driver("app.unit"), driver("app.simple")
-    lent = context(tmp_path, Recorder())
-    first = unit("app#1", converted(unit, unit="db", start="5"), lent)
-    second = script("app#2", converted(script, script="/srv/web", start="10", stop="10"), lent)
-    third = unit("app#3", converted(unit, unit="cache"), lent)
+    driver_context = context(tmp_path, Recorder())
+    first = unit("app#1", converted(unit, unit="db", start="5"), driver_context)
+    second = script("app#2", converted(script, script="/srv/web", start="10", stop="10"), driver_context)
+    third = unit("app#3", converted(unit, unit="cache"), driver_context)
     assert sorted([third, second, first], key=lambda one: one.sort_key) == [first, second, third]
     assert sorted([second, first, third], key=lambda one: one.stop_sort_key) == [third, second, first]
 
@@ -399,10 +399,10 @@ def test_systemd_timer_does_not_repeat_job_that_already_ran_on_other_node(tmp_pa
     now = stamp.stat().st_mtime
     os.utime(stamp, (now - 9000.0, now - 9000.0))
     systemctl = FakeSystemd(tmp_path, {"backup.timer": {"Triggers": "backup.service"}, "backup.service": {}})
-    told = {"elsewhere_until": None if ago_s is None else now - ago_s}
-    lent = context(tmp_path, systemctl, ask_daemon=lambda _: told)
+    reply = {"elsewhere_until": None if ago_s is None else now - ago_s}
+    driver_context = context(tmp_path, systemctl, ask_daemon=lambda _: reply)
     kind = type("Timer", (unit,), {"timer_stamps": tmp_path})
-    kind("app#1", converted(unit, unit="backup.timer"), lent).prepare()
+    kind("app#1", converted(unit, unit="backup.timer"), driver_context).prepare()
     assert stamp.stat().st_mtime == pytest.approx(now - age_s)
 
 
@@ -453,8 +453,8 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     transcript = [(show, (0, RUNS, "")), ("/bin/true", (0, "", ""))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", (7, "", "connection refused"))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", hangs)]
-    lent = context(tmp_path, Recorder(transcript), default=lambda _: None)
-    resource = unit("app#1", converted(unit, unit="nowhere", check="/bin/true"), lent)
+    driver_context = context(tmp_path, Recorder(transcript), default=lambda _: None)
+    resource = unit("app#1", converted(unit, unit="nowhere", check="/bin/true"), driver_context)
     resource.belongings.graph = UnitGraph(FakeSystemd(tmp_path, {"nowhere.service": {}}).run)
     assert [resource.status(), resource.status()] == [Status.UP, Status.DOWN]
     assert "connection refused" in resource.messages[0]
@@ -488,10 +488,10 @@ def test_unit_is_awaited_after_its_start_unless_systemd_reports_its_end(tmp_path
 
 def test_check_keyword_of_systemd_unit_resource_must_be_a_command(tmp_path):
     site = Site(tmp_path)
-    for text, told in (("unit = db\ncheck = 1", "whole path"), ("check = /bin/true", "or unit")):
+    for text, message in (("unit = db\ncheck = 1", "whole path"), ("check = /bin/true", "or unit")):
         site.service("svc", f"{BASE}[app#1]\n{text}\n")
         [error] = site.loader.validate("svc")[0]
-        assert told in str(error)
+        assert message in str(error)
 
 
 @pytest.mark.patient
@@ -529,17 +529,17 @@ def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch,
     monkeypatch.setattr(module("app.unit"), "busy_packager", lambda: manager)
     unit = driver("app.unit")
     systemctl = Recorder([(" ".join(show_argv("nowhere.service")), (0, STOPPED, ""))])
-    lent = context(tmp_path, systemctl, runtime=str(tmp_path))
-    resource = unit("app#1", converted(unit, unit="nowhere"), lent)
+    driver_context = context(tmp_path, systemctl, runtime=str(tmp_path))
+    resource = unit("app#1", converted(unit, unit="nowhere"), driver_context)
     if is_ours:
         unit_groups.permit(str(tmp_path), "nowhere.service", "svc1")
     assert resource.status() is Status.DOWN
     shown = {"status": "down", "monitor": True, "log": "".join(f"info: {m}\n" for m in resource.messages)}
     if resource.cause is not None:
         shown["cause"] = resource.cause.value
-    [told] = resource_reports(read_status({"resources": {"app#1": shown}}))
-    assert told.status is answer
-    assert manager in told.detail
+    [report] = resource_reports(read_status({"resources": {"app#1": shown}}))
+    assert report.status is answer
+    assert manager in report.detail
 
 
 def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path, monkeypatch):

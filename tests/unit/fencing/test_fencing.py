@@ -76,7 +76,7 @@ def card(tmp_path, more=""):
 
 
 class Strip:
-    """A power strip: what its agent answers, and what it was told."""
+    """A power strip: what its agent answers, and the orders that it got."""
 
     def __init__(self, statuses, off=0):
         self.statuses = list(statuses)
@@ -102,11 +102,11 @@ class Strip:
         self.now += for_s
 
 
-def obeys(said):
-    """Agents that take each order that they can, and say then what `said` has for their path."""
+def obeys(answers_by_path):
+    """Agents that take each order that they can, and then give the answer that is listed for their path."""
 
     def run_one(argv, words, *_rest):
-        status = said[argv[0]]
+        status = answers_by_path[argv[0]]
         return Result(0 if "action=off" in words and status in (IS_ON, IS_OFF) else status)
 
     return run_one
@@ -285,10 +285,10 @@ def test_fencing_requires_both_power_supplies_off_or_tries_next_level(tmp_path):
         "[fence#a]\nnode = n2\nagent = fence_a\n[fence#b]\nnode = n2\nagent = fence_b\n"
         "[fence#c]\nnode = n2\ncommand = /bin/true\nlevel = 2\n",
     )
-    said = {"/usr/sbin/fence_a": IS_OFF, "/usr/sbin/fence_b": 1, "/bin/true": 0}
-    switch = Switch(both, obeys(said), iter(range(1000)).__next__, lambda _s: None)
+    answers_by_path = {"/usr/sbin/fence_a": IS_OFF, "/usr/sbin/fence_b": 1, "/bin/true": 0}
+    switch = Switch(both, obeys(answers_by_path), iter(range(1000)).__next__, lambda _s: None)
     assert switch.off().detail == "fence#c (/bin/true) says that it is off"
-    said["/usr/sbin/fence_b"] = IS_OFF
+    answers_by_path["/usr/sbin/fence_b"] = IS_OFF
     assert "fence#a" in switch.off().detail
     assert "fence#b" in switch.off().detail
 
@@ -299,9 +299,9 @@ def test_fencing_fails_if_another_device_still_reports_node_on(tmp_path):
         "[fence#card]\nnode = n2\nagent = fence_card\nwithin = 2\n"
         "[fence#strip]\nnode = n2\nagent = fence_strip\nlevel = 2\n",
     )
-    said = {"/usr/sbin/fence_card": IS_ON, "/usr/sbin/fence_strip": IS_OFF}
+    answers_by_path = {"/usr/sbin/fence_card": IS_ON, "/usr/sbin/fence_strip": IS_OFF}
     clock = iter(range(1000)).__next__
-    switch = Switch(both, obeys(said), clock, lambda _s: None)
+    switch = Switch(both, obeys(answers_by_path), clock, lambda _s: None)
     for answer in (switch.off(), switch.query()):
         assert (answer.is_off, answer.is_known, answer.is_on) == (False, True, True)
         assert (
@@ -341,8 +341,8 @@ def test_cancelled_fence_request_kills_agent_and_reports_which_device_may_still_
     began = tmp_path / "began"
     wait_for(lambda: began.exists() and began.read_text().endswith("\n"), "the agent to begin")
     fences.request(fx.CancelFencing(7, "n2"))
-    told = answers.get(timeout=LIMIT_S)
-    assert (told.token, told.is_off, told.taken_by) == (7, False, f"fence#1 ({slow})")
+    reported = answers.get(timeout=LIMIT_S)
+    assert (reported.token, reported.is_off, reported.taken_by) == (7, False, f"fence#1 ({slow})")
     assert not (tmp_path / "told").exists()
     wait_for(lambda: not Path(f"/proc/{began.read_text().strip()}").exists(), "the agent's end")
 
@@ -426,8 +426,8 @@ def test_fence_error_shows_the_relevant_line_of_agent_output():
     pool = "Failed: HTTPSConnectionPool(host='10.0.0.12', port=443): Max retries exceeded with url: /redfish"
     refused = "'<urllib3.connection.HTTPSConnection object at 0x7f53>: [Errno 111] Connection refused'"
     late = "<urllib3.connection.HTTPSConnection object at 0x7f53>, 'it is late (timeout=5)'"
-    for told, why in ((refused, "[Errno 111] Connection refused"), (late, "it is late (timeout=5)")):
-        ended = Result(1, errors=f"{began} {pool} (Caused by SomeError({told}))")
+    for reported, why in ((refused, "[Errno 111] Connection refused"), (late, "it is late (timeout=5)")):
+        ended = Result(1, errors=f"{began} {pool} (Caused by SomeError({reported}))")
         assert ended.why == f"exit status 1: Failed: 10.0.0.12, port 443: {why}"
 
 
@@ -469,7 +469,7 @@ def test_fence_device_definition_survives_json_round_trip(tmp_path):
 
     device = card(tmp_path)
     assert read_record(Device, json.loads(json.dumps(asdict(device)))) == device
-    told = {**asdict(PowerState(True, "it is off")), "of_a_later_release": 1}
-    assert worker.parse_reply(json.dumps(told)) == PowerState(True, "it is off"), (
+    reported = {**asdict(PowerState(True, "it is off")), "of_a_later_release": 1}
+    assert worker.parse_reply(json.dumps(reported)) == PowerState(True, "it is off"), (
         "installed while the daemon runs"
     )

@@ -49,7 +49,7 @@ class Site:
         return self.power
 
     def order(self):
-        """Have n2 switched off; returns what core is told."""
+        """Have n2 switched off; returns the event for the core."""
         self.fences.request(fx.FenceNode(7, "n2"))
         return self.answers.get(timeout=LIMIT_S)
 
@@ -68,8 +68,8 @@ def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
         wait_for(lambda: "n2" in site.fences.statuses and not site.fences.statuses["n2"].is_healthy, "a lie")
         assert "calls n2 off, which is heard: another one's plug" in site.fences.statuses["n2"].text
         site.heard_at = 0.0  # whatever it says of a node that is silent proves nothing
-        told = site.order()
-        assert (told.is_off, "another one's plug" in told.detail) == (False, True)
+        reported = site.order()
+        assert (reported.is_off, "another one's plug" in reported.detail) == (False, True)
         assert "off" not in site.done
         site.power = SAYS_ON
         wait_for(lambda: site.fences.statuses["n2"].is_healthy, "a device that answers again")
@@ -136,7 +136,7 @@ def test_measured_power_off_names_the_within_to_write(tmp_path):
     assert FenceLog(tmp_path).warning(CARD, with_lease) is None, "with a lease no node waits"
 
 
-def test_core_is_told_if_an_agent_declares_longer_timeouts_than_the_default(monkeypatch):
+def test_core_is_notified_if_an_agent_declares_longer_timeouts_than_the_default(monkeypatch):
     """An order may take that long, so a turn must as well."""
     site = Site(monkeypatch)
     site.power = replace(SAYS_ON, needs_s={CARD.name: 133.0})

@@ -66,16 +66,16 @@ def card(tmp_path, more=""):
 )
 def test_agent_that_cannot_prove_power_off_is_reported_and_never_used(tmp_path, words, why):
     (device,) = devices(tmp_path, f"[fence#1]\nnode = n2\n{words}")
-    (said,) = read_settings(tmp_path).nonfatal_errors
-    assert said.startswith(f"{tmp_path}/hb.conf:1: fence#1: ")
-    assert why in said
-    assert agent_metadata.config_errors(device) == [said]
+    (message,) = read_settings(tmp_path).nonfatal_errors
+    assert message.startswith(f"{tmp_path}/hb.conf:1: fence#1: ")
+    assert why in message
+    assert agent_metadata.config_errors(device) == [message]
 
     def never(*_words):
         raise AssertionError("it was asked")
 
     for answer in (Switch([device], never).off(), Switch([device], never).is_off()):
-        assert (answer.is_off, answer.is_known, answer.detail) == (False, False, said)
+        assert (answer.is_off, answer.is_known, answer.detail) == (False, False, message)
 
 
 @pytest.mark.parametrize(
@@ -91,8 +91,8 @@ def test_fence_agent_that_reports_unreachable_node_as_off_is_detected(tmp_path, 
 def test_node_without_fence_device_is_reported(tmp_path):
     settings = SimpleNamespace(fences=devices(tmp_path, "[fence#1]\nnode = n1\ncommand = /off\n"))
     pair = SimpleNamespace(nodes=("n1", "n2"), lease_links={}, services={})
-    (said,) = unfenced_nodes(Root(tmp_path), settings, pair)
-    assert said.endswith("no [fence#N] switches n2 off, only n1: each node needs one")
+    (message,) = unfenced_nodes(Root(tmp_path), settings, pair)
+    assert message.endswith("no [fence#N] switches n2 off, only n1: each node needs one")
     pair.lease_links = {"n1": None}
     assert unfenced_nodes(Root(tmp_path), settings, pair) == []
 
@@ -100,8 +100,8 @@ def test_node_without_fence_device_is_reported(tmp_path):
 def test_replicated_disk_requires_lease_or_fencing():
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
-    (said,) = unguarded_replicas(config)
-    assert "docs/witness.md" in said
+    (message,) = unguarded_replicas(config)
+    assert "docs/witness.md" in message
     assert unguarded_replicas(replace(config, fenced=frozenset({"deb2"}))) == []
     assert unguarded_replicas(make_config()) == []
 
@@ -159,11 +159,11 @@ def test_fence_agent_requires_only_helper_program_of_its_chosen_transport():
 
 
 def test_command_line_of_fence_agent_is_hidden_from_errors():
-    for said in (
+    for message in (
         "Cannot run command /usr/bin/snmpget -A 's3cret' 'strip'",
         "Unable to run /x/ipmitool -P s3cret",
     ):
-        why = Result(1, errors=f"2026-12-20 21:28:51,237 ERROR: {said}\n").why
+        why = Result(1, errors=f"2026-12-20 21:28:51,237 ERROR: {message}\n").why
         assert "s3cret" not in why
         assert why.endswith(("/usr/bin/snmpget", "/x/ipmitool"))
 
@@ -185,9 +185,9 @@ def test_password_echoed_by_device_is_masked(tmp_path, source, spelt):
     script.write_text("#!/bin/sh\necho \"a&b 'c'\"\n")
     script.chmod(0o700)
     device = card(tmp_path, "username = hb\n" + source.replace("SCRIPT", str(script)))
-    said = Switch([device], lambda *_: Result(1, errors=f"refused: {spelt}")).off().detail
-    assert "refused: " in said
-    assert not [part for part in ("a&", "a%26", "aGI6") if part in said]
+    message = Switch([device], lambda *_: Result(1, errors=f"refused: {spelt}")).off().detail
+    assert "refused: " in message
+    assert not [part for part in ("a&", "a%26", "aGI6") if part in message]
 
 
 def test_invalid_fence_section_leaves_other_devices_usable(tmp_path):
@@ -219,12 +219,12 @@ def test_invalid_fence_section_leaves_other_devices_usable(tmp_path):
     ],
 )
 def test_fence_alarm_says_whether_takeover_is_at_risk(look, text):
-    told = " ".join(
+    reported = " ".join(
         alarm.line
         for alarm in fence_device_alarms(AlarmInput(None, 0.0, DaemonProblems(fences={"n2": look})))
     )
-    assert text in told
-    assert told.endswith("hbmgr fence test n2") is bool(text)
+    assert text in reported
+    assert reported.endswith("hbmgr fence test n2") is bool(text)
 
 
 def test_validation_worker_crash_is_not_reported_as_config_error(tmp_path, monkeypatch):

@@ -131,9 +131,9 @@ def test_guardian_reports_service_that_is_gone_although_its_stop_failed(site):
     site.held = {"svc1": (Holding(HoldingKind.LAUNCHER, "app#1"),)}
     daemon = site.daemon()
     daemon.order(due(KILL_SHARE))
-    told = daemon.event("finds nothing left")
-    assert (told.services, told.alarm, process.wait()) == (("svc1",), False, -signal.SIGKILL)
-    assert told.text == "the guardian finds nothing left of svc1"
+    event = daemon.event("finds nothing left")
+    assert (event.services, event.alarm, process.wait()) == (("svc1",), False, -signal.SIGKILL)
+    assert event.text == "the guardian finds nothing left of svc1"
     assert not is_started(site.root, "svc1"), "it decides where no check does"
     assert was_killed_by_guardian(site.root, "svc1"), "a later daemon must not believe a stale lock file"
 
@@ -216,9 +216,9 @@ def test_resources_still_active_are_reported_when_node_reset_is_not_allowed(site
     site.held = {"svc1": (Holding(HoldingKind.MOUNT_POINT, "/proc"), Holding(HoldingKind.LOOP_FILE, "/x"))}
     daemon = site.daemon()
     daemon.order(boottime(), timeout_s=SHORT_T)
-    told = daemon.event("something is still held here")
-    assert told.text.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
-    assert (told.services, told.alarm) == (("svc1",), True)
+    event = daemon.event("something is still held here")
+    assert event.text.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
+    assert (event.services, event.alarm) == (("svc1",), True)
 
 
 def test_service_stopped_in_time_causes_neither_process_kill_nor_node_reset(site):
@@ -379,9 +379,9 @@ def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site):
     until = boottime() + 60
     daemon.order(until)
     os.kill(daemon.pid, signal.SIGKILL)
-    told = daemon.event("is the guardian now")
-    assert told.alarm
-    assert f"the guardian, process {daemon.pid}, has ended" in told.text
+    event = daemon.event("is the guardian now")
+    assert event.alarm
+    assert f"the guardian, process {daemon.pid}, has ended" in event.text
     daemon.confirmed("svc1")
     daemon.close()
     assert site.daemon().found.lease[0] == until
@@ -392,8 +392,8 @@ def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site)
     with short_of_descriptors():
         os.kill(daemon.pid, signal.SIGKILL)
         wait_for(lambda: daemon.keeper._pause_s > 0.1, "an attempt that failed")
-    told = daemon.event("is the guardian now")
-    assert f"the guardian, process {daemon.pid}, has ended" in told.text
+    event = daemon.event("is the guardian now")
+    assert f"the guardian, process {daemon.pid}, has ended" in event.text
 
 
 def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):

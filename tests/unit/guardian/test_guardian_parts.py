@@ -440,8 +440,8 @@ def test_unavailable_watchdog_is_reported_once():
     fake = FakeMachine()
     fake.watchdog.is_taken = True
     dog = resetter(fake, ResetKind.AUTO, device="/dev/watchdog9")
-    said = dog.guard(2.0, 1.0)
-    assert (said.text, said.alarm) == (
+    message = dog.guard(2.0, 1.0)
+    assert (message.text, message.alarm) == (
         "the watchdog /dev/watchdog9 is not used: Device or resource busy",
         True,
     )
@@ -656,23 +656,23 @@ def test_pause_of_daemon_is_not_mistaken_for_unresponsive_guardian(line):
 
 
 class Hand:
-    """A guardian that confirms some services only, and notes what it was told."""
+    """A guardian that confirms some services only, and notes its orders."""
 
     def __init__(self, confirmed=()):
         self.confirmed = confirmed
-        self.told = []
+        self.orders = []
 
     def order(self, guard):
-        self.told.append(guard)
+        self.orders.append(guard)
 
     def start_refusal(self, service):
         return "" if service in self.confirmed else "the guardian does not answer: it is being started again"
 
     def settle(self):
-        self.told.append("settle")
+        self.orders.append("settle")
 
     def poll(self):
-        self.told.append("look")
+        self.orders.append("look")
 
 
 class Rest:
@@ -705,7 +705,7 @@ def test_guardian_is_armed_before_start_and_unguarded_start_is_refused():
     rest, hands = performer(hand)
     guard = fx.ArmGuardian(10.0, 2.0, (("svc1", "svc1.env"), ("svc2", "svc2.env")))
     hands.perform([guard, action("svc1"), action("svc2"), action("svc2", ActionVerb.STOP)])
-    assert hand.told == [guard, "look"]
+    assert hand.orders == [guard, "look"]
     runs = [call[1] for call in rest.calls if call[0] == "run"]
     assert runs == [action("svc1"), action("svc2", ActionVerb.STOP)]
     (finished,) = [call[1] for call in rest.calls if call[0] == "put"]
@@ -717,7 +717,7 @@ def test_daemon_exits_only_after_guardian_received_last_update():
     hand = Hand()
     _, hands = performer(hand)
     hands.perform([fx.ArmGuardian(10.0, 2.0, ()), fx.Exit("done")])
-    assert hand.told[1:] == ["settle", "look"]
+    assert hand.orders[1:] == ["settle", "look"]
     assert hands.exit_reason == "done"
 
 
@@ -968,7 +968,7 @@ def test_stop_action_that_cannot_be_spawned_fails_with_reason(tmp_path, room):
 
 
 def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
-    """Its process may not lead a group of its own yet; nobody is told of its end."""
+    """Its process may not lead a process group of its own yet."""
     assert run_short("called off", tmp_path) == "[]"
 
 

@@ -80,7 +80,7 @@ class Selector(selectors.DefaultSelector):
         return ready
 
 
-class Said(list):
+class Messages(list):
     """A log in memory."""
 
     def write(self, text, urgent=True):
@@ -94,12 +94,12 @@ class Said(list):
 
 
 def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop=("/bin/true",)):
-    """Have a guardian obey an order until its daemon is gone, and nothing is left; return what it said.
+    """Have a guardian obey an order until its daemon is gone, and nothing is left; return its messages.
 
     `happens` is a generator function of what sends a line of the daemon, None for its end: it goes on
     whenever the guardian waits.
     """
-    said = Said()
+    messages = Messages()
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as daemon:
         address = str(folder / "sock")
         listener.bind(address)
@@ -113,7 +113,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
             processor,
             NodeHoldings(),
             Resetter(under_root=True, machine=Machine()),
-            said,
+            messages,
             lambda ended: Stops(folder, selector, ended, processor.clock),
             "release",
             lambda _svcname: False,
@@ -126,7 +126,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
         for message in (wire.Hello(), wire.Know(1, stop, "/", {}, "none", held=held), order):
             send(message)
         loop.run()
-    return said
+    return messages
 
 
 def test_guardian_yields_processor_so_killed_processes_can_exit(tmp_path):
@@ -162,10 +162,10 @@ def test_guardian_leaves_processor_to_its_own_stop_action(tmp_path, begin_share,
         yield send(None)
 
     held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
-    said = guard(tmp_path, processor, wire.Ordered(2, order), happens, held, stop=("/bin/sleep", "600"))
+    messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, held, stop=("/bin/sleep", "600"))
     scans = [at for at in processor.looked_at if begin_at < at < end_at]
     assert len(scans) * LOOK_S <= scan_share * (end_at - begin_at)
-    kill_times = [float(line.split()[2]) for line in said if "kills the processes" in line]
+    kill_times = [float(line.split()[2]) for line in messages if "kills the processes" in line]
     assert kill_times[-1] == pytest.approx(end_share * LONG_T, abs=0.3)
 
 
@@ -178,8 +178,8 @@ def test_guardian_resuming_from_pause_reads_pending_lease_renewal_before_acting(
         yield send(wire.Ordered(4, GuardOrder(processor.now + T, T)))
         yield send(None)
 
-    said = guard(tmp_path, processor, wire.Ordered(2, GuardOrder(processor.now + T, T, WEB)), happens)
-    assert [line for line in said if "stops" in line or "kills" in line] == []
+    messages = guard(tmp_path, processor, wire.Ordered(2, GuardOrder(processor.now + T, T, WEB)), happens)
+    assert [line for line in messages if "stops" in line or "kills" in line] == []
 
 
 def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(tmp_path):
@@ -194,8 +194,8 @@ def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(
 
     order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * T, T, WEB)
     held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
-    said = guard(tmp_path, processor, wire.Ordered(2, order), happens, held)
-    (reset,) = (line for line in said if "is still held here" in line)
+    messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, held)
+    (reset,) = (line for line in messages if "is still held here" in line)
     assert reset.endswith("held here: mount point /proc of web: the node is not reset: reset = none")
 
 
@@ -210,8 +210,8 @@ def test_reason_of_reset_names_process_that_survives_the_last_kill(tmp_path):
         yield send(wire.Ordered(3, GuardOrder(processor.now, LONG_T)))
         yield send(None)
 
-    said = guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
-    (reset,) = (line for line in said if "is still held here" in line)
+    messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
+    (reset,) = (line for line in messages if "is still held here" in line)
     assert "held here: process 1 (" in reset
 
 
@@ -233,5 +233,7 @@ def test_service_proven_stopped_by_previous_guardian_causes_no_node_reset(
         yield send(None)
 
     order = wire.Ordered(2, GuardOrder(processor.now + T, T, WEB))
-    said = guard(tmp_path, processor, order, happens, {"web": (WHOLE_SCRIPT,)}, was_shown_gone)
-    assert any("the node is not reset" in line for line in said) is (is_renewed or not was_shown_gone), said
+    messages = guard(tmp_path, processor, order, happens, {"web": (WHOLE_SCRIPT,)}, was_shown_gone)
+    assert any("the node is not reset" in line for line in messages) is (is_renewed or not was_shown_gone), (
+        messages
+    )

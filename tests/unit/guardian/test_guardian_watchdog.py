@@ -24,12 +24,12 @@ PATH = "/dev/watchdog9"
     ],
 )
 def test_watchdog_is_set_to_nearest_supported_timeout(fake, timeout_s, waits_s, alarm):
-    said = Watchdog(PATH, fake.device).open(timeout_s, 0.0)
+    message = Watchdog(PATH, fake.device).open(timeout_s, 0.0)
     assert fake.left_s == waits_s
-    assert said.alarm == alarm
-    assert f"the watchdog {PATH} waits {waits_s} s" in said.text
+    assert message.alarm == alarm
+    assert f"the watchdog {PATH} waits {waits_s} s" in message.text
     if alarm:
-        assert f"set {2 * waits_s} s or more in /etc/opensvc/hb/monitor" in said.text
+        assert f"set {2 * waits_s} s or more in /etc/opensvc/hb/monitor" in message.text
 
 
 def life(fake, dead_at, until, timeout_s=10.0):

@@ -181,7 +181,7 @@ def test_etcd_line_is_parsed_into_urls_and_key(monitor):
 
 
 @pytest.mark.parametrize(
-    ("first", "said"),
+    ("first", "message"),
     [
         ("vote:2379 /hb/n1", "1: url: 'vote:2379' is not one, such as https://vote.example.com:2379"),
         ("http://vote:0 /hb/n1", "1: url: 'http://vote:0' is not one, such as https://vote.example.com:2379"),
@@ -197,10 +197,10 @@ def test_etcd_line_is_parsed_into_urls_and_key(monitor):
         ("http://vote", "1: columns: 4 columns, an etcd link has 5: node type url key timeout"),
     ],
 )
-def test_invalid_etcd_line_is_refused(monitor, first, said):
+def test_invalid_etcd_line_is_refused(monitor, first, message):
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(etcd_lines(first))
-    assert [str(error).partition("monitor:")[2] for error in caught.value.errors] == [said]
+    assert [str(error).partition("monitor:")[2] for error in caught.value.errors] == [message]
 
 
 def test_ping_link_type_is_refused_with_explanation(monitor):
@@ -237,8 +237,8 @@ def test_single_node_cluster_needs_no_heartbeat_link(monitor):
 def test_missing_config_file_is_reported_with_its_path(tmp_path):
     with pytest.raises(ConfigurationErrors) as caught:
         read_nodes(tmp_path / "nodes")
-    said = "does not exist: it holds a node name per line, the same on every node"
-    assert str(caught.value) == f"{tmp_path}/nodes: {said}"
+    message = "does not exist: it holds a node name per line, the same on every node"
+    assert str(caught.value) == f"{tmp_path}/nodes: {message}"
 
 
 def test_nodes_file_errors_are_reported_together(tmp_path):

@@ -207,8 +207,8 @@ def test_two_senders_never_share_a_nonce():
 def test_node_restored_from_snapshot_never_reuses_nonce_for_different_content():
     """A snapshot restores the session and the counter, so the nonce must also depend on the content."""
     snapshot = make_sealer()
-    said = [copy.copy(snapshot).seal(make_beat(sequence=7, left=left), False)[0] for left in (False, True)]
-    headers = [read_clear_header(datagram) for datagram in said]
+    sealed = [copy.copy(snapshot).seal(make_beat(sequence=7, left=left), False)[0] for left in (False, True)]
+    headers = [read_clear_header(datagram) for datagram in sealed]
     assert headers[0].session == headers[1].session
     assert headers[0].counter >> NONCE_HASH_BITS == headers[1].counter >> NONCE_HASH_BITS
     assert headers[0].counter != headers[1].counter

@@ -52,7 +52,7 @@ def sealer(keyring=KEYRING, sender=NODES[0], link=LINK):
 
 
 def reader(opener=True, link=LINK, keyring=KEYRING, node=NODES[1]):
-    """Reads deb1's line on deb2, native beats too unless told otherwise."""
+    """Reads deb1's line on deb2, native beats too by default."""
     return OpenHaReader(link, node, Opener(keyring, link, {}, node) if opener else None)
 
 

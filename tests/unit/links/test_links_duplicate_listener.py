@@ -39,7 +39,7 @@ DISK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, time
 
 @pytest.fixture
 def disk_end():
-    """The links of deb1 over a slot in memory: the disk, what core is told, and the links."""
+    """The links of deb1 over a slot in memory: the disk, the core's events, and the links."""
     disk, inbox = MemoryDisk(make_slot(DISK, 5, restarting_for_s=60.0)), queue.SimpleQueue()
     config = make_config(NODES[0], [DISK])
     links = Links(config, KEYRING, {}, inbox.put, boot_clock, {LinkType.DIO: disk.carrier})
@@ -74,11 +74,11 @@ def test_write_by_another_machine_to_own_disk_heartbeat_is_reported_before_overw
     disk, inbox, links = disk_end
     links.send(make_beat(7), with_table=False)
     take_until(inbox, lambda event: isinstance(event, SlotWritten))
-    for there, is_told in ((make_slot(DISK, 6), False), (make_slot(DISK, 900), True)):
+    for there, is_reported in ((make_slot(DISK, 6), False), (make_slot(DISK, 900), True)):
         disk.content = there
-        links.send(make_beat(100 + is_told), with_table=False)
+        links.send(make_beat(100 + is_reported), with_table=False)
         taken = take_until(inbox, lambda event: isinstance(event, SlotWritten))
-        assert (DuplicateNodeDetected(DISK.id) in taken) is is_told
+        assert (DuplicateNodeDetected(DISK.id) in taken) is is_reported
         wait_for(lambda there=there: disk.content != there, "another beat on the disk")
 
 
@@ -105,11 +105,15 @@ def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
     ours, theirs = bytes(16), bytes([1] * 16)
     inbox = queue.SimpleQueue()
     link, listener = network_listener(inbox, frozenset({ours}))
-    said = make_name_query(make_config(NODES[0], [link]))
-    for session, beat, is_told in ((ours, said, False), (theirs, said, True), (theirs, make_beat(3), True)):
+    query = make_name_query(make_config(NODES[0], [link]))
+    for session, beat, is_reported in (
+        (ours, query, False),
+        (theirs, query, True),
+        (theirs, make_beat(3), True),
+    ):
         (datagram,) = Sealer(KEYRING, NODES[0], link.id, session).seal(beat, with_table=False)
         listener._check_datagram(Received(datagram))
-        assert inbox.empty() is not is_told
+        assert inbox.empty() is not is_reported
         while not inbox.empty():
             assert inbox.get() == DuplicateNodeDetected(link.id)
     listener._check_datagram(Received(b"something else"))
@@ -121,8 +125,8 @@ def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
 
 def test_duplicate_check_probe_does_not_count_as_heartbeat():
     link = make_link()
-    said = make_name_query(make_config(NODES[0], [link]))
-    (datagram,) = Sealer(KEYRING, NODES[0], link.id).seal(said, with_table=False)
+    query = make_name_query(make_config(NODES[0], [link]))
+    (datagram,) = Sealer(KEYRING, NODES[0], link.id).seal(query, with_table=False)
     opened = Opener(KEYRING, link, {}, NODES[1]).open(datagram)
     assert isinstance(opened, Rejected)
     assert opened.reason is RejectReason.NAME_QUERY

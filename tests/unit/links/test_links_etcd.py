@@ -92,7 +92,7 @@ def line(url=None, **changes):
 
 
 class Relay:
-    """A way to an etcd that hangs when told, and loses an answer when told."""
+    """A way to an etcd that hangs or loses an answer on request."""
 
     def __init__(self, etcd):
         self.target = ("127.0.0.1", etcd.client_port)
@@ -514,10 +514,10 @@ def test_check_reports_nodes_that_never_wrote_to_etcd(ends):
 def test_check_reports_etcd_servers_that_are_unreachable_or_of_another_etcd_cluster(etcd_of, nobody):
     urls = [etcd_of(name).ready().url for name in ("one", "two")]
     link = line(",".join(urls))
-    said = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
+    obstacles = obstacles_in(check_etcd([link], NODES[0], NO_ACCESS, ()))
     what = "an etcd of 1 member, while 2 URLs are named: all must be members of one, or both nodes may win"
     page = "; what to do: docs/witness.md"
-    assert said == [f"etcd: {url}: {what}{page}" for url in urls]
+    assert obstacles == [f"etcd: {url}: {what}{page}" for url in urls]
     away = line(nobody, timeout_s=1.0)
     [silent] = obstacles_in(check_etcd([away], NODES[0], NO_ACCESS, ()))
     assert silent == f"etcd: {nobody}: Connection refused{page}"

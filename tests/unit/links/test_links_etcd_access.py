@@ -25,7 +25,7 @@ def settings_of(folder, text, **words):
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("password = secret", "4: etcd.password: belongs into a file of its own: name that by password_file"),
         ("cert = /x", "4: etcd.cert: unknown keyword (have ca, certificate, key, user, password_file, "),
@@ -42,7 +42,7 @@ def settings_of(folder, text, **words):
         ("user = hb\npassword_script = {junk}", "5: etcd.password_script: {junk} cannot be executed: chmod"),
     ],
 )
-def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
+def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, message):
     files = {"junk": tmp_path / "junk", "open": tmp_path / "open"}
     files["junk"].write_text("secret\n")
     files["junk"].chmod(0o600)
@@ -51,7 +51,7 @@ def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
     with pytest.raises(ConfigurationErrors) as refused:
         settings_of(tmp_path, text.format(**files))
     [line] = str(refused.value).splitlines()
-    assert line.startswith(f"{tmp_path}/hb.conf:{said.format(**files)}")
+    assert line.startswith(f"{tmp_path}/hb.conf:{message.format(**files)}")
     assert "secret" not in line
 
 

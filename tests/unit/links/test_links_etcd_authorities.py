@@ -10,7 +10,7 @@ import pytest
 
 from opensvc_hb.links.etcd.credentials import Access
 
-# As people make them: no authority has keyUsage, and no certificate is told to name its issuer's key.
+# As people make them: no authority has keyUsage, and no certificate is configured to name its issuer's key.
 MAKE = """
 new="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 sign() {

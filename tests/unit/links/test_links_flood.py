@@ -117,8 +117,8 @@ def test_wrong_key_and_openha_datagrams_pass_socket_filter_until_they_have_been_
 
 def test_openha_packet_passes_filter_if_protocol_allows_it(line):
     _, heard = line
-    told = [structure(), bytes(PACKET_BYTES)]
-    assert heard([b"junk", *told], ALL, CarrierFormat(accepts_openha=True)) == told
+    reported = [structure(), bytes(PACKET_BYTES)]
+    assert heard([b"junk", *reported], ALL, CarrierFormat(accepts_openha=True)) == reported
 
 
 class Kernel:
@@ -132,8 +132,8 @@ class Kernel:
         return 0 if strangers is not None else 1000
 
 
-def flooded(gate, now, reason=RejectReason.BAD_MAGIC, count=FLOOD_THRESHOLD, **told):
-    times = {"other_key_seen_at": -1000.0, "openha_seen_at": None, **told}
+def flooded(gate, now, reason=RejectReason.BAD_MAGIC, count=FLOOD_THRESHOLD, **details):
+    times = {"other_key_seen_at": -1000.0, "openha_seen_at": None, **details}
     for _ in range(count):
         gate.on_rejected(reason, now, **times)
 
@@ -162,7 +162,7 @@ def test_occasional_stray_datagrams_do_not_turn_socket_filter_on():
 
 
 @pytest.mark.parametrize(
-    ("told", "strangers"),
+    ("reported", "strangers"),
     [
         ({"other_key_seen_at": 9.9}, ForeignKind.DUPLICATE_NODE),
         ({"openha_seen_at": 9.9}, ForeignKind.OPENHA_PACKET),
@@ -170,9 +170,9 @@ def test_occasional_stray_datagrams_do_not_turn_socket_filter_on():
         ({"other_key_seen_at": 9.7, "openha_seen_at": 9.7}, ForeignKind.NONE),
     ],
 )
-def test_only_recently_reported_foreign_datagrams_are_filtered(told, strangers):
+def test_only_recently_reported_foreign_datagrams_are_filtered(reported, strangers):
     kernel = Kernel()
-    flooded(FloodGate(kernel, EVERY_S), 10.0, **told)
+    flooded(FloodGate(kernel, EVERY_S), 10.0, **reported)
     assert kernel.asked == [strangers]
 
 

@@ -224,13 +224,13 @@ def test_missing_device_gives_note_and_unusable_device_gives_error():
 def test_late_appearing_disk_is_validated_before_first_write(tmp_path):
     disk, again = tmp_path / "disk", tmp_path / "again"
     links = [slot(str(disk), 0, line=1), slot(str(again), 5, line=2)]
-    said = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
-    assert said == ["", ""]
+    messages = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
+    assert messages == ["", ""]
     disk.write_bytes(bytes(1 << 20))
     again.symlink_to(disk)
-    said = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
-    assert said[0] == ""
-    assert "overlaps the slot of line 1" in said[1]
+    messages = [write_veto_reason(link, links, NODES[0], Protocol.NATIVE) for link in links]
+    assert messages[0] == ""
+    assert "overlaps the slot of line 1" in messages[1]
 
 
 def test_unicast_link_to_third_node_needs_no_local_interface():

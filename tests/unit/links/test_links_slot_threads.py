@@ -272,11 +272,11 @@ def test_heartbeat_disk_slot_is_reread_before_writing_after_a_failure(ends):
     end.failed()
     end.disk.overwritten_by = None
 
-    def was_told():
+    def was_reported():
         end.send(make_beat(3))
         return not end.inbox.empty()
 
-    wait_for(was_told, "the event")
+    wait_for(was_reported, "the event")
     assert end.inbox.get_nowait() == SlotFound(end.link.id, 8, 3)
 
 
@@ -409,8 +409,8 @@ def test_rereading_unchanged_disk_heartbeat_keeps_time_since_which_it_is_unchang
 def test_restart_grace_period_found_in_first_disk_read_is_reported(ends):
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
     end = ends(NODES[1], content=make_slot(link, 5, restarting_for_s=60.0))
-    told = take_until(end.inbox, lambda event: isinstance(event, PromiseFound))
-    assert told[-1] == PromiseFound(end.link.id, 7, 5, 60.0)
+    reported = take_until(end.inbox, lambda event: isinstance(event, PromiseFound))
+    assert reported[-1] == PromiseFound(end.link.id, 7, 5, 60.0)
     end.disk.content = make_slot(link, 6, restarting_for_s=60.0)
     assert PromiseFound not in [type(event) for event in end.ask(1)]
 

@@ -163,8 +163,8 @@ def test_heartbeat_arrives_unchanged_on_every_link_type(cluster, image, kind):
 )
 def test_datagram_age_comes_from_kernel_timestamp_unless_implausible(passed_s, age_s):
     stamp = struct.pack("@ll", 1_795_347_855, 250_000_000)
-    told = [(socket.SOL_SOCKET, datagram.SO_TIMESTAMPNS, stamp)]
-    assert datagram.datagram_age_s(told, 1_795_347_855.25 + passed_s) == pytest.approx(age_s, abs=1e-6)
+    ancillary = [(socket.SOL_SOCKET, datagram.SO_TIMESTAMPNS, stamp)]
+    assert datagram.datagram_age_s(ancillary, 1_795_347_855.25 + passed_s) == pytest.approx(age_s, abs=1e-6)
     assert datagram.datagram_age_s([], 1_795_347_855.25) == 0.0
 
 
@@ -270,9 +270,9 @@ def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, ima
         assert counters.rejected == {RejectReason.FOREIGN_CLUSTER: 1}
         assert counters.last_rejection.startswith("of the cluster with tag ")
     assert counters.received == 0
-    told = cluster.drain(NODES[1])
-    assert beats_of(told) == []
-    assert [event.link_id for event in told if isinstance(event, BeatRefused)] == [link.id]
+    events = cluster.drain(NODES[1])
+    assert beats_of(events) == []
+    assert [event.link_id for event in events if isinstance(event, BeatRefused)] == [link.id]
 
 
 @pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
@@ -680,7 +680,7 @@ def test_hung_listener_does_not_delay_other_listeners(cluster, image, hanging):
 
 
 def failing_links(cluster, node, image):
-    """A started node with one dio link; return its disk, which fails as told."""
+    """A started node with one dio link; return its disk, which fails on request."""
     disk = MemoryDisk()
     line = real_link(LinkType.DIO, image, timeout_s=0.2)
     cluster.start(node, [line], carriers={LinkType.DIO: disk.carrier})
@@ -830,16 +830,16 @@ def test_multicast_group_is_rejoined_periodically():
 
 @pytest.mark.parametrize("kind", DISKS)
 def test_disk_holding_foreign_data_is_not_written(kind, image):
-    link, said, events = real_link(kind, image), ["it is mounted on /srv"], queue.SimpleQueue()
+    link, reasons, events = real_link(kind, image), ["it is mounted on /srv"], queue.SimpleQueue()
     links = Links(
-        make_config(NODES[0], [link]), KEYRING, {}, events.put, boot_clock, veto=lambda _link: said[0]
+        make_config(NODES[0], [link]), KEYRING, {}, events.put, boot_clock, veto=lambda _link: reasons[0]
     )
     links.start()
     try:
         links.send(make_beat(1), with_table=False)
-        assert events.get(timeout=LIMIT_S) == LinkFailed(link.id, said[0])
+        assert events.get(timeout=LIMIT_S) == LinkFailed(link.id, reasons[0])
         assert image.read_bytes() == bytes(1 << 20)
-        said[0] = ""
+        reasons[0] = ""
 
         def is_written():
             links.send(make_beat(2), with_table=False)

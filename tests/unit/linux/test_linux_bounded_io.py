@@ -55,7 +55,7 @@ CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
 
 
 @pytest.mark.parametrize(
-    ("kind", "part", "said"),
+    ("kind", "part", "message"),
     [
         (SIZED, b" ", "does not answer in time"),
         (CHUNKED, CHUNK, "answers with more than 4 MiB"),
@@ -63,29 +63,29 @@ CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
     ],
     ids=["drop by drop", "without an end", "as long as it says"],
 )
-def test_etcd_reply_has_total_size_and_time_limit(kind, part, said):
+def test_etcd_reply_has_total_size_and_time_limit(kind, part, message):
     listener = socket.create_server(("127.0.0.1", 0))
     with answering(listener, kind, part):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         client = EtcdClient([url], NO_ACCESS, 5.0, clock=hurried())
-        with pytest.raises(OSError, match=said):
+        with pytest.raises(OSError, match=message):
             client.request("kv/range", {"key": "YQ=="})
 
 
 @pytest.mark.parametrize(
-    ("part", "said", "clock"),
+    ("part", "message", "clock"),
     [
         (b" ", "does not answer within 60 s", hurried()),
         (CHUNK, "it answers with more than 16 MiB", time.monotonic),
     ],
     ids=["drop by drop", "without an end"],
 )
-def test_docker_reply_has_total_size_and_time_limit(part, said, clock):
+def test_docker_reply_has_total_size_and_time_limit(part, message, clock):
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         path = str(folder / "docker.sock")
         listener.bind(path)
         listener.listen()
-        with answering(listener, SIZED, part), pytest.raises(ActionError, match=said):
+        with answering(listener, SIZED, part), pytest.raises(ActionError, match=message):
             Conversation(path, 60.0, clock)
 
 

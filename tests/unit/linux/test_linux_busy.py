@@ -83,8 +83,10 @@ def test_only_parent_process_of_command_is_treated_as_user_shell_blocking_unmoun
     )
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     argv = ["sh", "-c", '"$@"; :', "sh", sys.executable, "-c", code]
-    said = subprocess.run(argv, cwd=shell, env=environment, capture_output=True, text=True, check=True).stdout
-    assert said.strip() == found
+    result = subprocess.run(
+        argv, cwd=shell, env=environment, capture_output=True, text=True, check=True
+    ).stdout
+    assert result.strip() == found
 
 
 @pytest.mark.parametrize(("by_daemon", "is_terminal"), [(False, True), (True, False), (True, True)])

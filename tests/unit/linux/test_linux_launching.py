@@ -50,8 +50,8 @@ def launched(path, *arguments, environment=None):
         pid = launch([str(path), *arguments], writer, environment or {"WORD": "yes"})
         os.close(writer)
         with os.fdopen(reader) as output:
-            said = output.read()
-        return exit_code(pid), said
+            printed = output.read()
+        return exit_code(pid), printed
     finally:
         os.close(left_open)
 
@@ -61,8 +61,8 @@ def test_program_gets_only_given_environment_and_descriptors(tmp_path):
     path = tmp_path / "ask"
     path.write_text(ASK.format(python=sys.executable))
     path.chmod(0o755)
-    code, said = launched(path, str(os.getsid(0)))
-    lines = said.splitlines()
+    code, output = launched(path, str(os.getsid(0)))
+    lines = output.splitlines()
     assert code == 0
     assert lines[0] == f"/ ['{os.getsid(0)}'] yes False"
     assert lines[1:] == ["[0, 1, 2]", "/dev/null True"]

@@ -23,15 +23,15 @@ def start(tmp_path):
     begun = []
 
     def start_it(svcname, verb="start", rid="app#1"):
-        told = tmp_path / "pid"
-        script = f"echo $$ > {told}.new; mv {told}.new {told}; exec sleep 1000"
+        pid_file = tmp_path / "pid"
+        script = f"echo $$ > {pid_file}.new; mv {pid_file}.new {pid_file}; exec sleep 1000"
         process_tags.set_tag(str(tmp_path), svcname, verb, rid)
         argv = ["/usr/bin/env", "-i", "/usr/bin/setsid", "-f", "/bin/sh", "-c", script]
         os.waitpid(launch(argv, None, {}), 0)
         process_tags.stop_tagging()
-        wait_for(told.exists, "the program has begun")
-        begun.append(int(told.read_text()))
-        told.unlink()
+        wait_for(pid_file.exists, "the program has begun")
+        begun.append(int(pid_file.read_text()))
+        pid_file.unlink()
         return begun[-1]
 
     yield start_it
@@ -83,8 +83,8 @@ def test_other_users_cannot_forge_service_marker_of_process(tmp_path):
             process_tags._write_timer_slack(str(pid), number)
             marks = TagReader(str(runtime))
             marks.reload()
-            told = marks.from_environment(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
-            return told == ("web", "app#1", False), marks.from_timer_slack(pid) == ("web", "app#1", False)
+            found = marks.from_environment(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
+            return found == ("web", "app#1", False), marks.from_timer_slack(pid) == ("web", "app#1", False)
         finally:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)

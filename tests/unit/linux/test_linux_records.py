@@ -18,8 +18,8 @@ def test_dataclass_survives_json_round_trip(record):
 
 
 def test_unknown_json_fields_are_ignored_and_missing_ones_get_defaults():
-    said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], "colour": "red"}
-    assert read_record(Service, said) == Service("hb1", "svc1", ("n1",))
+    document = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], "colour": "red"}
+    assert read_record(Service, document) == Service("hb1", "svc1", ("n1",))
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_unknown_json_fields_are_ignored_and_missing_ones_get_defaults():
     ],
 )
 def test_value_of_wrong_type_is_refused(changes, why):
-    said = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], **changes}
+    document = {"name": "hb1", "svcname": "svc1", "nodes": ["n1"], **changes}
     with pytest.raises(ValueError, match=r"\S") as refused:
-        read_record(Service, said)
+        read_record(Service, document)
     assert str(refused.value).startswith(why)

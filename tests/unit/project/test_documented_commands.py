@@ -28,7 +28,7 @@ def test_every_command_and_option_shown_in_documentation_exists(page, capsys):
             else:
                 read_command_line(words)
         except (SystemExit, Exception) as refused:  # whatever it is refused by
-            said = capsys.readouterr().err
-            if words[1:] or "arguments are required" not in said:  # a sentence may name a command alone
-                wrong.append(f"{typed}: {refused} {said}")
+            output = capsys.readouterr().err
+            if words[1:] or "arguments are required" not in output:  # a sentence may name a command alone
+                wrong.append(f"{typed}: {refused} {output}")
     assert not wrong, "\n".join(wrong)

@@ -26,7 +26,7 @@ CORRECTED = {
 """Lines of the releases that today's tree does not print, and why that breaks nobody."""
 
 
-def told_by(tree, package):
+def printed_by(tree, package):
     """What a source tree and its package promise, as text."""
     environment = {**os.environ, "PYTHONPATH": str(package)}
     argv = [sys.executable, str(TELL), str(tree)]
@@ -37,7 +37,7 @@ def told_by(tree, package):
 
 def test_every_public_interface_of_past_releases_is_still_present():
     """A missing line breaks a user's script, file or driver."""
-    today = set(told_by(released.TOP, TODAY).splitlines())
+    today = set(printed_by(released.TOP, TODAY).splitlines())
     promised = PROMISES.read_text(encoding="utf-8").splitlines()
     assert len(promised) > 2000
     assert [line for line in promised if line not in today] == list(CORRECTED)
@@ -47,16 +47,18 @@ def test_every_public_interface_of_past_releases_is_still_present():
 @pytest.mark.usefixtures("released_source")  # git's history has them all, or none
 def test_list_of_public_interfaces_matches_output_of_past_releases(tmp_path, golden):
     """`pytest --rewrite` makes the releases print the list again."""
-    told = set()
+    printed = set()
     for commit in released.RELEASES:
         source = released.unpack(tmp_path / commit, commit)
-        told.update(told_by(source, released.install(source, tmp_path / f"{commit}-installed")).splitlines())
-    golden(PROMISES, "".join(f"{line}\n" for line in sorted(told)))
+        printed.update(
+            printed_by(source, released.install(source, tmp_path / f"{commit}-installed")).splitlines()
+        )
+    golden(PROMISES, "".join(f"{line}\n" for line in sorted(printed)))
 
 
 @pytest.mark.parametrize("commit", released.RELEASES)
 def test_version_differs_from_that_of_each_past_release(source_of, commit):
-    """Otherwise pip and dnf would leave the old code in place, and no node could be told from another."""
+    """Otherwise pip and dnf would leave the old code in place, and all nodes would report one version."""
     declaration = (source_of(commit) / "opensvc_hb/__init__.py").read_text(encoding="utf-8")
     assert "__version__ = " in declaration
     assert f'"{__version__}"' not in declaration, "raise __version__, then: make docs"

@@ -43,20 +43,20 @@ def answer(files, tmp_path, monkeypatch, capsys):
 
 
 def test_disk_slot_written_by_past_release_is_read_unchanged(files, answer):
-    told = answer("decode", str(files / "slot.bin"))
+    decoded = answer("decode", str(files / "slot.bin"))
     promised = json.loads((files / "slot.json").read_text())
     assert promised["opened"]
     assert promised["services"] == {"web": "START_READY"}
-    assert _within(told, promised) == promised
+    assert _within(decoded, promised) == promised
 
 
-def _within(told, promised):
+def _within(decoded, promised):
     """Return what was promised of an answer, which may say more."""
     if isinstance(promised, dict):
-        return {name: _within(told.get(name), value) for name, value in promised.items()}
-    if isinstance(promised, list) and len(told) == len(promised):
-        return [_within(*pair) for pair in zip(told, promised)]
-    return told
+        return {name: _within(decoded.get(name), value) for name, value in promised.items()}
+    if isinstance(promised, list) and len(decoded) == len(promised):
+        return [_within(*pair) for pair in zip(decoded, promised)]
+    return decoded
 
 
 def test_journal_written_by_past_release_is_shown_unchanged(files, answer):

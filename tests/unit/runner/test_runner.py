@@ -99,8 +99,8 @@ def test_ignored_error_of_optional_resource_is_not_given_as_reason_of_failed_sta
         "INFO    SVC1         trying to rollback start on fs#1",
         "ERROR   SVC1.FS#1    target is busy",
     )
-    said = "".join(f"    print({f'07:30:00 {line}'!r})\n" for line in lines)
-    world.service("svc1", f"def start():\n{said}    return 1\ndef avail(): return 'down'\n")
+    prints = "".join(f"    print({f'07:30:00 {line}'!r})\n" for line in lines)
+    world.service("svc1", f"def start():\n{prints}    return 1\ndef avail(): return 'down'\n")
     world.ask(world.runner(), "svc1", ActionVerb.START)
     assert world.finished().detail == "exit status 1: SVC1.APP#2 no port"
 
@@ -466,16 +466,21 @@ def test_action_inherits_no_priority_signals_or_environment_from_daemon(world, c
     )
     world.ask(world.runner(argv=["sh", "-c", odd + '"$@"', "sh", *ARGV]), "svc1")
     assert world.finished().outcome is ActionResult.DONE
-    said = json.loads(output_of(caplog, "svc1")[0])
-    assert said["leads"]
-    assert said["oom"]
-    assert (said["policy"], said["nice"], said["cwd"], said["input"]) == (os.SCHED_OTHER, 0, "/", "/dev/null")
+    output = json.loads(output_of(caplog, "svc1")[0])
+    assert output["leads"]
+    assert output["oom"]
+    assert (output["policy"], output["nice"], output["cwd"], output["input"]) == (
+        os.SCHED_OTHER,
+        0,
+        "/",
+        "/dev/null",
+    )
     # Signals 32 and 33 are the C library's own: it lets no program set them back.
     own = 0b11 << 31
-    assert (said["ignored"] & ~own, said["blocked"]) == (0, 0)
+    assert (output["ignored"] & ~own, output["blocked"]) == (0, 0)
     what = "three streams, results, orders, book, leave, the last process's number, the lock, the listing"
-    assert said["files"] == 10, what
-    assert said["variables"] == ["PATH"]
+    assert output["files"] == 10, what
+    assert output["variables"] == ["PATH"]
 
 
 def test_status_probe_waits_for_action_left_by_previous_runner(world):
@@ -547,11 +552,11 @@ def test_batched_status_queries_are_answered_per_service(world):
     well = encode_status({"avail": "up", "resources": {}})
     for limit_s in growing_limits(0.5):
         runner.status(["svc1", "svc2", "svc3", "svc4", "svc5"], answers.put, limit_s=limit_s)
-        told = [answers.get(timeout=LIMIT_S) for _ in range(5)]
-        if told[2] == StatusEvaluated("svc3", well):
+        replies = [answers.get(timeout=LIMIT_S) for _ in range(5)]
+        if replies[2] == StatusEvaluated("svc3", well):
             break
     late = f"its time limit of {limit_s:g} s passed"
-    assert told == [
+    assert replies == [
         StatusEvaluated("svc1", well),
         QueryFailed("svc2", "'fs#1' is missing"),
         StatusEvaluated("svc3", well),

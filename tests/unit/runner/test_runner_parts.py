@@ -207,8 +207,8 @@ def test_signal_reaches_the_found_process_and_never_one_with_reused_pid():
 
 def test_later_report_lines_from_worker_are_merged_into_earlier_ones():
     job = Job(request_of(1, ActionVerb.STOP, "svc1", 60.0), 160.0)
-    for told in (WorkerReport(exit_status=0), WorkerReport(avail="up"), WorkerReport(complete=True)):
-        job.merge_report(read_report(told.encode()))
+    for report in (WorkerReport(exit_status=0), WorkerReport(avail="up"), WorkerReport(complete=True)):
+        job.merge_report(read_report(report.encode()))
     assert job.report == WorkerReport(exit_status=0, avail="up", complete=True)
 
 

@@ -73,7 +73,7 @@ class Pids:
         self._world.service(svcname, text)
         self._world.ask(self.runner, svcname, ActionVerb.STOP, limit_s)
         assert self._world.finished().outcome is outcome
-        return self.said(svcname, "pid")
+        return self.logged(svcname, "pid")
 
     def same(self, *stops):
         """Tell whether one process does these stops, each a service and its text.
@@ -84,7 +84,7 @@ class Pids:
         self._caplog.clear()
         return len({self.stop(*stop) for stop in stops}) == 1
 
-    def said(self, svcname, word):
+    def logged(self, svcname, word):
         lines = [r.getMessage() for r in self._caplog.records if r.name == f"service.{svcname}"]
         return next((json.loads(line[len(word) :]) for line in lines if line.startswith(f"{word} ")), None)
 
@@ -103,8 +103,8 @@ def test_worker_process_is_reused_for_consecutive_actions(world, caplog):
             return False
         world.ask(pids.runner, "svc3")
         assert world.finished().avail is Avail.UP
-        first = pids.said("svc1", "pid")
-        return {pids.said("svc3", "pid"), pids.said("svc3", "after"), pids.stop("svc4")} == {first}
+        first = pids.logged("svc1", "pid")
+        return {pids.logged("svc3", "pid"), pids.logged("svc3", "after"), pids.stop("svc4")} == {first}
 
     wait_for(one_does_all, "one process that does them all")
 
@@ -232,8 +232,8 @@ def test_process_settings_are_restored_after_action(world, caplog):
     )
     pids = Pids(world, caplog)
     wait_for(lambda: pids.same(("svc1", tells + changes), ("svc2", tells)), "one process that does both")
-    assert pids.said("svc2", "state") == pids.said("svc1", "state")
-    assert pids.said("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
+    assert pids.logged("svc2", "state") == pids.logged("svc1", "state")
+    assert pids.logged("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
 
 
 def test_status_queries_run_at_background_priority(world, caplog):
@@ -250,7 +250,7 @@ def test_status_queries_run_at_background_priority(world, caplog):
     pids.runner.status(["svc1"], answers.append)
     wait_for(lambda: answers, "the status")
     assert decode_status(answers[0].text)["nice"] == [10, "10"]
-    first = wait_for(lambda: pids.said("svc1", "pid"), "its output, which follows its answer")
+    first = wait_for(lambda: pids.logged("svc1", "pid"), "its output, which follows its answer")
     wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
 
 
@@ -282,9 +282,9 @@ def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplo
     answers = [world.finished() for _ in names]
     assert sorted(answer.service for answer in answers) == sorted(f"hb-{name}" for name in names)
     assert {(answer.outcome, answer.avail) for answer in answers} == {(ActionResult.DONE, Avail.UP)}
-    said = [r.getMessage() for r in caplog.records if r.name.startswith("service.svc")]
-    assert said.count("looked") == len(names)
-    assert len({line for line in said if line.startswith("pid")}) < len(names) / 2
+    logged = [r.getMessage() for r in caplog.records if r.name.startswith("service.svc")]
+    assert logged.count("looked") == len(names)
+    assert len({line for line in logged if line.startswith("pid")}) < len(names) / 2
     assert world.inbox.empty()
 
 
@@ -349,7 +349,7 @@ def test_start_is_run_by_worker_that_preloaded_its_service(world, caplog):
     wait_for(lambda: answers, "the status")
     world.ask(pids.runner, "svc0")
     assert world.finished().outcome is ActionResult.DONE
-    assert pids.said("svc0", "pid") in readers().values()
+    assert pids.logged("svc0", "pid") in readers().values()
 
 
 def test_idle_workers_end_with_the_runner(world, bare):
@@ -602,7 +602,7 @@ def test_worker_with_preloaded_service_is_reserved_for_starts():
 
 
 def test_worker_with_preloaded_service_handles_query_if_fork_fails(monkeypatch):
-    """The site is told of a takeover even if the node is short of memory."""
+    """The site is notified of a takeover even if the node is short of memory."""
     workers = UnforkedWorkers(None, None, 8, 4, lambda: 0.0, None)
     reader = workers.take()
     workers.mark_idle(reader, svcnames=["svc1"])
@@ -882,7 +882,7 @@ def test_start_queued_in_worker_can_be_cancelled(world):
 
 def test_cancelling_one_start_does_not_affect_other_starts(world):
     os.mkfifo(world.top / "told")
-    told = os.open(world.top / "told", os.O_RDWR)
+    descriptor = os.open(world.top / "told", os.O_RDWR)
     runner = world.runner()
     names = [f"svc{number:03}" for number in range(150)]
     for name in names:
@@ -890,12 +890,12 @@ def test_cancelling_one_start_does_not_affect_other_starts(world):
     actions = [world.ask(runner, name) for name in names]
     cancelled = set()
     for _ in names:
-        assert select.select([told], [], [], LIMIT_S)[0], "each of them begins"
-        number = int(os.read(told, 3))
+        assert select.select([descriptor], [], [], LIMIT_S)[0], "each of them begins"
+        number = int(os.read(descriptor, 3))
         if number % 3 == 0:
             runner.cancel(CancelAction(actions[number].service, actions[number].action_id))
             cancelled.add(actions[number].service)
-    os.close(told)
+    os.close(descriptor)
     outcomes = {answer.service: answer.outcome for answer in (world.finished() for _ in names)}
     assert len(outcomes) == len(names)
     others = {outcome for service, outcome in outcomes.items() if service not in cancelled}

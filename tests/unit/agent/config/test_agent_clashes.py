@@ -23,7 +23,7 @@ def site(tmp_path):
 
 
 def declared(site):
-    """Return whether each service may be started anew, and the lines said."""
+    """Return whether each service may be started anew, and the messages."""
     found = EmbeddedAgent(site.root, site.node, site.loader).declare()
     return {one.svcname: not one.obstacle for one in found.services}, found.errors
 
@@ -133,10 +133,10 @@ def test_misnamed_service_file_or_dangling_link_is_reported(site):
     (site.root.etc / "db.conf").symlink_to("/nowhere")
     (site.root.etc / "a\nb\x1b[31m.env").write_text("")
     assert list_services(site.root) == ["db", "web"]
-    told = {error.path.rpartition("/")[2]: error.what for error in misnamed_files(site.root)}
-    assert set(told) == {"web.env.txt", "web.ENV", "we b.env", "db.conf", "sec.env", r"a b\x1b[31m.env"}
-    assert told["sec.env"] == "is no service: 'sec' is the name of a file of the agents: rename it"
-    assert told["db.conf"].startswith("is a link that leads nowhere (/nowhere)")
+    errors = {error.path.rpartition("/")[2]: error.what for error in misnamed_files(site.root)}
+    assert set(errors) == {"web.env.txt", "web.ENV", "we b.env", "db.conf", "sec.env", r"a b\x1b[31m.env"}
+    assert errors["sec.env"] == "is no service: 'sec' is the name of a file of the agents: rename it"
+    assert errors["db.conf"].startswith("is a link that leads nowhere (/nowhere)")
 
 
 def test_service_keeps_its_original_file_when_both_env_and_conf_file_exist(site):

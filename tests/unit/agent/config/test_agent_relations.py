@@ -41,7 +41,7 @@ def test_dependency_keywords_accept_lists_per_node_values_and_older_names(tmp_pa
 
 @AGENTS
 @pytest.mark.parametrize(
-    ("lines", "said"),
+    ("lines", "message"),
     [
         ("parents = prod/svc/db", "not the plain name"),
         ("hard_affinity = db@n1", "not the plain name"),
@@ -49,10 +49,10 @@ def test_dependency_keywords_accept_lists_per_node_values_and_older_names(tmp_pa
         ("affinity = db\nhard_anti_affinity = db", "remove one of them"),
     ],
 )
-def test_invalid_dependency_value_is_an_error_and_prevents_service_start(tmp_path, version, lines, said):
+def test_invalid_dependency_value_is_an_error_and_prevents_service_start(tmp_path, version, lines, message):
     service, errors = declared(tmp_path, version, lines)
     assert service.obstacle
-    assert said in errors
+    assert message in errors
 
 
 def test_dependency_names_are_resolved_and_only_circular_dependencies_are_dropped():
@@ -66,7 +66,7 @@ def test_dependency_names_are_resolved_and_only_circular_dependencies_are_droppe
 
 
 @pytest.mark.parametrize(
-    ("kind", "nodes", "said"),
+    ("kind", "nodes", "message"),
     [
         (RelationKind.APART, ("deb1", "deb2"), "soft_anti_affinity"),
         (RelationKind.WITH, ("deb1", "deb3"), "if db goes to deb3"),
@@ -74,8 +74,8 @@ def test_dependency_names_are_resolved_and_only_circular_dependencies_are_droppe
         (RelationKind.PARENT, ("deb1", "deb2"), ""),
     ],
 )
-def test_check_command_warns_of_dependencies_that_would_keep_a_service_down(kind, nodes, said):
+def test_check_command_warns_of_dependencies_that_would_keep_a_service_down(kind, nodes, message):
     web = Service("web", "web", ("deb1", "deb2"), relations=(Relation(kind, "db"),))
     config = Config("deb1", make_config().nodes, (), {"web": web, "db": Service("db", "db", nodes)})
     warnings = list(relation_warnings(config))
-    assert [said in warning for warning in warnings] == ([True] if said else [])
+    assert [message in warning for warning in warnings] == ([True] if message else [])

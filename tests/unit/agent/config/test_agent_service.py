@@ -191,8 +191,8 @@ def test_known_keyword_that_has_no_effect_is_accepted_with_notice(site):
 
 
 def test_scsi_reservation_keyword_without_disk_resource_gives_notice(site):
-    said = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
-    assert complaints(site, BASE + "scsireserv = true\n") == ([], [said])
+    message = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
+    assert complaints(site, BASE + "scsireserv = true\n") == ([], [message])
     assert complaints(site, BASE + "scsireserv = false\n") == ([], [])
     assert complaints(site, BASE + "scsireserv = true\n[vg#1]\nvgname = web\n") == ([], [])
     assert "vg#1pr" in [member.rid for member in site.loader.service("svc").members]

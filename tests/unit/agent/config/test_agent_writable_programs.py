@@ -84,8 +84,10 @@ def test_service_check_warns_of_writable_start_script_trigger_and_service_file(t
     assert [str(notice).partition("who thus")[0] for notice in notices] == wanted
     found = [finding.line.partition("who thus")[0] for finding in node_findings(site.loader)]
     assert [text for text in found if "can be written" in text] == wanted
-    (told,) = replaceable_scripts(site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)])
-    assert told.startswith(f"{site.root.hb}/services:3: web: {what}")
+    (warning,) = replaceable_scripts(
+        site.root, [ServiceLine("web", str(program), "n1", "n2", "/bin/true", 3)]
+    )
+    assert warning.startswith(f"{site.root.hb}/services:3: web: {what}")
 
 
 @pytest.mark.parametrize(
@@ -115,11 +117,11 @@ def test_password_in_service_file_readable_by_other_users_is_reported(open_folde
 
 @pytest.fixture
 def exposed(open_folder):
-    """Return what is said of a node, once `hb.conf` and the mode of one file are given."""
+    """Return the messages about a node, once `hb.conf` and the mode of one file are given."""
     root = Root(open_folder)
     root.hb.mkdir(parents=True)
 
-    def said(conf, path, mode, owner=0):
+    def warnings_of(conf, path, mode, owner=0):
         (root.hb / "hb.conf").write_text(conf.replace("PATH", str(path)))
         (root.hb / "hb.conf").chmod(0o600)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -129,7 +131,7 @@ def exposed(open_folder):
             os.chown(path, owner, -1)
         return permission_warnings(root, read_settings(root.hb), ())
 
-    return said
+    return warnings_of
 
 
 FENCE = "[fence#1]\nnode = n2\nagent = fence_card\n"
@@ -146,17 +148,17 @@ FENCE = "[fence#1]\nnode = n2\nagent = fence_card\n"
 )
 def test_program_in_cluster_config_writable_by_other_users_gives_warning(exposed, open_folder, conf, where):
     program = open_folder / "program"
-    (told,) = exposed(conf, program, 0o757)
-    assert where in told
-    assert f"{program} can be written by everybody, who thus acts as root here" in told
+    (warning,) = exposed(conf, program, 0o757)
+    assert where in warning
+    assert f"{program} can be written by everybody, who thus acts as root here" in warning
     assert exposed(conf, program, 0o755) == []
 
 
 @pytest.mark.parametrize("name", ["hb/hb.conf", "hb/monitor", "drivers/resource/app/mine.py"])
 def test_world_writable_cluster_file_or_custom_driver_gives_warning(exposed, open_folder, name):
     path = open_folder / "etc/opensvc" / name
-    (told,) = exposed("[hb]\n", path, 0o666)
-    assert told.startswith(f"{path} can be written by everybody")
+    (warning,) = exposed("[hb]\n", path, 0o666)
+    assert warning.startswith(f"{path} can be written by everybody")
 
 
 @as_root

@@ -29,7 +29,7 @@ def node(instance, peer_state=State.FROZEN_STOP):
     return make_node(config, [instance], settled(make_peer(config, [make_entry(peer_state)])))
 
 
-def told(state, answer):
+def after_report(state, answer):
     report = ResourceReport("app#1", answer, "it does not answer")
     return step(state, ResourcesReported("svc1", Avail.MIXED, (report,)), NOW)[0]
 
@@ -37,7 +37,7 @@ def told(state, answer):
 def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
     state = node(make_instance(State.STARTED))
     for _ in range(2):
-        state = told(state, ProbeStatus.DOWN)
+        state = after_report(state, ProbeStatus.DOWN)
     page = page_of(state)
     assert page.startswith(
         "1 alarm; 1 service is not protected by choice "
@@ -47,7 +47,7 @@ def test_status_shows_alarm_for_down_resource_and_why_service_is_not_moved():
 
 
 def test_status_page_omits_monitored_resource_that_is_up():
-    state = told(node(make_instance(State.STARTED)), ProbeStatus.UP)
+    state = after_report(node(make_instance(State.STARTED)), ProbeStatus.UP)
     assert "app#1" not in page_of(state)
     [resource] = status_document(state, {}, DaemonProblems(), NOW)["services"]["svc1"]["monitored"]
     assert (resource["rid"], resource["answer"], resource["rule"]["id"]) == ("app#1", "up", "M1")

@@ -43,8 +43,8 @@ def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_beh
     assert run(["agent", "check"]) is ExitCode.DONE
     capsys.readouterr()
     assert run(["agent", "--format", "json"]) is ExitCode.DONE
-    told = json.loads(capsys.readouterr().out)
-    assert (told["drives"], told["installed"]["shows_heartbeat"]) == ("installed", True)
+    document = json.loads(capsys.readouterr().out)
+    assert (document["drives"], document["installed"]["shows_heartbeat"]) == ("installed", True)
     for _ in range(2):
         assert run(["agent", "remove"]) is ExitCode.DONE
     assert _files(root) == before

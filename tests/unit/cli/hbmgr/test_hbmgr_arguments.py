@@ -65,7 +65,7 @@ def daemon(root, handle):
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("words", "code", "message"),
     [
         (("start", ","), 2, "hbmgr: start: ',': a name is empty; --all means all"),
         (("events", " "), 2, "hbmgr: events: ' ': is empty; without a name all are shown"),
@@ -75,10 +75,10 @@ def daemon(root, handle):
         (("events", "nosuch"), 3, "hbmgr: nosuch: no entry for such a service in {log}/hb.journal"),
     ],
 )
-def test_invalid_arguments_are_refused_in_one_line(root, words, code, said):
+def test_invalid_arguments_are_refused_in_one_line(root, words, code, message):
     ended = hbmgr(root, *words)
     assert (ended.returncode, ended.stdout) == (code, "")
-    assert ended.stderr.splitlines()[-1] == said.format(log=root.log)
+    assert ended.stderr.splitlines()[-1] == message.format(log=root.log)
 
 
 def test_service_named_twice_on_command_line_is_sent_to_daemon_once(root):
@@ -130,7 +130,7 @@ def test_unwritable_output_gives_one_line_error(root):
 
 def test_openha_command_also_reports_unwritable_output_in_one_line():
     main = "from opensvc_hb.cli.openha.console import run_command; run_command"
-    for script, said in (
+    for script, message in (
         ("('openha', lambda words: print('x') or 0)", "output cannot be written: No space left on device"),
         ("('openha', lambda words: open('/nosuch'))", "/nosuch: No such file or directory"),
     ):
@@ -144,7 +144,7 @@ def test_openha_command_also_reports_unwritable_output_in_one_line():
                 timeout=60,
                 check=False,
             )
-        assert (ended.returncode, ended.stderr) == (255, f"openha: {said}\n")
+        assert (ended.returncode, ended.stderr) == (255, f"openha: {message}\n")
 
 
 # -- reload ----------------------------------------------------------------------------------
@@ -214,7 +214,7 @@ def write_ring(root, steps):
 
 
 @pytest.mark.parametrize(
-    ("steps", "known", "said"),
+    ("steps", "known", "message"),
     [
         (1, knowing([1]), "the daemon of n1 does not use"),
         (1, knowing([1, 2], "unknown"), "n2 is unknown: it would miss this step"),
@@ -223,14 +223,14 @@ def write_ring(root, steps):
         (2, knowing([2, 1], heard_with=1), "n2 has not taken the last step: copy"),
     ],
 )
-def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, steps, known, said):
+def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, steps, known, message):
     """That node's heartbeats would be rejected, and its services taken over while it is alive."""
     write_ring(root, steps)
     before = (root.hb / "key").read_bytes()
     with daemon(root, known):
         ended = hbmgr(root, "keygen", "--rotate")
         assert (ended.returncode, (root.hb / "key").read_bytes()) == (5, before)
-        assert ended.stderr.startswith(f"hbmgr: {said}")
+        assert ended.stderr.startswith(f"hbmgr: {message}")
         assert hbmgr(root, "keygen", "--rotate", "--force").returncode == 0
 
 

@@ -44,7 +44,7 @@ def site(tmp_path):
 
 
 def found(site):
-    """What is said, without the folder, and whether it prevents a takeover."""
+    """The message, without the folder, and whether it prevents a takeover."""
     findings = [
         (without_fix(it).cause.partition(". To accept")[0], it.prevents) for it in node_findings(site.loader)
     ]
@@ -164,13 +164,13 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
     findings = CheckReport("n1", "n1", rated, verdict={"level": "well", "text": "all is well"})
     text, document = (Namespace(format=format_, quiet=False, all=False) for format_ in ("text", "json"))
     assert _show_check(text, findings, "hbmgr check") == code
-    said = capsys.readouterr()
-    assert said.err.splitlines() == [f"error: {line}" for line in (*errors, *obstacles)]
-    assert said.out.startswith("all is well: n1\n") is (code == 0)
+    output = capsys.readouterr()
+    assert output.err.splitlines() == [f"error: {line}" for line in (*errors, *obstacles)]
+    assert output.out.startswith("all is well: n1\n") is (code == 0)
     assert _show_check(document, findings, "hbmgr check") == code
-    told = json.loads(capsys.readouterr().out)
-    assert told.pop("verdict") == findings.verdict
-    assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
+    reported = json.loads(capsys.readouterr().out)
+    assert reported.pop("verdict") == findings.verdict
+    assert reported == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
 
 
 def test_long_line_is_wrapped_with_indent_on_terminal():

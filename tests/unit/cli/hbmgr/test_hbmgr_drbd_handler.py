@@ -31,10 +31,10 @@ class Daemon:
         state = self.states.pop(0) if len(self.states) > 1 else self.states[0]
         if state is None:
             raise DaemonDown("socket")
-        said = []
+        messages = []
         sources = Sources(lambda: state, None, None, None, lambda: NOW, None)
-        RequestHandler(None, sources).handle(message, PeerCredentials(1, 0, 0), said.append)
-        return said[0]
+        RequestHandler(None, sources).handle(message, PeerCredentials(1, 0, 0), messages.append)
+        return messages[0]
 
     def fence_peer(self, resource="data"):
         return fence_peer(resource, self.ask, lambda: self.now, self.wait)
@@ -43,10 +43,10 @@ class Daemon:
         self.now += 1
 
 
-def node(state=State.STARTED, theirs=State.STOPPED, mark="", told=None, **peer):
+def node(state=State.STARTED, theirs=State.STOPPED, mark="", reported=None, **peer):
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
-    cut = Replica(told or ReplicaReported("svc1", is_cut=True, connected_at=NOW), NOW - 60, 190)
+    cut = Replica(reported or ReplicaReported("svc1", is_cut=True, connected_at=NOW), NOW - 60, 190)
     other = make_peer(
         config,
         [make_entry(theirs, file_digest=mark, problem="old" if mark else "")],
@@ -79,10 +79,10 @@ def test_drbd_fence_handler_gives_up_on_unknown_disk_or_dead_daemon():
 
 def test_split_brain_recovery_advice_keeps_replica_of_active_node():
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
-    here, there = node(told=split), node(State.STOPPED, State.STARTED, told=split)
+    here, there = node(reported=split), node(State.STOPPED, State.STARTED, reported=split)
     (text,) = Daemon(here).ask({"request": "replica"})["ways_out"]
-    told, _only_apart, save, *_more, give_up, connect = text.splitlines()
-    assert "deb1 has the service" in told
+    summary, _only_apart, save, *_more, give_up, connect = text.splitlines()
+    assert "deb1 has the service" in summary
     assert save.startswith("    deb2# drbdadm down data && mount -t ext4 -o ro,")
     assert "deb2#" in give_up
     assert "--discard-my-data data" in give_up
@@ -101,7 +101,9 @@ def test_drbd_replicas_that_are_waiting_outdated_or_split_raise_alarms():
         ]
 
     assert "confirm-dead deb2" in texts(node(liveness=Liveness.UNKNOWN))[0]
-    assert texts(node(State.STOPPED, told=ReplicaReported("svc1", "its data are old")))[0].endswith("are old")
+    assert texts(node(State.STOPPED, reported=ReplicaReported("svc1", "its data are old")))[0].endswith(
+        "are old"
+    )
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
-    assert texts(node(told=split))[0].endswith("and reconnect them: hbmgr replica split-brain")
-    assert texts(node(told=ReplicaReported("svc1"))) == []
+    assert texts(node(reported=split))[0].endswith("and reconnect them: hbmgr replica split-brain")
+    assert texts(node(reported=ReplicaReported("svc1"))) == []

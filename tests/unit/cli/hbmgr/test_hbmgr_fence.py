@@ -1,4 +1,4 @@
-"""`hbmgr fence`: which devices are named for each node, what they said last, and what a test proves."""
+"""`hbmgr fence`: which devices are named for each node, their last answers, and what a test proves."""
 
 from argparse import Namespace
 from functools import partial

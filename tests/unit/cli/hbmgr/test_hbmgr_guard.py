@@ -138,8 +138,8 @@ def test_lease_check_judges_write_access_to_disk_by_last_write_of_daemon(node, m
             {"id": link if known else "another", "status": status, "age_s": 0.3, "last_error": error}
             for link in ids
         ]
-        said = {"ok": True, "status": {"links": links, "peers": {"n2": {"liveness": liveness}}}}
-        monkeypatch.setattr(guards, "ask_daemon", lambda *_words: said)
+        reply = {"ok": True, "status": {"links": links, "peers": {"n2": {"liveness": liveness}}}}
+        monkeypatch.setattr(guards, "ask_daemon", lambda *_words: reply)
         return node.guards()[1]["lease"]
 
     assert "n1 wrote 0.3 s ago, n2 wrote 0.3 s ago" in daemon_says("UP")["text"]
@@ -244,12 +244,12 @@ class Reserving(Resource):
 
     label = "/dev/sdb"
 
-    def __init__(self, said=(), concerns=(), status=Status.DOWN):
+    def __init__(self, messages=(), concerns=(), status=Status.DOWN):
         super().__init__("fs#1pr", {}, None)
-        self.messages, self._said, self._concerns, self._status = [], said, concerns, status
+        self.messages, self._messages, self._concerns, self._status = [], messages, concerns, status
 
     def status(self):
-        self.messages.extend(self._said)
+        self.messages.extend(self._messages)
         return self._status
 
     def concerns(self):
@@ -276,7 +276,7 @@ def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
 
 
 @pytest.mark.parametrize(
-    ("facts", "holder", "runs_here", "is_well", "said"),
+    ("facts", "holder", "runs_here", "is_well", "message"),
     [
         (Facts(min_timeout_s=1), (7, "the guardian"), True, True, "the guardian has it"),
         (Facts(min_timeout_s=1), None, False, True, "opens it when a service starts here"),
@@ -286,10 +286,10 @@ def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
         (Facts(min_timeout_s=30), None, False, False, "too long for a timeout of 10 s"),
     ],
 )
-def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, said):
+def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, message):
     ask = (lambda _path: facts, lambda _path: holder)
     shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
-    assert (shown.passed, said in shown.text) == (is_well, True)
+    assert (shown.passed, message in shown.text) == (is_well, True)
     assert bool(shown.next_steps) is not is_well
 
 

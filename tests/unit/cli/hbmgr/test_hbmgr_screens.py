@@ -162,10 +162,10 @@ def test_following_journal_continues_across_log_rotation(tmp_path):
     during = writer.stamp(Journal("web", "state", "", "during", ""))
     writer.append([during])
     follower.mark_as_shown([during])
-    told = follower.entries()
+    entries = follower.entries()
     for number in range(1, 8):
         writer.write(Journal("web", "state", "", str(number), ""))
-        assert [entry.text for entry in next(told)] == [str(number)]
+        assert [entry.text for entry in next(entries)] == [str(number)]
     assert (tmp_path / "hb.journal.1").exists()
 
 

@@ -77,7 +77,7 @@ def test_failure_to_write_heartbeat_gap_history_is_ignored(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("timeout_s", "hours", "worst_s", "said"),
+    ("timeout_s", "hours", "worst_s", "message"),
     [
         (10.0, 23, 0.1, ""),
         (10.0, 24, 0.1, "a timeout of 5 s would be enough"),
@@ -89,7 +89,7 @@ def test_failure_to_write_heartbeat_gap_history_is_ignored(tmp_path):
     ],
 )
 def test_recommended_timeout_is_derived_from_observed_heartbeat_gaps(
-    tmp_path, timeout_s, hours, worst_s, said
+    tmp_path, timeout_s, hours, worst_s, message
 ):
     root = Root(tmp_path)
     silences_path(root).parent.mkdir(parents=True)
@@ -100,5 +100,5 @@ def test_recommended_timeout_is_derived_from_observed_heartbeat_gaps(
     links = tuple(replace(link, timeout_s=timeout_s) for link in config.links)
     config = replace(config, links=links)
     lines = timeout_notes(root, replace(config, fenced=frozenset(config.peers)))
-    assert [line.startswith(said) for line in lines] == [True] * bool(said)
+    assert [line.startswith(message) for line in lines] == [True] * bool(message)
     assert timeout_notes(root, config) == [line for line in lines if "is short" in line], "it might run twice"

@@ -152,7 +152,7 @@ def test_web_listen_address_is_parsed_and_invalid_one_is_refused():
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         (("--listen", "0.0.0.0:0"), "a password is needed: --password-file FILE"),
         (("--password-file", "{folder}/open"), "others may read the password: chmod 600"),
@@ -162,12 +162,12 @@ def test_web_listen_address_is_parsed_and_invalid_one_is_refused():
         (("--certificate-key", "{folder}/open"), "it goes with --certificate"),
     ],
 )
-def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, said):
+def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, message):
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "open").write_text("sesame\n")
     (tmp_path / "open").chmod(0o644)
     (tmp_path / "empty").touch(0o600)
-    with pytest.raises(HbError, match=re.escape(said)) as refused:
+    with pytest.raises(HbError, match=re.escape(message)) as refused:
         run(["web", *(word.format(folder=tmp_path) for word in words)])
     assert "\n" not in str(refused.value)
 

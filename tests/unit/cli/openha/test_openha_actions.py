@@ -104,7 +104,7 @@ def test_without_terminal_action_prints_nothing_and_reports_through_exit_code(tm
 
 
 @pytest.mark.parametrize(
-    ("own", "peer", "said"),
+    ("own", "peer", "message"),
     [
         ("STARTED", "STOPPED", "Ready to FREEZE svc: we are STARTED\nService svc FROZEN-START\n"),
         (
@@ -119,10 +119,10 @@ def test_without_terminal_action_prints_nothing_and_reports_through_exit_code(tm
         ),
     ],
 )
-def test_freeze_start_action_prints_its_message_even_without_terminal(tmp_path, own, peer, said):
+def test_freeze_start_action_prints_its_message_even_without_terminal(tmp_path, own, peer, message):
     service, stream = command(tmp_path, daemon_with(svc=(own, peer)), has_terminal=False)
     assert service.run(["-A", "svc", "freeze-start"]) == (0 if own == "STARTED" else 255)
-    assert stream.getvalue() == said
+    assert stream.getvalue() == message
 
 
 def test_errors_go_to_standard_error_and_notices_to_standard_output(tmp_path):
@@ -162,12 +162,16 @@ def test_output_distinguishes_failed_check_script_from_failed_start_script(tmp_p
     daemon.start_fails, daemon.detail = True, f"exit status 7: SVC {failing} exited with 7"
     service, stream = command(tmp_path, daemon, services="svc /s.sh n1 n2 /c.sh\n")
     assert service.run(["-A", "svc", "start"]) == 255
-    said = [f"{failing} exited with 7"]
+    messages = [f"{failing} exited with 7"]
     if failing == "/c.sh":
-        said += ["Service svc check script failed. State is now START_FAILED"]
+        messages += ["Service svc check script failed. State is now START_FAILED"]
     else:
-        said = ["Check script for service svc OK", *said, "failed to start svc. State is now start-failed"]
-    assert stream.getvalue().splitlines()[1:] == said
+        messages = [
+            "Check script for service svc OK",
+            *messages,
+            "failed to start svc. State is now start-failed",
+        ]
+    assert stream.getvalue().splitlines()[1:] == messages
 
 
 def test_action_on_all_services_exits_0_when_all_succeed(tmp_path):

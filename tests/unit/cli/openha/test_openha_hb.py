@@ -58,9 +58,9 @@ def test_etcd_link_can_be_added_and_removed(hb):
     assert hb.monitor == MONITOR + "n2\tetcd\thttps://vote:2379\t/web/n2\t10\n"
     assert hb(f"-r {words}")[0] == 0
     assert hb.monitor == MONITOR
-    code, said = hb("-a -n n2 -t etcd -i vote:2379 -d /web/n2 -T 10")
+    code, output = hb("-a -n n2 -t etcd -i vote:2379 -d /web/n2 -T 10")
     assert code
-    assert "'vote:2379' is not one, such as https://vote.example.com:2379" in said
+    assert "'vote:2379' is not one, such as https://vote.example.com:2379" in output
 
 
 def test_adding_link_handles_file_without_final_newline(hb):
@@ -77,12 +77,12 @@ def test_first_link_can_be_added_to_empty_config(hb):
 
 
 def test_duplicate_link_is_detected_despite_different_whitespace(hb):
-    code, said = hb("-a -n n1 -t dio -i /dev/vdb -d 0 -T 30")
-    assert (code, said) == (255, "Error: HeartBeat link already defined.\nheartbeat add failed.\nUsage\n")
+    code, output = hb("-a -n n1 -t dio -i /dev/vdb -d 0 -T 30")
+    assert (code, output) == (255, "Error: HeartBeat link already defined.\nheartbeat add failed.\nUsage\n")
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         ("-a -t dio -i /dev/vdb -d 80 -T 10", "Need the node that sends (-n).\nnode validation error."),
         ("-a -n n1 -i /dev/vdb -d 80 -T 10", "Need a type (-t) (must be disk"),
@@ -97,11 +97,11 @@ def test_duplicate_link_is_detected_despite_different_whitespace(hb):
         ("-T", ""),
     ],
 )
-def test_unusable_link_is_refused_with_error_and_usage(hb, words, said):
+def test_unusable_link_is_refused_with_error_and_usage(hb, words, message):
     """Where OpenHA crashes or writes a line that its daemons cannot read."""
     code, shown = hb(words)
     assert code == 255
-    assert said in shown
+    assert message in shown
     assert shown.endswith("Usage\n")
     assert hb.monitor == MONITOR
 
@@ -129,10 +129,10 @@ def test_removing_link_keeps_all_other_lines(hb):
     ],
 )
 def test_unknown_or_partly_specified_link_is_not_removed(hb, words):
-    code, said = hb(words)
+    code, output = hb(words)
     assert code == 255
-    assert "no line for such a link" in said
-    assert "Error: unable to remove HeartBeat link.\nheartbeat remove failed.\nUsage\n" in said
+    assert "no line for such a link" in output
+    assert "Error: unable to remove HeartBeat link.\nheartbeat remove failed.\nUsage\n" in output
     assert hb.monitor == MONITOR
 
 
@@ -150,9 +150,9 @@ def test_link_status_always_exits_0_and_reports_missing_config_parts(hb):
     hb.path.unlink()
     assert hb("-s") == (0, f"unable to open {hb.path}\n")
     hb.daemon.is_up = False
-    code, said = hb("-s")
+    code, output = hb("-s")
     assert code == 0
-    assert "is not running" in said
+    assert "is not running" in output
 
 
 def test_existence_of_local_interfaces_and_devices_is_checked(tmp_path):

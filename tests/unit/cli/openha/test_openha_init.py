@@ -99,9 +99,9 @@ def test_stop_exits_1_if_a_service_fails_to_stop(site):
 
 
 def test_stop_succeeds_when_daemon_is_not_running(site):
-    code, said = site.run("stop")
+    code, output = site.run("stop")
     assert code == 0
-    assert "is not running" in said
+    assert "is not running" in output
 
 
 @pytest.mark.parametrize(
@@ -114,9 +114,9 @@ def test_stop_succeeds_when_daemon_is_not_running(site):
 def test_kill_and_restart_stop_daemon_but_not_services(tmp_path, texts, kill, stops):
     site = Site(tmp_path, texts)
     assert site.run("kill") == (0, f"{kill}\n")
-    code, said = site.run("restart")
+    code, output = site.run("restart")
     assert code == 0
-    assert said.splitlines() == [
+    assert output.splitlines() == [
         stops,
         stops.replace("Stopping", "Starting"),
         "waiting 2 seconds for heartbeat to converge",
@@ -131,9 +131,9 @@ def test_init_script_start_can_freeze_services_whose_primary_is_another_node(tmp
         "theirs": FakeService(["n2", "n1"], {"n1": "STOPPED", "n2": "STARTED"}),
         "running": FakeService(["n2", "n1"], {"n1": "STARTED", "n2": "STOPPED"}),
     }
-    code, said = site.run("start")
+    code, output = site.run("start")
     assert code == 0
-    assert said.splitlines()[1:] == ["set local secondary instance of service theirs in FROZEN_STOP state"]
+    assert output.splitlines()[1:] == ["set local secondary instance of service theirs in FROZEN_STOP state"]
     orders = [(m["verb"], m["services"]) for m in site.daemon.asked if m["request"] == "command"]
     assert orders == [("freeze-stop", ["theirs"])]
 

@@ -1,4 +1,4 @@
-"""`service` beside its actions: what is shown, added and removed, and what is said without a daemon."""
+"""`service` beside its actions: what is shown, added and removed, and what is printed without a daemon."""
 
 from __future__ import annotations
 

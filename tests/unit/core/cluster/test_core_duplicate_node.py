@@ -61,15 +61,15 @@ LEASE = Lease(NOW + 2.0, NOW - 1.0, "its slot")
 
 
 def begun(links=("net",), avail=Avail.DOWN, was_off=True, wait_for_peer_s=0.0, before=BEFORE, **event):
-    """A node whose daemon started at `NOW` and has been told what runs here."""
+    """A node whose daemon started at `NOW` and has learnt what runs here."""
     config = make_config(links=links, policies=Policies(wait_for_peer_s=wait_for_peer_s))
     config = replace(config, protocol=event.pop("protocol", Protocol.NATIVE))
     stored = Stored(before, {"svc1": StoredInstance(State.STOPPED, 1, 1, 1)})
     started = DaemonStarted(config, stored, was_off, first_start=was_off, **event)
     state, effects = step(new_node(config), started, NOW)
     asked = only(effects, fx.RunAction)[0].action_id
-    told = ActionFinished("svc1", asked, ActionVerb.VERIFY, ActionResult.DONE, avail)
-    return step(state, told, NOW + 0.01)
+    finished = ActionFinished("svc1", asked, ActionVerb.VERIFY, ActionResult.DONE, avail)
+    return step(state, finished, NOW + 0.01)
 
 
 def run(state, until, every_s=0.1):
@@ -82,7 +82,7 @@ def run(state, until, every_s=0.1):
     return state, effects
 
 
-def said_of_us(state, number, hears, incarnation=BEFORE, holds=b"their"):
+def ack_of_our_name(state, number, hears, incarnation=BEFORE, holds=b"their"):
     """What the peer's beat says of a node of our name."""
     tags = [LinkAck(tag, number) for tag in ([1] if hears else [])]
     return Ack(state.config.node, incarnation, number, holds, tuple(tags))
@@ -91,7 +91,9 @@ def said_of_us(state, number, hears, incarnation=BEFORE, holds=b"their"):
 def tell(state, at, number, hears=True, sequence=None, **hearing):
     """A beat of the peer, `at` seconds after `NOW`, that speaks of a node of our name."""
     beat = make_beat(state.config, [make_entry(State.STOPPED)], sequence or int(60 + at * 100))
-    return receive(state, replace(beat, acks=(said_of_us(state, number, hears, **hearing),)), now=NOW + at)
+    return receive(
+        state, replace(beat, acks=(ack_of_our_name(state, number, hears, **hearing),)), now=NOW + at
+    )
 
 
 def rule(state):

@@ -75,7 +75,7 @@ def started(effects):
     return [action.service for action in only(effects, fx.RunAction) if action.verb.value == "start"]
 
 
-def told(state, question, is_off, detail="the device says so"):
+def after_answer(state, question, is_off, detail="the device says so"):
     return step(state, FenceResult(question.token, question.node, is_off, detail), state.step_at + 1.0)
 
 
@@ -95,7 +95,7 @@ def test_silent_node_is_fenced_before_its_service_starts_locally():
     state, effects = tick(state)
     assert asked(effects) == []
     assert started(effects) == []
-    state, effects = told(state, question, is_off=True)
+    state, effects = after_answer(state, question, is_off=True)
     assert started(effects) == ["svc1"]
     assert state.peers["deb2"].confirmed_dead
 
@@ -144,7 +144,7 @@ def test_waiting_node_takes_over_at_once_if_peer_is_off_already():
     """A node that is off gives no order, so its turn need not pass."""
     state, effects = tick(node())
     (query,) = queries(effects)
-    _state, effects = told(state, query, is_off=True)
+    _state, effects = after_answer(state, query, is_off=True)
     assert started(effects) == ["svc1"]
 
 
@@ -162,7 +162,7 @@ def test_peer_that_has_power_is_no_alarm_while_node_waits_for_its_turn():
 def test_device_that_fails_while_node_waits_is_an_alarm_and_costs_no_turn():
     """The operator learns early that the takeover needs help."""
     state, effects = tick(node())
-    state, effects = told(state, queries(effects)[0], is_off=False, detail="no route to host")
+    state, effects = after_answer(state, queries(effects)[0], is_off=False, detail="no route to host")
     assert "alarm" in [entry.kind for entry in only(effects, fx.Journal)]
     _state, effects = tick(state, DELAY_S)
     assert len(asked(effects)) == 1
@@ -183,7 +183,7 @@ def test_node_running_the_service_also_fences_silent_peer():
     state, effects = tick(node(State.STARTED, State.STOPPED, position=0))
     (question,) = asked(effects)
     assert question.node == "deb2"
-    state, effects = told(state, question, is_off=True)
+    state, effects = after_answer(state, question, is_off=True)
     assert state.instances["svc1"].state is State.STARTED
 
 
@@ -203,7 +203,7 @@ def test_failed_fence_device_is_retried_in_own_turns_only_and_nothing_starts():
         state, effects = tick(state, 0.5)
         for request in only(effects, fx.FenceNode):
             ordered_after_s += [] if request.status_only else [state.step_at - NOW]
-            state, answered = told(state, request, is_off=False, detail="no route to host")
+            state, answered = after_answer(state, request, is_off=False, detail="no route to host")
             alarms += [entry for entry in only(answered, fx.Journal) if "no route to host" in entry.reason]
             assert started(answered) == []
     assert ordered_after_s == pytest.approx([0.0, 2 * DELAY_S, 4 * DELAY_S, 6 * DELAY_S], abs=1.0)
@@ -215,9 +215,9 @@ def test_node_that_peer_never_acknowledged_only_queries_its_power_state(heard):
     """It may be the one that was powered off, and is back without its network."""
     state, effects = tick(node(position=0, heard=heard, contact_at=None))
     (question,) = queries(effects)
-    state, effects = told(state, question, is_off=False)
+    state, effects = after_answer(state, question, is_off=False)
     assert started(effects) == []
-    state, effects = told(state, question, is_off=True)
+    state, effects = after_answer(state, question, is_off=True)
     assert started(effects) == [], "an answer that nobody waits for proves nothing"
     _state, effects = tick(state, 3 * DELAY_S)
     assert asked(effects) == []
@@ -232,7 +232,7 @@ def test_booting_node_starts_service_at_once_if_peer_is_powered_off():
     state = make_node(config, [make_instance(State.STOPPED)], peer, started_at=NOW - 2 * TIMEOUT_S)
     state, effects = tick(state)
     (question,) = queries(effects)
-    _state, effects = told(state, question, is_off=True)
+    _state, effects = after_answer(state, question, is_off=True)
     assert started(effects) == ["svc1"]
 
 
@@ -286,7 +286,7 @@ def test_fence_request_is_cancelled_when_operator_confirms_node_dead():
 
 def test_completed_fence_request_is_not_cancelled():
     state, question = wait_for_question(node())
-    _state, effects = told(state, question, is_off=True)
+    _state, effects = after_answer(state, question, is_off=True)
     assert only(effects, fx.CancelFencing) == []
 
 

@@ -26,7 +26,7 @@ def change(node, at_s, before, after, **more):
     return entry(node, at_s, "state", Facts(before=before, after=after), "web", **more)
 
 
-def told(*journals):
+def history_of(*journals):
     web = histories(journals)["web"]
     runs = [(run.node, run.begin.at_s - BEGAN, run.end and run.end.at_s - BEGAN) for run in web.runs]
     return runs, [(each.source, each.target, each.cause.why) for each in web.outages]
@@ -40,7 +40,7 @@ def test_outage_during_service_move_is_counted_from_stop_to_end_of_start():
     ]
     second = [change("n2", 25, "STARTING", "STARTED")]
     expected = [("n1", 10, 20), ("n2", 25, None)], [("n1", "n2", "switch by root")]
-    assert told(first, second) == told(first) == expected
+    assert history_of(first, second) == history_of(first) == expected
 
 
 def test_refused_switch_is_not_counted_as_outage():
@@ -50,7 +50,7 @@ def test_refused_switch_is_not_counted_as_outage():
         change("n1", 20, "STARTED", "STOPPING", reason="switch by root"),
         change("n1", 40, "STOPPING", "STARTED", rule="B1"),
     ]
-    assert told(records) == ([("n1", 10, None)], [])
+    assert history_of(records) == ([("n1", 10, None)], [])
 
 
 def test_power_cut_is_dated_between_last_journal_entry_and_next_boot():
@@ -67,7 +67,7 @@ def test_start_is_known_if_journal_copy_of_its_node_ends_just_before_it():
     """The copy lacks the states between, because its node lost its power before they were sent."""
     copy = [change("n2", 10, "FROZEN_STOP", "STOPPED")]
     own = [heard(10.1, "START_READY", "STARTING"), heard(10.2, "STARTING", "STARTED")]
-    assert [node for node, _begin, _end in told(own, copy)[0]] == ["n2"]
+    assert [node for node, _begin, _end in history_of(own, copy)[0]] == ["n2"]
 
 
 def heard(at_s, before, after, life=1):

@@ -279,8 +279,8 @@ def test_verify_that_began_before_guardian_stopped_service_is_replaced(is_stoppi
         state = stop_failed(Purpose.LEASE)
         action = replace(action, purpose=Purpose.PROBE, success_state=State.STOP_FAILED)
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], action=action)})
-    told = GuardianActed(("svc1",), "the guardian has stopped svc1 in 0.6 s", alarm=False)
-    state, effects = step(state, told, NOW + 0.2)
+    acted = GuardianActed(("svc1",), "the guardian has stopped svc1 in 0.6 s", alarm=False)
+    state, effects = step(state, acted, NOW + 0.2)
     assert only(effects, fx.CancelAction) == [fx.CancelAction("svc1", 41)]
     (verify,) = only(effects, fx.RunAction)
     outdated = ActionFinished("svc1", 41, ActionVerb.VERIFY, ActionResult.DONE, Avail.MIXED)
@@ -338,8 +338,8 @@ def test_start_action_killed_by_guardian_process_is_retried(after_s, state, veri
 def test_failed_operator_stop_is_not_retried_automatically():
     state = stop_failed(Purpose.OPERATOR)
     assert guarded_services(state)
-    told = GuardianActed(("svc1",), "the guardian has stopped svc1 in 4.7 s", alarm=False)
-    state, effects = step(state, told, NOW + 0.2)
+    acted = GuardianActed(("svc1",), "the guardian has stopped svc1 in 4.7 s", alarm=False)
+    state, effects = step(state, acted, NOW + 0.2)
     (action,) = only(effects, fx.RunAction)
     seen_then = ActionFinished("svc1", action.action_id, ActionVerb.VERIFY, ActionResult.DONE, Avail.DOWN)
     state, _ = step(state, seen_then, NOW + 0.4)
@@ -448,7 +448,7 @@ def with_timeout(state, timeout_s, now):
     return step(state, ConfigurationChanged(make_config(links=LINKS, timeout_s=timeout_s)), now)
 
 
-def test_reduced_heartbeat_timeout_shortens_own_lease_before_peers_are_told():
+def test_reduced_heartbeat_timeout_shortens_own_lease_before_it_is_announced():
     state, effects = with_timeout(running(), 1.0, NOW + 0.1)
     assert state.lease.until == pytest.approx(NOW + 0.1 + END_SHARE * 1.0)
     kinds = [type(effect) for effect in effects]
@@ -530,8 +530,10 @@ def test_service_in_maintenance_needs_lease_if_peer_acknowledged_only_an_earlier
     before, effects = step(before, Ticked(), NOW + 1.0)
     (announcement,) = only(effects, fx.SendNow)
     state, effects = command(before, Verb.FREEZE_START, NOW + 1.1)
-    said = repeat_beat(announcement.beat, only(effects, fx.SendNow)[0].beat)
-    state, _ = receive(state, acknowledging(state.config, said.sequence, said.table_digest), NOW + 1.2)
+    repeated = repeat_beat(announcement.beat, only(effects, fx.SendNow)[0].beat)
+    state, _ = receive(
+        state, acknowledging(state.config, repeated.sequence, repeated.table_digest), NOW + 1.2
+    )
     assert state.peers["deb2"].ack.sequence >= state.instances["svc1"].freeze_seq
     assert not state.instances["svc1"].lease_exempt
 
@@ -663,8 +665,8 @@ def test_guardian_keeps_watching_service_while_its_file_is_unreadable():
     state, effects = step(state, SlotWritten(OWN_SLOT, 7, state.sequence, NOW + 0.5), NOW + 0.6)
     assert state.phase is Phase.RUNNING
     assert only(effects, fx.ArmGuardian)[-1].services == (("db", "db"), ("web", "web"))
-    told = [alarm.line for alarm in alarms(AlarmInput(state, NOW + 0.6)) if alarm.service == "web"]
-    assert told[0].startswith("it ran here when this daemon started, and its file cannot be read")
+    lines = [alarm.line for alarm in alarms(AlarmInput(state, NOW + 0.6)) if alarm.service == "web"]
+    assert lines[0].startswith("it ran here when this daemon started, and its file cannot be read")
 
     mended, effects = step(state, ConfigurationChanged(made), NOW + 0.7)
     assert (mended.instances["web"].state, mended.instances["web"].epoch) == (State.STARTED, 5)
@@ -702,9 +704,9 @@ def test_shutdown_heartbeat_announces_restart_grace_period_even_if_storing_state
     """The peer would take over long before the guardian ends what runs here."""
     before, effects = step(running(peer_liveness=Liveness.ALIVE), Ticked(), NOW + 1.0)
     state, farewell = restarting(before)
-    said = repeat_beat(only(effects, fx.SendNow)[0].beat, farewell)
-    assert said.sequence == state.last_seq
-    assert said.restarting_for_s == farewell.restarting_for_s > 0
+    repeated = repeat_beat(only(effects, fx.SendNow)[0].beat, farewell)
+    assert repeated.sequence == state.last_seq
+    assert repeated.restarting_for_s == farewell.restarting_for_s > 0
 
 
 def test_shutdown_heartbeat_is_sent_again_when_restart_grace_period_changes():

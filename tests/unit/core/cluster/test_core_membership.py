@@ -118,13 +118,13 @@ def test_each_link_has_its_own_timeout():
 
 def test_heartbeat_gap_near_timeout_is_logged_once_a_day_or_when_it_is_a_new_maximum():
     """So the journal has what the timeout must be compared with, and a bad line does not fill it."""
-    state, now, told = node(), NOW, []
+    state, now, reported = node(), NOW, []
     for sequence, silent_s in enumerate((2.0, 3.0, 2.9, 3.5, 3.0), 60):
         now += silent_s
         beat = make_beat(state.config, [make_entry(State.STARTED)], sequence, acked=state.sequence)
         state, effects = receive(replace(state, step_at=now), beat, now)
-        told += [entry.text.partition(" was ")[2] for entry in only(effects, fx.Journal)]
-    assert [text for text in told if text] == ["silent for 3.0 s", "silent for 3.5 s"]
+        reported += [entry.text.partition(" was ")[2] for entry in only(effects, fx.Journal)]
+    assert [text for text in reported if text] == ["silent for 3.0 s", "silent for 3.5 s"]
 
 
 def test_queued_heartbeats_are_read_before_peer_is_declared_silent():
@@ -140,14 +140,14 @@ def test_queued_heartbeats_are_read_before_peer_is_declared_silent():
     assert liveness(state) is Liveness.UNKNOWN
 
 
-@pytest.mark.parametrize("told_s", [0.0, 2 * TIMEOUT_S])
-def test_peer_times_out_after_longest_link_timeout_whichever_link_was_heard_last(told_s):
+@pytest.mark.parametrize("reported_s", [0.0, 2 * TIMEOUT_S])
+def test_peer_times_out_after_longest_link_timeout_whichever_link_was_heard_last(reported_s):
     state = node(("net", "unicast"))
     peer = state.peers["deb2"]
     first, second = peer.links.values()
     links = (replace(first, heard_at=0.0, up=False), replace(second, timeout_s=0.2 * TIMEOUT_S))
-    peer = replace(peer, links={link.link_id: link for link in links}, longest_timeout_s=told_s)
-    timeout_s = max(TIMEOUT_S, told_s)
+    peer = replace(peer, links={link.link_id: link for link in links}, longest_timeout_s=reported_s)
+    timeout_s = max(TIMEOUT_S, reported_s)
     state, _, now = wait(replace(state, peers={"deb2": peer}), timeout_s - 0.01)
     assert liveness(state) is Liveness.UNPROVEN
     assert make_our_beat(state).acks[0].links, "who takes its place is told that it may live"
@@ -214,14 +214,14 @@ def test_late_reply_to_earlier_receive_queue_check_does_not_mark_peer_silent():
 
 
 @pytest.mark.parametrize(
-    ("said_s", "counts_s"),
+    ("announced_s", "counts_s"),
     [(None, 0.0), (-0.015, -0.015), (-3600.0, -0.02), (3600.0, 0.0)],
     ids=["not known", "a moment ago", "the clock was set back", "the clock was set forward"],
 )
-def test_peer_timeout_counts_from_arrival_of_heartbeat(said_s, counts_s):
+def test_peer_timeout_counts_from_arrival_of_heartbeat(announced_s, counts_s):
     state, now = node(), NOW + 1.0
     link = state.config.links_from("deb2")[0]
-    at = None if said_s is None else now + said_s
+    at = None if announced_s is None else now + announced_s
     state, _ = step(state, BeatReceived(link.id, make_beat(state.config), at), now)
     assert state.peers["deb2"].links[link.id].heard_at == pytest.approx(now + counts_s)
 
@@ -514,8 +514,8 @@ def test_new_incarnation_number_of_restarted_peer_is_stored_before_it_is_acknowl
 
 def test_node_that_lost_stored_state_picks_incarnation_number_above_what_peer_has_seen():
     state = node()
-    said = make_beat(state.config, [make_entry(State.STARTED)], us=12, acked=7, hears=False)
-    after, effects = receive(state, said)
+    beat = make_beat(state.config, [make_entry(State.STARTED)], us=12, acked=7, hears=False)
+    after, effects = receive(state, beat)
     assert (after.incarnation, after.sequence) == (13, 1)
     assert effects[0].stored.incarnation == 13
     assert only(effects, fx.SendNow)[0].beat.incarnation == 13

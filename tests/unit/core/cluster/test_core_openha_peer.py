@@ -59,19 +59,19 @@ def fresh(own=State.STOPPED, links=("net",), **rest):
     return make_node(made, [make_instance(own)], peer, **rest)
 
 
-def hear(state, said, at=NOW, link_id=NET, elapsed=None, pid=17, service="svc1", node="deb2"):
-    """A structure arrives: the sender's clock goes with ours unless it is said."""
+def hear(state, announced, at=NOW, link_id=NET, elapsed=None, pid=17, service="svc1", node="deb2"):
+    """A structure arrives: the sender's clock goes with ours by default."""
     elapsed = int(at * 10) if elapsed is None else elapsed
-    return step(state, OpenHaBeatReceived(link_id, node, ((service, said),), elapsed, pid), at)
+    return step(state, OpenHaBeatReceived(link_id, node, ((service, announced),), elapsed, pid), at)
 
 
-def listen(state, said, start, seconds, link_id=NET):
+def listen(state, announced, start, seconds, link_id=NET):
     """The peer says the same once a second; return the state, what was begun, and when."""
     begun, at = [], start
     while at < start + seconds:
         at = min(at + 0.5, start + seconds)
         event = Ticked() if int(at * 2) % 2 else None
-        state, effects = step(state, event, at) if event else hear(state, said, at, link_id)
+        state, effects = step(state, event, at) if event else hear(state, announced, at, link_id)
         begun.extend((e.verb, at) for e in only(effects, fx.RunAction))
     return state, begun
 
@@ -134,11 +134,11 @@ def test_timer_is_set_for_end_of_five_second_start_delay():
     assert only(effects, fx.ArmTimer)[0].at == NOW + OFFER_WAIT_S
 
 
-@pytest.mark.parametrize("said", [State.STARTING, State.STARTED, State.STOPPING, State.START_FAILED])
-def test_pending_start_is_cancelled_when_openha_peer_changes_service_state(said):
+@pytest.mark.parametrize("announced", [State.STARTING, State.STARTED, State.STOPPING, State.START_FAILED])
+def test_pending_start_is_cancelled_when_openha_peer_changes_service_state(announced):
     state, _ = hear(fresh(), State.STOPPED)
     state, begun = listen(state, State.STOPPED, NOW, 3.0)
-    state, _ = hear(state, said, NOW + 3.5)
+    state, _ = hear(state, announced, NOW + 3.5)
     assert state.instances["svc1"].state is State.STOPPED
     assert begun == []
 
@@ -256,9 +256,9 @@ def test_stalled_node_treats_its_states_as_confirmed_once_openha_peer_is_heard()
     assert state.unconfirmed_from is None
 
 
-def frozen_against(said):
+def frozen_against(announced):
     """svc1 runs here and is frozen so, while the C program has it in this state."""
-    state, _ = hear(fresh(State.STARTED), said)
+    state, _ = hear(fresh(State.STARTED), announced)
     state, effects = command(state, Verb.FREEZE_START, NOW + 0.1)
     state, more = step(state, Ticked(), NOW + 0.2)
     return state, (*effects, *more)

@@ -38,10 +38,10 @@ def node(links):
     return make_node(made, [instance], make_peer(made, liveness=Liveness.UNKNOWN), lease=lease)
 
 
-def hears(state, now, is_told=False):
+def hears(state, now, has_pill=False):
     """The other node says that it runs the service, and perhaps that it had this node's lease."""
     beat = make_beat(state.config, [make_entry(State.STARTED, epoch=9)], sequence=60 + int(10 * (now - NOW)))
-    hearings = tuple(replace(hearing, lease_acquired=is_told) for hearing in beat.acks)
+    hearings = tuple(replace(hearing, lease_acquired=has_pill) for hearing in beat.acks)
     return receive(state, replace(beat, acks=hearings), now)
 
 
@@ -51,7 +51,7 @@ def runs_out(state, now):
 
 
 CAUSES = {
-    "P1": lambda state, now: hears(state, now, is_told=True),
+    "P1": lambda state, now: hears(state, now, has_pill=True),
     "L1 or L2": runs_out,
     "K1": lambda state, now: step(state, DisksTaken("svc1", 3, "deb2 has them"), now),
     "H1": hears,

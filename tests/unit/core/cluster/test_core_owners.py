@@ -96,7 +96,7 @@ def test_service_needs_lease_once_another_node_could_run_it(entries):
 
 
 def begun(links=LEASED, record=None):
-    """A daemon has begun, and its agent has said that nothing runs here."""
+    """A daemon has begun, and its agent has reported that nothing runs here."""
     config = alone(make_config(links=links))
     record = record or StoredInstance(State.STOPPED, 3, 2, 2)
     state, effects = step(new_node(config), DaemonStarted(config, Stored(6, {"svc1": record}), False), NOW)

@@ -150,42 +150,42 @@ def test_restarted_daemon_sends_stored_poison_pill_only_after_peer_stays_silent(
     booted, _ = step(new_node(made), DaemonStarted(made, stored, booted=True), NOW)
     assert booted.peers["deb2"].acquired is None
     state, effects = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
-    said = says_so(effects)
+    sent = says_so(effects)
     while state.step_at < NOW + 2 * TIMEOUT_S:
         state, effects = step(state, Ticked(), state.step_at + 0.25)
         asked = only(effects, fx.DrainLinks)
-        said += says_so(effects)
+        sent += says_so(effects)
         if asked:
             seen = SlotView(state.step_at, NOW, b"same", incarnation=THEIR_LIFE) if is_read else None
             token = asked[-1].token
             answers = [LinkDrained(PEER_NET, token), LinkDrained(PEER_SLOT, token, seen)]
             state, effects = steps(state, answers, state.step_at)
-            said += says_so(effects)
-    assert said == sorted(said)
-    assert {*said} == {False, is_read}
+            sent += says_so(effects)
+    assert sent == sorted(sent)
+    assert {*sent} == {False, is_read}
 
 
 def test_outdated_stored_poison_pill_is_never_sent():
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
     state, effects = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
-    said = says_so(effects)
+    sent = says_so(effects)
     for place in range(1, 4):
         beat = make_beat(made, [], sequence=60 + place, acked=state.sequence, us=state.incarnation)
         state, effects = receive(state, beat, NOW + 0.5 * place)
-        said += says_so(effects)
+        sent += says_so(effects)
     assert state.peers["deb2"].acquired is None
-    assert True not in said
+    assert True not in sent
 
 
 def test_node_resuming_from_suspend_gets_poison_pill_from_restarted_peer_daemon():
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE, sequence=60)})
     made = config()
-    for sequence, is_told in ((61, True), (90, False)):
+    for sequence, is_reported in ((61, True), (90, False)):
         state, _ = step(new_node(made), DaemonStarted(made, stored, booted=False), NOW)
         beat = make_beat(made, [make_entry(State.STARTED)], sequence=sequence, us=5)
         state, _ = receive(state, beat, NOW + 0.5)
-        assert state.peers["deb2"].acquired.announced is is_told
+        assert state.peers["deb2"].acquired.announced is is_reported
 
 
 @pytest.mark.parametrize("ours", [State.STARTED, State.STARTING, State.STOPPING])
@@ -342,8 +342,8 @@ def test_poison_pill_spares_service_started_manually_before_daemon(was_guarded):
     up = ActionFinished("svc1", verify.action_id, verify.verb, ActionResult.DONE, Avail.UP)
     state, _ = step(state, up, NOW + 0.1)
     for sequence in (60, 61):
-        said = word(state, theirs=State.FROZEN_STOP, us=5, sequence=sequence)
-        state, _ = receive(state, said, NOW + 0.2)
+        message = word(state, theirs=State.FROZEN_STOP, us=5, sequence=sequence)
+        state, _ = receive(state, message, NOW + 0.2)
     assert state.instances["svc1"].state is (State.STOPPING if was_guarded else State.STARTED)
     later = word(state, theirs=State.STARTED, us=6, sequence=62, acked=state.sequence)
     state, _ = receive(state, later, NOW + 0.3)
@@ -375,11 +375,11 @@ def test_both_nodes_show_alarm_about_poison_pill_for_one_hour():
 
 def test_poison_pill_is_one_flag_bit_that_older_releases_ignore():
     beat = replace(make_beat(config()), table=None)
-    told = replace(beat, acks=(replace(beat.acks[0], lease_acquired=True),))
-    plain, marked = encode_head(beat), encode_head(told)
+    with_pill = replace(beat, acks=(replace(beat.acks[0], lease_acquired=True),))
+    plain, marked = encode_head(beat), encode_head(with_pill)
     assert len(plain) == len(marked)
     assert sum(bin(a ^ b).count("1") for a, b in zip(plain, marked)) == 1
-    assert decode_head(marked, "deb2") == told
+    assert decode_head(marked, "deb2") == with_pill
     assert decode_head(plain, "deb2") == beat
 
 

@@ -189,12 +189,12 @@ def test_peer_silence_alone_does_not_permit_unreplicated_writes(state, theirs, r
 
 
 def test_peer_reporting_outdated_replica_permits_unreplicated_writes_only_if_sent_after_disconnect():
-    told = {"svc1": make_entry(State.STOPPED, file_digest=COPY_IS_OLD, problem="old")}
-    state = node(State.STARTED, CUT, table=told)
+    table = {"svc1": make_entry(State.STOPPED, file_digest=COPY_IS_OLD, problem="old")}
+    state = node(State.STARTED, CUT, table=table)
     assert write_permit(state, "svc1", NOW) is MayWrite.NONE
     state = replace(state, peers={"deb2": replace(state.peers["deb2"], ack=PeerAck(190))})
     assert write_permit(state, "svc1", NOW) is MayWrite.OLD_THERE
-    connected = node(State.STARTED, WHOLE, table=told)
+    connected = node(State.STARTED, WHOLE, table=table)
     assert write_permit(connected, "svc1", NOW) is MayWrite.NONE, (
         "the disk has not lost the other one, as far as is seen"
     )

@@ -42,9 +42,9 @@ def node(state, **fields):
 )
 def test_repeated_identical_status_report_changes_no_state(state, flag):
     kept_back = 0
-    for known, told in itertools.product(Avail, Avail):
+    for known, reported in itertools.product(Avail, Avail):
         before = node(state, resources=known, **flag)
-        event = ResourcesReported("svc1", told)
+        event = ResourcesReported("svc1", reported)
         if not needs_processing(before, event):
             kept_back += 1
             assert step(before, event, NOW) == step(before, Ticked(), NOW)

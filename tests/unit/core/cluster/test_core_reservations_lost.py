@@ -194,9 +194,9 @@ def test_confirming_node_dead_no_longer_clears_lost_reservation_once_node_is_hea
 
 
 def test_confirm_dead_command_is_not_suggested_for_node_that_sends_heartbeats():
-    for liveness, is_told in ((Liveness.ONE_WAY, False), (Liveness.UNKNOWN, True)):
+    for liveness, is_reported in ((Liveness.ONE_WAY, False), (Liveness.UNKNOWN, True)):
         texts = [alarm.line for alarm in alarms(AlarmInput(away(liveness), NOW)) if alarm.service == "svc1"]
-        assert [("confirm-dead" in text, "hbmgr links" in text) for text in texts] == [(is_told, True)]
+        assert [("confirm-dead" in text, "hbmgr links" in text) for text in texts] == [(is_reported, True)]
 
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START, Verb.UNFREEZE])

@@ -42,7 +42,7 @@ def test_takeover_with_lease_waits_for_one_read_of_peer_disk_heartbeat():
         world.run(1.1 * TIMEOUT_S)
         assert world.nodes_running("svc1") == ["deb2"]
         assert (len(asked), claimed) == (1, [])
-        world.on_step = lambda *_told: None
+        world.on_step = lambda *_arguments: None
         world.boot("deb1")
         world.run(2.0 * TIMEOUT_S)
         world.command("deb2", "svc1", Verb.SWITCH)
@@ -255,8 +255,8 @@ def test_service_state_that_could_not_be_stored_is_not_announced_to_peer():
     world.hosts["deb1"].store.fails = True
     world.command("deb1", "svc1", Verb.FREEZE_START)
     world.run(3.0)
-    said = {beat.table[0].state.name for at, node, beat in world.beats if node == "deb1" and at > 5.0}
-    assert said == {"STARTED"}
+    announced = {beat.table[0].state.name for at, node, beat in world.beats if node == "deb1" and at > 5.0}
+    assert announced == {"STARTED"}
     world.hosts["deb1"].store.fails = False
     world.run(3.0)
     assert world.beats[-1][2].table[0].state.name in ("FROZEN_START", "STOPPED")

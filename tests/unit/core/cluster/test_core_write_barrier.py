@@ -20,7 +20,7 @@ def action(number, verb=ActionVerb.START):
     return fx.RunAction("svc1", "svc1.env", number, verb, 60.0)
 
 
-def said(gate, send):
+def announced(gate, send):
     """Return the state, as it is announced in place of a beat's."""
     known = gate.beat_to_send(send)
     return None if known is None else known.beat.table[0].state
@@ -36,13 +36,15 @@ def test_heartbeat_is_sent_unchanged_when_no_state_write_is_pending():
 def test_each_stored_state_is_announced_even_when_disk_lags():
     gate = WriteBarrier()
     gate.advance(gate.next_write_seq())
-    assert said(gate, beat(1, State.STOPPING)) is State.STOPPING
+    assert announced(gate, beat(1, State.STOPPING)) is State.STOPPING
     second = gate.next_write_seq()
-    assert said(gate, beat(2, State.STOPPED)) is State.STOPPING
+    assert announced(gate, beat(2, State.STOPPED)) is State.STOPPING
     gate.next_write_seq()
     gate.advance(second)
-    assert said(gate, beat(3, State.STOPPED)) is State.STOPPED
-    assert said(gate, beat(4, State.START_READY)) is State.UNKNOWN, "a permission that is not true any more"
+    assert announced(gate, beat(3, State.STOPPED)) is State.STOPPED
+    assert announced(gate, beat(4, State.START_READY)) is State.UNKNOWN, (
+        "a permission that is not true any more"
+    )
 
 
 def test_no_heartbeat_is_sent_before_first_state_is_stored():
@@ -54,8 +56,8 @@ def test_no_heartbeat_is_sent_before_first_state_is_stored():
     assert gate.beat_to_send(beat(2, State.STARTED)) is None
 
 
-@pytest.mark.parametrize(("table", "is_said"), [(State.STOPPED, True), (State.STARTED, False)])
-def test_shutdown_announcement_is_never_sent_with_outdated_service_states(table, is_said):
+@pytest.mark.parametrize(("table", "is_announced"), [(State.STOPPED, True), (State.STARTED, False)])
+def test_shutdown_announcement_is_never_sent_with_outdated_service_states(table, is_announced):
     """'I leave' with an older table would tell the peer that something still runs here."""
     gate = WriteBarrier()
     gate.advance(gate.next_write_seq())
@@ -64,7 +66,7 @@ def test_shutdown_announcement_is_never_sent_with_outdated_service_states(table,
     gate.next_write_seq()
     last = beat(1, State.STOPPED, left=True)
     last = replace(last, beat=replace(last.beat, sequence=2))
-    assert gate.beat_to_send(last).beat.left is is_said
+    assert gate.beat_to_send(last).beat.left is is_announced
 
 
 def test_only_service_starts_and_command_replies_wait_for_state_to_be_stored():

@@ -57,7 +57,7 @@ def end(state, verb, outcome, avail, detail="", status=0):
     return step(state, ActionFinished("svc1", action_id, verb, outcome, avail, status, detail), NOW)
 
 
-def told(state, avail, ailing=(), whole=False):
+def after_report(state, avail, ailing=(), whole=False):
     """An evaluation says this of the service."""
     event = ResourcesReported("svc1", avail, failed=ailing, all_up=whole)
     assert needs_processing(state, event)
@@ -110,7 +110,7 @@ def test_stop_with_unknown_result_is_followed_by_status_probe(avail, target):
 @pytest.mark.parametrize("failed", [State.STOP_FAILED, State.START_FAILED])
 @pytest.mark.parametrize(("avail", "needs"), [(Avail.MIXED, True), (Avail.DOWN, False)])
 def test_failed_service_needs_lease_until_no_resource_is_active(failed, avail, needs):
-    state, effects = told(node(failed, resources=Avail.MIXED), Avail.DOWN)
+    state, effects = after_report(node(failed, resources=Avail.MIXED), Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     assert needs_lease(state, own(state))
     state, _ = end(state, ActionVerb.VERIFY, ActionResult.DONE, avail)
@@ -119,7 +119,7 @@ def test_failed_service_needs_lease_until_no_resource_is_active(failed, avail, n
 
 
 def test_operator_command_does_not_wait_for_background_status_probe():
-    state, _ = told(node(State.STOP_FAILED, resources=Avail.MIXED), Avail.DOWN)
+    state, _ = after_report(node(State.STOP_FAILED, resources=Avail.MIXED), Avail.DOWN)
     state, effects = command(state, Verb.FORCE_STOP)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     state, effects = end(state, ActionVerb.VERIFY, ActionResult.DONE, Avail.DOWN)
@@ -171,7 +171,7 @@ def test_rolled_back_resource_is_not_blamed_for_failed_start():
     state, _ = end(
         state, ActionVerb.START, ActionResult.FAILED, Avail.DOWN, "exit status 1: SVC1.APP#2 no port"
     )
-    state, _ = told(state, Avail.DOWN, DOWN)
+    state, _ = after_report(state, Avail.DOWN, DOWN)
     assert alarms(state)[0].startswith("its start failed here (app#2: no port), tried 1 time; ")
 
 
@@ -214,7 +214,7 @@ def test_failed_start_that_may_have_left_something_is_stopped_and_retried(how):
 def test_status_probe_after_killed_start_keeps_failure_reason(left):
     health = InstanceHealth(detail="it was killed by SIGKILL")
     state = node(State.START_FAILED, resources=Avail.UNKNOWN, health=health)
-    state, effects = told(state, Avail.DOWN)
+    state, effects = after_report(state, Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
     state, _ = end(state, ActionVerb.VERIFY, ActionResult.DONE, Avail.MIXED if left else Avail.DOWN, left)
     assert alarms(state)[0].startswith("its start failed here (it was killed by SIGKILL)")
@@ -228,9 +228,9 @@ def test_alarm_points_to_journal_when_failure_predates_daemon_restart(failed):
 
 def test_start_failed_state_is_cleared_when_all_resources_are_found_up():
     state = node(State.START_FAILED, resources=Avail.MIXED)
-    state, _ = told(state, Avail.UP, whole=False, ailing=DOWN)
+    state, _ = after_report(state, Avail.UP, whole=False, ailing=DOWN)
     assert own(state).state is State.START_FAILED
-    state, effects = told(state, Avail.UP, whole=True)
+    state, effects = after_report(state, Avail.UP, whole=True)
     assert own(state).state is State.STARTED
     assert only(effects, fx.RunAction) == []
     assert "O11" in [entry.rule for entry in only(effects, fx.Journal)]
@@ -238,7 +238,7 @@ def test_start_failed_state_is_cleared_when_all_resources_are_found_up():
 
 @pytest.mark.parametrize("peer_state", [State.STARTED, State.STARTING, State.STOPPING, State.START_READY])
 def test_failed_start_stays_failed_while_peer_runs_service(peer_state):
-    state, _ = told(node(State.START_FAILED, peer_state, resources=Avail.MIXED), Avail.UP, whole=True)
+    state, _ = after_report(node(State.START_FAILED, peer_state, resources=Avail.MIXED), Avail.UP, whole=True)
     assert own(state).state is State.START_FAILED
 
 
@@ -246,28 +246,28 @@ def test_failed_start_stays_failed_while_peer_runs_service(peer_state):
 
 
 def test_dead_resource_raises_alarm_until_it_is_up_again():
-    state, effects = told(node(State.STARTED, State.STOPPED), Avail.MIXED, DOWN)
+    state, effects = after_report(node(State.STARTED, State.STOPPED), Avail.MIXED, DOWN)
     assert alarms(state)[0].startswith("app#1 is down (exit 1): it runs here, but not all of it; ")
     assert rule_ids(state, NOW) == {"O9"}
     entries = [entry for entry in only(effects, fx.Journal) if entry.rule == "O9"]
     assert [entry.text for entry in entries] == ["stays STARTED: app#1 is down (exit 1)"]
-    state, _ = told(state, Avail.UP)
+    state, _ = after_report(state, Avail.UP)
     assert not any("app#1" in text for text in alarms(state))
 
 
 def test_resource_of_unknown_status_is_reported_with_its_output():
-    untold = (ResourceReport("app#1", ProbeStatus.UNKNOWN, "check reports errors (5)"),)
-    state, _ = told(node(State.STARTED), Avail.UNKNOWN, untold)
+    unknown = (ResourceReport("app#1", ProbeStatus.UNKNOWN, "check reports errors (5)"),)
+    state, _ = after_report(node(State.STARTED), Avail.UNKNOWN, unknown)
     assert alarms(state)[0].startswith("app#1 cannot tell whether it is up (check reports errors (5)): ")
     assert rule_ids(state, NOW) == {"O10"}
 
 
 def test_failed_monitored_resource_raises_no_duplicate_alarm():
-    state, _ = told(node(State.STARTED, monitored=["app#1"]), Avail.MIXED, DOWN)
+    state, _ = after_report(node(State.STARTED, monitored=["app#1"]), Avail.MIXED, DOWN)
     assert "O1" in rule_ids(state, NOW)
 
 
 def test_status_probe_during_action_neither_raises_nor_clears_resource_alarm():
-    state, _ = told(node(State.STARTED), Avail.MIXED, DOWN)
+    state, _ = after_report(node(State.STARTED), Avail.MIXED, DOWN)
     state, _ = step(state, ResourcesReported("svc1", Avail.UP), NOW)
     assert own(state).health.failed_resources == DOWN

@@ -45,7 +45,7 @@ def just_restarted():
 PEERS = pytest.mark.parametrize("peer", [not_heard_yet, just_restarted])
 
 
-def told(state, theirs):
+def after_beat(state, theirs):
     """The peer's next beat says where the service stands there."""
     return receive(state, make_beat(CONFIG, [make_entry(theirs, epoch=1)]), NEXT)
 
@@ -65,7 +65,7 @@ def test_command_that_depends_on_peer_waits_for_its_heartbeat(peer, verb, own, t
     state, effects = command(make_node(CONFIG, [make_instance(own, epoch=1)], peer()), verb)
     assert answers(effects) == []
     assert state.instances["svc1"].state is own
-    state, effects = told(state, theirs)
+    state, effects = after_beat(state, theirs)
     assert reply_code(effects) is code
     if code is None:
         assert state.instances["svc1"].state in (State.STOPPING, State.START_READY)
@@ -75,7 +75,7 @@ def test_command_that_depends_on_peer_waits_for_its_heartbeat(peer, verb, own, t
 def test_retry_command_waits_to_learn_whether_start_failed_on_peer(peer):
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer()), Verb.RETRY)
     assert answers(effects) == []
-    state, effects = told(state, State.START_FAILED)
+    state, effects = after_beat(state, State.START_FAILED)
     assert not any("nothing of it has failed" in answer.text for answer in answers(effects))
     assert state.instances["svc1"].target is not None
 
@@ -113,7 +113,7 @@ def test_confirm_dead_right_after_daemon_start_waits_and_is_refused_if_peer_is_a
     state, effects = step(state, PeerConfirmedDead(99, "deb2", "root", "I think"), NOW)
     assert answers(effects) == []
     assert state.instances["svc1"].state is State.STOPPED
-    state, effects = told(state, State.STARTED)
+    state, effects = after_beat(state, State.STARTED)
     if phase is Phase.RUNNING:
         assert reply_code(effects) is ExitCode.REFUSED
     assert not state.peers["deb2"].confirmed_dead
@@ -127,7 +127,7 @@ def test_command_waits_for_peer_to_load_newly_copied_service_file(verb, arrives)
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer), verb)
     assert answers(effects) == []
     if arrives:
-        state, effects = told(state, State.STOPPED)
+        state, effects = after_beat(state, State.STOPPED)
         assert answers(effects) == []
         assert state.instances["svc1"].state is State.START_READY
         return
@@ -148,7 +148,7 @@ def test_newer_operator_command_replaces_one_still_waiting_for_peer():
     state, effects = command(state, Verb.FREEZE_STOP)
     assert [answer.code for answer in answers(effects)] == [ExitCode.FAILED, ExitCode.DONE]
     assert "force-start not begun: meanwhile freeze-stop was asked for" in answers(effects)[0].text
-    state, effects = told(state, State.FROZEN_STOP)
+    state, effects = after_beat(state, State.FROZEN_STOP)
     assert answers(effects) == []
     assert state.instances["svc1"].state is State.FROZEN_STOP
 

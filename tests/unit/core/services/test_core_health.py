@@ -13,7 +13,7 @@ UP, DOWN, WARNS, NOTHING, UNKNOWN = AgentStatus
 
 
 def parts(*says, **rest):
-    """A part for each, all needed unless told otherwise."""
+    """A part for each, all needed by default."""
     return [ResourceProbe(f"fs#{number}", each, **rest) for number, each in enumerate(says)]
 
 

@@ -322,8 +322,8 @@ def test_most_severe_resource_failure_decides_monitor_action():
     for _ in range(2):
         state, effects = step(state, report(UNKNOWN, DOWN, UP, rids=rids), NOW)
     assert actions(effects) == [ActionVerb.STOP]
-    told = [e for e in only(effects, fx.Journal) if e.rule == "M14"]
-    assert "app#1" in told[0].text
+    entries = [e for e in only(effects, fx.Journal) if e.rule == "M14"]
+    assert "app#1" in entries[0].text
 
 
 # -- who can take it ------------------------------------------------------------------------------
@@ -454,8 +454,8 @@ def test_failed_node_reset_is_requested_again_after_new_probes_confirm_failure(a
     assert reset.crashes is (action is MonitorAction.CRASH)
     assert "app#1" in reset.reason
     state, effects = step(state, NodeNotReset("svc1", "the node is not reset: reset = none"), NOW)
-    [told] = [e for e in only(effects, fx.Journal) if e.kind == "alarm"]
-    assert "not reset" in told.text
+    [alarm] = [e for e in only(effects, fx.Journal) if e.kind == "alarm"]
+    assert "not reset" in alarm.text
     state, effects = tell(state, DOWN)
     assert only(effects, fx.ResetNode) == []
     state, effects = tell(state, DOWN, DOWN, DOWN, DOWN, DOWN)

@@ -34,7 +34,7 @@ UNDER_WAY = {
 
 
 def node(own, peer_state=State.START_FAILED, liveness=Liveness.ALIVE, policies=None, **rest):
-    """A node whose peer permits nothing, unless told otherwise; its instance as it would be."""
+    """A node whose peer by default permits nothing; its instance as it would be."""
     config = make_config(policies=policies)
     entries = [] if peer_state is None else [make_entry(peer_state, epoch=4)]
     instance = make_instance(own, action=UNDER_WAY.get(own), epoch=3, highest_epoch=6, **rest)
@@ -427,7 +427,7 @@ def test_forced_stop_kills_process_that_blocks_running_stop():
 
 
 def switched():
-    """A node that was told to switch its service to a peer that can take it, the stop done."""
+    """A node that was ordered to switch its service to a peer that can take it, the stop done."""
     state, effects = command(node(State.STARTED, State.STOPPED), Verb.SWITCH)
     assert own_state(state) is State.STOPPING
     state, effects = finish(state, effects)

@@ -29,7 +29,7 @@ DEAD = "app#1 is down (exit 1)"
 
 
 def node(own, theirs=State.STOPPED, **rest):
-    """A node with one instance, whose peer has no wish to acknowledge."""
+    """A node with one instance, whose peer has no target to acknowledge."""
     config = make_config()
     peer = make_peer(config, [make_entry(theirs)], knows_targets=theirs is not State.STOPPED)
     return make_node(config, [make_instance(own, epoch=3, **rest)], peer)
@@ -68,8 +68,8 @@ def test_turning_service_on_reports_resources_that_stay_down():
     state, effects = ends(state, Avail.MIXED, DEAD)
     assert state.instances["svc1"].state is State.STARTED
     assert reply_code(effects) is ExitCode.FAILED
-    told = f"svc1: on: STARTED on deb1, but {DEAD}: repair it, or there: hbmgr switch svc1"
-    assert text_of(effects) == told
+    message = f"svc1: on: STARTED on deb1, but {DEAD}: repair it, or there: hbmgr switch svc1"
+    assert text_of(effects) == message
 
 
 def test_service_enters_start_failed_state_if_none_of_its_resources_can_be_restarted():
@@ -92,11 +92,11 @@ def test_turning_service_on_leaves_it_alone_while_in_maintenance(verb, code):
 
 def test_turning_service_on_waits_for_status_probe_on_peer_that_runs_it():
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.ON)
-    config, wish = state.config, state.instances["svc1"].target
-    looks = make_entry(State.STARTED, target=wish, problem=PROBING)
+    config, target = state.config, state.instances["svc1"].target
+    looks = make_entry(State.STARTED, target=target, problem=PROBING)
     state, effects = receive(state, make_beat(config, [looks]))
     assert reply_code(effects) is None
-    dead = make_entry(State.STARTED, target=wish, problem=DEAD)
+    dead = make_entry(State.STARTED, target=target, problem=DEAD)
     _, effects = receive(state, make_beat(config, [dead], sequence=61))
     assert reply_code(effects) is ExitCode.FAILED
     assert f"STARTED on deb2, but {DEAD}" in text_of(effects)

@@ -35,7 +35,7 @@ def node(here, there, **rest):
     )
 
 
-def told(effects):
+def replies_in(effects):
     return [(reply.code, reply.text.removeprefix("svc1: ")) for reply in answers(effects)]
 
 
@@ -64,18 +64,18 @@ def test_switch_requested_on_passive_node_is_answered_at_once_when_peer_is_not_n
     here, there, to, code, text
 ):
     state, effects = command(node(here, there), Verb.SWITCH, to=to)
-    [(got, said)] = told(effects)
-    assert (got, text in said) == (code, True), said
+    [(got, output)] = replies_in(effects)
+    assert (got, text in output) == (code, True), output
     assert (state.instances["svc1"].switchover.request, only(effects, fx.RunAction)) == (None, [])
 
 
 def test_switch_request_to_active_peer_is_withdrawn_when_stop_there_ends():
     state, effects = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
-    assert (asks(effects), told(effects)) == ("4 deb1 root", [])
+    assert (asks(effects), replies_in(effects)) == ("4 deb1 root", [])
     state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOPPING, 4, sequence=2)]))
-    assert (asks(effects), told(effects)) == ("", [])
+    assert (asks(effects), replies_in(effects)) == ("", [])
     state, effects = receive(state, make_beat(CONFIG, [make_entry(State.STOP_FAILED, 4, sequence=3)], 61))
-    assert told(effects)[0][0] is ExitCode.FAILED
+    assert replies_in(effects)[0][0] is ExitCode.FAILED
     assert (state.instances["svc1"].switchover.request, state.instances["svc1"].pending) == (None, ())
 
 
@@ -85,7 +85,7 @@ def test_switch_request_ignored_by_peer_of_older_release_is_withdrawn():
     late = switchover.with_switch_request(instance, replace(instance.switchover.request, deadline=NOW))
     _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
     why = "it stays on deb2, which has not begun to stop it; there: hbmgr switch svc1"
-    assert (told(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")
+    assert (replies_in(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_start_of_a_dead_service_says_that_it_has_started_something():
     state, action_id = repairing()
     done = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
     text = "already STARTED; what was down of it was started"
-    assert told(step(state, done, NOW + 0.1)[1]) == [(ExitCode.DONE, text)]
+    assert replies_in(step(state, done, NOW + 0.1)[1]) == [(ExitCode.DONE, text)]
 
 
 def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
@@ -151,7 +151,7 @@ def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
     cancelled = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.TIMED_OUT, Avail.UNKNOWN)
     _, effects = step(state, cancelled, NOW + 0.1)
     text = "already STARTED; but another command cancelled the start of what was down"
-    assert (told(effects), stops(effects)) == ([(ExitCode.FAILED, text)], True)
+    assert (replies_in(effects), stops(effects)) == ([(ExitCode.FAILED, text)], True)
 
 
 def test_failed_start_on_the_requested_node_is_not_called_a_start_on_the_wrong_node():
@@ -160,4 +160,4 @@ def test_failed_start_on_the_requested_node_is_not_called_a_start_on_the_wrong_n
     failed = replace(state.instances["svc1"], state=State.START_FAILED)
     beat = make_beat(CONFIG, [make_entry(State.STOPPED, 4, sequence=3)], 61)
     _, effects = receive(replace(state, instances={"svc1": failed}), beat)
-    assert told(effects) == [(ExitCode.FAILED, "START_FAILED on deb1: see hbmgr events there")]
+    assert replies_in(effects) == [(ExitCode.FAILED, "START_FAILED on deb1: see hbmgr events there")]

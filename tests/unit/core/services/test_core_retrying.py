@@ -67,7 +67,7 @@ def test_start_retry_backoff_is_reset_after_success():
 
 
 @pytest.mark.parametrize(
-    ("avail", "exit_status", "wish"),
+    ("avail", "exit_status", "target"),
     [
         (Avail.MIXED, 1, None),
         (Avail.UNKNOWN, 1, None),
@@ -75,8 +75,8 @@ def test_start_retry_backoff_is_reset_after_success():
         (Avail.DOWN, 1, TargetState.HELD),
     ],
 )
-def test_failed_start_is_not_retried_if_resources_remain_or_operator_is_needed(avail, exit_status, wish):
-    given = None if wish is None else TargetOrder(wish, 1, "deb1")
+def test_failed_start_is_not_retried_if_resources_remain_or_operator_is_needed(avail, exit_status, target):
+    given = None if target is None else TargetOrder(target, 1, "deb1")
     state = fails(starting(target=given), exit_status=exit_status)
     state = replace(state, instances={"svc1": replace(state.instances["svc1"], resources=avail)})
     assert state.instances["svc1"].state is State.START_FAILED

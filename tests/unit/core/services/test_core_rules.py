@@ -45,7 +45,7 @@ def situation_of(facts):
 def whole_product():
     """Every situation there is without a lease, with one, and against a node that runs the C program.
 
-    Each with the row that decides it. Nobody has said what the service is to be: see
+    Each with the row that decides it. The service has no target: see
     test_core_rules_of_targets. Rows about a lease, or about what ails, do not ask for the role.
     """
     without = itertools.product(
@@ -326,7 +326,7 @@ def openha_starts(own, peer):
 
 
 def as_openha_sees_it(situation):
-    """The peer's state in OpenHA's files: UNKNOWN as soon as no link is UP, else what it said."""
+    """The peer's state in OpenHA's files: UNKNOWN as soon as no link is UP, else its announced state."""
     heard = situation.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
     return int(situation.peer.openha) if heard else int(State.UNKNOWN)
 

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.patient, pytest.mark.xdist_group("whole product")]
 
 
 @functools.cache
-def wished():
+def with_targets():
     """Every situation in which a service is to be something, with the row that decides it."""
     facts = itertools.product(
         State, Liveness, State, (Precedence.NONE, Precedence.LOWER), BOOLEANS, TargetState, *[BOOLEANS] * 4
@@ -54,7 +54,7 @@ def returning():
 def situations_are_forgotten():
     """With the situations in its memory, this process takes longer for each later fork."""
     yield
-    wished.cache_clear()
+    with_targets.cache_clear()
     returning.cache_clear()
 
 
@@ -64,17 +64,17 @@ def test_every_rule_for_on_off_and_hold_settings_is_reachable():
         for r in RULES
         if (r.when.target or r.when.retry_requested or r.when.released) and not r.when.refused
     }
-    assert about <= {rule.id for _, rule in (*wished(), *returning())}
+    assert about <= {rule.id for _, rule in (*with_targets(), *returning())}
 
 
 def test_service_set_to_off_or_hold_is_never_started():
-    for situation, rule in wished():
+    for situation, rule in with_targets():
         if situation.target is not TargetState.ON:
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
 def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
-    for situation, rule in wished():
+    for situation, rule in with_targets():
         runs = situation.own in (State.STARTED, State.STARTING, State.FROZEN_START)
         if situation.target is TargetState.OFF and runs and not situation.stopping:
             is_operators = situation.own is State.FROZEN_START and not situation.by_target
@@ -84,7 +84,7 @@ def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
 
 def test_stop_that_agent_would_refuse_is_deferred_and_reported():
     seen = set()
-    for situation, rule in wished():
+    for situation, rule in with_targets():
         other = decide(replace(situation, refused=True))
         if situation.own is not State.START_FAILED:
             assert other.verdict is not Verdict.STOP, situation
@@ -94,7 +94,7 @@ def test_stop_that_agent_would_refuse_is_deferred_and_reported():
 
 
 def test_turning_service_on_or_off_does_not_move_it_if_operator_froze_it():
-    for situation, rule in wished():
+    for situation, rule in with_targets():
         if situation.own in FROZEN and not situation.by_target:
             assert rule.verdict in (Verdict.HOLD, Verdict.YIELD), situation
         if rule.verdict is Verdict.LIFT:
@@ -103,7 +103,7 @@ def test_turning_service_on_or_off_does_not_move_it_if_operator_froze_it():
 
 
 def test_failed_service_is_retried_only_when_turned_on_and_stopped_only_when_turned_off():
-    for situation, rule in wished():
+    for situation, rule in with_targets():
         if situation.own in FAILED:
             assert (rule.verdict is Verdict.STOP) == (situation.retry_requested and not situation.stopping)
 

@@ -345,7 +345,7 @@ def test_winner_of_double_start_keeps_service_and_raises_alarm():
     ],
 )
 def test_winner_of_double_start_announces_its_ip_addresses_once_loser_has_stopped(peer_state, settled):
-    """Switches and hosts remember the loser until they are told."""
+    """Switches and hosts remember the loser until the addresses are announced."""
     state, _ = look(node(epoch=5))
     beat = make_beat(state.config, [make_entry(peer_state, 4, sequence=9)], sequence=70, acked=state.sequence)
     state, effects = receive(state, beat)

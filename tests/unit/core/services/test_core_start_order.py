@@ -35,10 +35,10 @@ def node_of(own, instance, policies=None, **others):
     """A node of three; of the others their state, their liveness, or their entry."""
     config = make_config(own, nodes=THREE, policies=policies)
     peers = {}
-    for name, said in others.items():
-        state = said if isinstance(said, State) else State.STARTED
-        entry = said if isinstance(said, Entry) else make_entry(state)
-        liveness = said if isinstance(said, Liveness) else Liveness.ALIVE
+    for name, announced in others.items():
+        state = announced if isinstance(announced, State) else State.STARTED
+        entry = announced if isinstance(announced, Entry) else make_entry(state)
+        liveness = announced if isinstance(announced, Liveness) else Liveness.ALIVE
         peers[name] = replace(make_peer(config, [entry], liveness), node=name)
     return make_node(config, [next_start.pause(instance, 1.0)], peers=peers)  # to be looked at
 

@@ -34,13 +34,13 @@ def test_pending_switch_is_reevaluated_at_its_deadline_and_not_on_every_event(le
 
 
 @pytest.mark.parametrize(
-    ("lands_on", "code", "said"),
+    ("lands_on", "code", "message"),
     [
         ("deb3", ExitCode.DONE, "svc1: STARTED on deb3"),
         ("deb2", ExitCode.FAILED, "svc1: STARTED on deb2, but it was to go to deb3"),
     ],
 )
-def test_switch_to_named_node_reports_it_if_service_ended_up_on_another_node(lands_on, code, said):
+def test_switch_to_named_node_reports_it_if_service_ended_up_on_another_node(lands_on, code, message):
     config = make_config(nodes=("deb1", "deb2", "deb3"))
     first = make_peer(config, [make_entry(State.STOPPED)])
     last = {
@@ -58,4 +58,4 @@ def test_switch_to_named_node_reports_it_if_service_ended_up_on_another_node(lan
     peers = {**state.peers, lands_on: replace(state.peers[lands_on], table=there)}
     over = replace(state.instances["svc1"], switchover=Switchover("deb2", until=NOW))
     _, effects = step(replace(state, peers=peers, instances={"svc1": over}), Ticked(), NOW)
-    assert [(reply.code, reply.text) for reply in answers(effects)] == [(code, said)]
+    assert [(reply.code, reply.text) for reply in answers(effects)] == [(code, message)]

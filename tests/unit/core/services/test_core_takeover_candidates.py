@@ -93,7 +93,7 @@ def stops(effects):
 
 
 def ended(state):
-    """The stop that runs has succeeded: what is told."""
+    """The stop that runs has succeeded: return the replies."""
     action_id = state.instances["svc1"].action.action_id
     done = ActionFinished("svc1", action_id, ActionVerb.STOP, ActionResult.DONE, Avail.DOWN)
     return step(state, done, NOW + 1.0)[1]
@@ -125,9 +125,9 @@ def test_freeze_stop_command_stops_service_and_warns_if_no_node_can_take_over(li
 def test_leave_warns_of_services_that_will_be_down_before_stopping_them(liveness, entry, why):
     _state, effects = step(runs_here(liveness, entry), DaemonStopping(StopKind.LEAVE), NOW)
     assert stops(effects)
-    told = [e for e in only(effects, fx.Journal) if e.service == "svc1" and e.kind == "alarm"]
-    assert told[0].text == "it will be down: this node leaves, and no other takes it"
-    assert told[0].reason == why
+    entries = [e for e in only(effects, fx.Journal) if e.service == "svc1" and e.kind == "alarm"]
+    assert entries[0].text == "it will be down: this node leaves, and no other takes it"
+    assert entries[0].reason == why
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)

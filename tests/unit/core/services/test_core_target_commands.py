@@ -37,19 +37,19 @@ from opensvc_hb.errors import ExitCode
 
 OFF = TargetOrder(TargetState.OFF, 3, "deb2", "root", "the disk is moved", "today")
 HELD = TargetOrder(TargetState.HELD, 3, "deb2", "root", "", "today")
-BY_WISH = Freeze("root", "the disk is moved", "today", until_on=True)
+BY_TARGET = Freeze("root", "the disk is moved", "today", until_on=True)
 BY_ROOT = Freeze("root", "mine", "today")
 
 
-def node(own, wish=None, freeze=None, peer_state=State.FROZEN_STOP, liveness=Liveness.ALIVE, **of_peer):
-    """A node whose peer knows the same wish."""
+def node(own, target=None, freeze=None, peer_state=State.FROZEN_STOP, liveness=Liveness.ALIVE, **of_peer):
+    """A node whose peer knows the same target."""
     config = make_config()
-    peer = make_peer(config, [make_entry(peer_state, target=wish)], liveness, **of_peer)
-    return make_node(config, [make_instance(own, target=wish, freeze=freeze)], peer)
+    peer = make_peer(config, [make_entry(peer_state, target=target)], liveness, **of_peer)
+    return make_node(config, [make_instance(own, target=target, freeze=freeze)], peer)
 
 
 def text_of(effects):
-    """What the operator is told."""
+    """The reply to the operator."""
     [reply] = only(effects, fx.Reply)
     return reply.text
 
@@ -58,7 +58,7 @@ def text_of(effects):
     "verb", [Verb.START, Verb.UNFREEZE, Verb.FORCE_START, Verb.FREEZE_START, Verb.SWITCH]
 )
 def test_command_contradicting_on_off_or_hold_setting_is_refused_with_command_to_use(verb):
-    state, effects = command(node(State.FROZEN_STOP, OFF, BY_WISH), verb)
+    state, effects = command(node(State.FROZEN_STOP, OFF, BY_TARGET), verb)
     assert reply_code(effects) is ExitCode.REFUSED
     assert "target is off by root on deb2: the disk is moved: hbmgr on svc1" in text_of(effects)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -67,17 +67,17 @@ def test_command_contradicting_on_off_or_hold_setting_is_refused_with_command_to
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP, Verb.SWITCH, Verb.UNFREEZE])
 def test_refusal_for_service_on_hold_suggests_command_that_releases_it(verb):
     """Not to unfreeze it, which would be refused as well."""
-    _, effects = command(node(State.FROZEN_START, HELD, BY_WISH), verb)
+    _, effects = command(node(State.FROZEN_START, HELD, BY_TARGET), verb)
     assert reply_code(effects) is ExitCode.REFUSED
     assert text_of(effects).endswith("hbmgr on svc1 changes that")
 
 
 @pytest.mark.parametrize(
-    ("own", "verb", "wish"),
+    ("own", "verb", "target"),
     [(State.FROZEN_STOP, Verb.FREEZE_STOP, OFF), (State.FROZEN_START, Verb.FREEZE_START, HELD)],
 )
-def test_operator_freeze_persists_when_service_is_turned_on_or_off(own, verb, wish):
-    state, _ = command(node(own, wish, BY_WISH), verb)
+def test_operator_freeze_persists_when_service_is_turned_on_or_off(own, verb, target):
+    state, _ = command(node(own, target, BY_TARGET), verb)
     after, _ = command(state, Verb.ON)
     assert after.instances["svc1"].state is own
 
@@ -106,11 +106,11 @@ def test_turning_on_starts_service_that_last_release_stored_as_new_and_frozen():
     assert turn.instances["svc1"].freeze.until_on
 
 
-@pytest.mark.parametrize(("knows", "said"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
-def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, said):
+@pytest.mark.parametrize(("knows", "message"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
+def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, message):
     """It starts what is frozen here, and nothing that is FORCE_STOP."""
     _, effects = command(node(State.STOPPED, peer_state=State.STOPPED, knows_targets=knows), Verb.OFF)
-    assert announced(effects) is said
+    assert announced(effects) is message
 
 
 def test_retry_command_does_nothing_when_nothing_has_failed():
@@ -122,8 +122,8 @@ def test_retry_command_does_nothing_when_nothing_has_failed():
 def test_retrying_failed_stop_keeps_service_turned_off():
     state, effects = step(node(State.STOP_FAILED, OFF), CommandGiven(99, "svc1", Verb.RETRY), NOW)
     assert announced(effects) is State.STOPPING
-    wish = state.instances["svc1"].target
-    assert (wish.state, wish.reason) == (TargetState.OFF, OFF.reason)
+    target = state.instances["svc1"].target
+    assert (target.state, target.reason) == (TargetState.OFF, OFF.reason)
 
 
 def test_turning_service_on_suggests_thaw_when_opensvc_agent_froze_it_on_all_nodes():
@@ -134,14 +134,14 @@ def test_turning_service_on_suggests_thaw_when_opensvc_agent_froze_it_on_all_nod
 
 
 @pytest.mark.parametrize(
-    ("own", "wish"),
+    ("own", "wanted"),
     [
         *((State.START_FAILED, target) for target in (None, HELD)),
         *((State.STOP_FAILED, target) for target in (None, OFF, HELD)),
     ],
 )
-def test_command_suggested_by_failure_alarm_is_accepted(own, wish):
-    before = node(own, wish)
+def test_command_suggested_by_failure_alarm_is_accepted(own, wanted):
+    before = node(own, wanted)
     [alarm] = [alarm.line for alarm in alarms(AlarmInput(before, NOW)) if alarm.service]
     word = Verb(re.search(r"hbmgr (\w+) svc1$", alarm).group(1))
     _, effects = command(before, word)
@@ -151,7 +151,7 @@ def test_command_suggested_by_failure_alarm_is_accepted(own, wish):
 @pytest.mark.parametrize(("highest", "code"), [(3, ExitCode.DONE), (5, ExitCode.UNKNOWN)])
 def test_turning_service_off_does_not_report_success_while_peer_state_is_unknown(highest, code):
     config = make_config()
-    instance = make_instance(State.FROZEN_STOP, target=OFF, freeze=BY_WISH, epoch=3, highest_epoch=highest)
+    instance = make_instance(State.FROZEN_STOP, target=OFF, freeze=BY_TARGET, epoch=3, highest_epoch=highest)
     _, effects = command(make_node(config, [instance], make_peer(config)), Verb.OFF)
     assert reply_code(effects) is code
 
@@ -183,7 +183,7 @@ def test_turning_service_on_reports_config_errors_that_prevent_its_start():
 
 
 @pytest.mark.parametrize(
-    ("verb", "there", "code", "told"),
+    ("verb", "there", "code", "message"),
     [
         (Verb.OFF, State.STARTED, ExitCode.FAILED, "knows no such word: freeze-stop it there"),
         (Verb.OFF, State.FROZEN_START, ExitCode.FAILED, "knows no such word: freeze-stop it there"),
@@ -193,10 +193,10 @@ def test_turning_service_on_reports_config_errors_that_prevent_its_start():
         (Verb.ON, State.STARTED, ExitCode.DONE, "on: STARTED on deb2"),
     ],
 )
-def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support(verb, there, code, told):
+def test_reply_suggests_manual_command_for_older_node_without_on_and_off_support(verb, there, code, message):
     _, effects = command(node(State.STOPPED, peer_state=there, knows_targets=False), verb)
     assert reply_code(effects) is code
-    assert told in text_of(effects)
+    assert message in text_of(effects)
 
 
 @pytest.mark.parametrize(
@@ -222,9 +222,9 @@ def test_turning_service_on_times_out_if_start_keeps_failing_on_alternating_node
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTING)]))
     state, effects = command(state, Verb.ON)
-    wish = state.instances["svc1"].target
+    target = state.instances["svc1"].target
     for sequence, after_s in ((60, 2000.0), (61, 3000.0)):
         assert only(effects, fx.Reply) == []
-        there = make_entry(State.STOPPING, target=wish, sequence=sequence)
+        there = make_entry(State.STOPPING, target=target, sequence=sequence)
         state, effects = receive(state, make_beat(config, [there], sequence=sequence), NOW + after_s)
     assert reply_code(effects) is ExitCode.TIMED_OUT

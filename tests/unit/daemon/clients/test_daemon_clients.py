@@ -88,7 +88,7 @@ def spare():
 
 @pytest.fixture
 def owner(spare):
-    """A node that runs the service with one client, and has told the spare node."""
+    """A node that runs the service with one client, and has sent the list to the spare node."""
     node = Node("deb1")
     node.kernel.connections = {FIRST, FIRST._replace(address=bytes([192, 0, 2, 1]))}
     node.sees(State.STARTED, State.STOPPED)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from alarm_builders import pair, told
+from alarm_builders import alarm_lines, pair
 from core_builders import (
     NODES,
     NOW,
@@ -76,14 +76,14 @@ def advice(state, name, rule, detail=""):
     ],
 )
 def test_alarm_about_missing_service_file_on_peer_suggests_command_to_send_it(own, send):
-    (text,) = told(pair(own, digest=OTHER))
+    (text,) = alarm_lines(pair(own, digest=OTHER))
     what = f"{THERE} does not have svc1.env, or has it disabled, and cannot take it over"
     assert text == f"{what}: send it with: {send}"
 
 
 def test_alarm_uses_actual_file_name_of_service():
     state = pair(State.FROZEN_STOP, digest=OTHER)
-    [text] = told(state, DaemonProblems(conf_services=frozenset({"node", "svc1"})))
+    [text] = alarm_lines(state, DaemonProblems(conf_services=frozenset({"node", "svc1"})))
     assert "does not have svc1.conf" in text
 
 
@@ -92,11 +92,13 @@ def test_manually_started_resource_of_stopped_service_raises_alarm(state):
     """If both nodes mount a file system, it is destroyed."""
     whole = pair(state)
     mounted = replace(whole.instances["svc1"], resources=Avail.MIXED, since=NOW - 60.0)
-    texts = told(replace(whole, instances={"svc1": mounted}))
+    texts = alarm_lines(replace(whole, instances={"svc1": mounted}))
     assert [text for text in texts if text.startswith("it is stopped here, but a part of it is up")]
     assert texts[-1].endswith("svcmgr -s svc1 --cluster stop")
     for other in (replace(mounted, resources=Avail.DOWN), replace(mounted, since=NOW - 1.0)):
-        assert not [text for text in told(replace(whole, instances={"svc1": other})) if "is up" in text]
+        assert not [
+            text for text in alarm_lines(replace(whole, instances={"svc1": other})) if "is up" in text
+        ]
 
 
 @pytest.mark.parametrize(("copy", "has_alarm"), [("svc1", False), ("other", True)])
@@ -120,20 +122,20 @@ def test_node_reset_by_self_fencing_is_reported_for_an_hour_after_boot():
 
 
 def test_peer_still_probing_its_services_is_not_reported_as_lacking_them():
-    assert told(pair(State.STARTED)) == []
+    assert alarm_lines(pair(State.STARTED)) == []
 
 
 @pytest.mark.parametrize("theirs", ["", "abc"])
 def test_identical_or_unreported_service_file_on_peer_raises_no_alarm(theirs):
-    assert told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=theirs))) == []
+    assert alarm_lines(pair(State.STARTED, make_entry(State.STOPPED, file_digest=theirs))) == []
 
 
 def test_alarm_about_differing_service_file_suggests_sending_it_from_the_right_node():
-    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest="xyz")))
+    (text,) = alarm_lines(pair(State.STARTED, make_entry(State.STOPPED, file_digest="xyz")))
     hint = "(hbmgr sync svc1 only copies the file, and does not apply it)"
     begin = f"{THERE} has another version of svc1.env {hint}; if the one here is right"
     assert text == f"{begin}: svcmgr -s svc1 syncnodes --force"
-    (text,) = told(pair(State.STOPPED, make_entry(State.STARTED, file_digest="xyz")))
+    (text,) = alarm_lines(pair(State.STOPPED, make_entry(State.STARTED, file_digest="xyz")))
     assert text.endswith("if that is right, there: svcmgr -s svc1 syncnodes --force")
 
 
@@ -163,7 +165,7 @@ def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
     state = pair(ours, make_entry(theirs, file_digest="xyz", file_mtime=1_000_000_000))
     service = replace(state.config.services["svc1"], file_at=1_000_000_000 + (60 if is_newer else -60))
     state = replace(state, config=replace(state.config, services={"svc1": service}))
-    (text,) = told(state)
+    (text,) = alarm_lines(state)
     assert newer_copies(state, state.instances["svc1"]) == ([] if is_newer else [THERE])
     assert begins in text
     assert "there 2001-09-" in text
@@ -177,11 +179,11 @@ def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
 
 
 def test_node_that_would_be_unable_to_start_service_warns_in_advance():
-    (text,) = told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START)))
+    (text,) = alarm_lines(pair(State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START)))
     assert text.startswith(f"{THERE} cannot start it: ")
     assert text.endswith("there: hbmgr check")
     assert (
-        told(
+        alarm_lines(
             pair(
                 State.STARTED, make_entry(State.STOPPED, file_digest=CANNOT_START), liveness=Liveness.UNKNOWN
             )
@@ -191,7 +193,7 @@ def test_node_that_would_be_unable_to_start_service_warns_in_advance():
 
 
 def test_unknown_service_status_raises_alarm_on_both_nodes():
-    (text,) = told(pair(State.STARTED, make_entry(State.UNKNOWN, file_digest="abc")))
+    (text,) = alarm_lines(pair(State.STARTED, make_entry(State.UNKNOWN, file_digest="abc")))
     assert text.startswith(f"{THERE} does not know whether it runs there")
     assert text.endswith("there: svcmgr -s svc1 print status")
     there = pair(State.UNKNOWN, make_entry(State.STARTED, file_digest="abc"))
@@ -201,14 +203,14 @@ def test_unknown_service_status_raises_alarm_on_both_nodes():
         since=NOW - 60,
         health=InstanceHealth(detail="app#1 warn"),
     )
-    (text,) = told(replace(there, instances={"svc1": unknown}))
+    (text,) = alarm_lines(replace(there, instances={"svc1": unknown}))
     assert text.startswith("whether it runs here is unknown (app#1 warn)")
     assert text.endswith("svcmgr -s svc1 print status")
-    assert told(replace(there, instances={"svc1": replace(unknown, since=NOW - 1)})) == []
+    assert alarm_lines(replace(there, instances={"svc1": replace(unknown, since=NOW - 1)})) == []
 
 
 def test_failed_start_on_peer_raises_alarm_on_active_node():
-    (text,) = told(pair(State.STARTED, make_entry(State.START_FAILED, file_digest="abc")))
+    (text,) = alarm_lines(pair(State.STARTED, make_entry(State.START_FAILED, file_digest="abc")))
     assert text == (
         f"its start failed on {THERE}, which may fail to take it over; "
         "after the repair there: hbmgr retry svc1"
@@ -227,17 +229,17 @@ def working(verb, for_s, limit_s=600.0, awaits=""):
 
 def test_alarm_about_slow_stop_shows_program_duration_and_remedy():
     notices = DaemonProblems(awaited_programs={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
-    assert told(working(ActionVerb.STOP, 90.0), notices) == [
+    assert alarm_lines(working(ActionVerb.STOP, 90.0), notices) == [
         "its stop has run for 90 s, and waits for /srv/web/launcher stop (app#1, process 123); it is ended "
         "in 510 s (stop_timeout); to end it now: hbmgr stop svc1 --force"
     ]
-    assert told(working(ActionVerb.STOP, 10.0)) == []
+    assert alarm_lines(working(ActionVerb.STOP, 10.0)) == []
 
 
 def test_slow_action_alarm_comes_at_half_timeout_unless_waiting_for_readiness():
-    (text,) = told(working(ActionVerb.START, 10.0, limit_s=20.0))
+    (text,) = alarm_lines(working(ActionVerb.START, 10.0, limit_s=20.0))
     assert text.startswith("its start has run for 10 s; it is ended in 10 s (start_timeout)")
-    assert told(working(ActionVerb.START, 90.0, awaits="app#1")) == []
+    assert alarm_lines(working(ActionVerb.START, 90.0, awaits="app#1")) == []
 
 
 def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
@@ -281,29 +283,29 @@ def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
     alone = pair(state, liveness=Liveness.UNKNOWN, links=("net", "dio"))
     peer = replace(alone.peers[THERE], left_until=NOW - TIMEOUT_S)
 
-    def told(peer):
+    def reported(peer):
         found = alarms(AlarmInput(replace(alone, peers={THERE: peer}), NOW))
         return [alarm for alarm in found if alarm.id == "lease-on-one-device"]
 
-    assert [alarm.command for alarm in told(peer)] == (
+    assert [alarm.command for alarm in reported(peer)] == (
         [f"hbmgr confirm-dead {THERE} --reason 'planned work'"] if state is State.STARTED else []
     )
-    assert told(replace(peer, confirmed_dead=True)) == []
+    assert reported(replace(peer, confirmed_dead=True)) == []
 
 
 @pytest.mark.parametrize(
-    ("keys", "said"),
+    ("keys", "message"),
     [
         ({2: b"new.", 1: b"old."}, "lacks the newest key: copy /etc/opensvc/hb/key there"),
         ({1: b"old.", 2: b"new."}, "check this node's links and its firewall"),
         ({}, "check this node's links and its firewall"),
     ],
 )
-def test_alarm_distinguishes_peer_lacking_cluster_key_from_cut_link(keys, said):
+def test_alarm_distinguishes_peer_lacking_cluster_key_from_cut_link(keys, message):
     state = pair(State.STARTED, liveness=Liveness.ONE_WAY)
     deaf = replace(state.peers[THERE], key_prints=b"old.".ljust(16, b"\0"))
     seen = AlarmInput(replace(state, peers={THERE: deaf}), NOW, DaemonProblems(keys=keys))
-    assert said in " ".join(alarm.line for alarm in alarms(seen))
+    assert message in " ".join(alarm.line for alarm in alarms(seen))
 
 
 def test_lost_scsi_reservation_alarm_lists_only_silent_nodes_as_possible_holders():
@@ -354,7 +356,7 @@ def test_nodes_using_different_etcds_raise_alarm():
     state = replace(make_node(config, [], make_peer(config)), started_at=NOW - 1000)
     link = config.lease_links[THERE]
 
-    def said(**changes):
+    def lines_with(**changes):
         counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, **changes)}
         return [
             a.line
@@ -362,9 +364,9 @@ def test_nodes_using_different_etcds_raise_alarm():
             if "must use the same etcd" in a.line
         ]
 
-    (text,) = said(note="never written")
+    (text,) = lines_with(note="never written")
     assert text.startswith(f"{THERE} is alive, but does not write to the etcd at {link.device}: ")
-    assert said() == said(note="never written", failing=True) == []
+    assert lines_with() == lines_with(note="never written", failing=True) == []
 
 
 @pytest.mark.parametrize(
@@ -382,7 +384,7 @@ def test_alarm_about_openha_peer_suggests_forced_reload_that_drops_lease(links, 
 
 
 @pytest.mark.parametrize(
-    ("since_s", "link", "is_told"),
+    ("since_s", "link", "is_reported"),
     [
         (1.0, {"heard_at": None}, False),
         (TIMEOUT_S, {"heard_at": None}, True),
@@ -390,7 +392,7 @@ def test_alarm_about_openha_peer_suggests_forced_reload_that_drops_lease(links, 
         (1.0, {"heard_at": NOW - TIMEOUT_S}, True),
     ],
 )
-def test_link_is_reported_missing_only_once_its_first_heartbeat_is_overdue(since_s, link, is_told):
+def test_link_is_reported_missing_only_once_its_first_heartbeat_is_overdue(since_s, link, is_reported):
     """Two daemons that have just met hear each other on the network first, and on the disk a moment later."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, heard_since=NOW - since_s)
@@ -398,7 +400,7 @@ def test_link_is_reported_missing_only_once_its_first_heartbeat_is_overdue(since
     links = {**peer.links, dio: replace(peer.links[dio], up=False, **link)}
     state = make_node(config, [], replace(peer, links=links))
     texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, DaemonProblems()))]
-    assert any(f"is not heard on {dio}" in text for text in texts) is is_told
+    assert any(f"is not heard on {dio}" in text for text in texts) is is_reported
     assert not any(net in text for text in texts)
 
 
@@ -426,7 +428,7 @@ def test_network_link_never_heard_is_reported_with_its_udp_port():
     peer = make_peer(config, heard_since=NOW - TIMEOUT_S)
     net = next(iter(peer.links))
     port = next(link.port for link in config.links if link.id == net)
-    for heard_at, is_told in [(None, True), (NOW - TIMEOUT_S, False)]:
+    for heard_at, is_reported in [(None, True), (NOW - TIMEOUT_S, False)]:
         links = {**peer.links, net: replace(peer.links[net], up=False, heard_at=heard_at)}
         texts = [
             a.line
@@ -435,18 +437,18 @@ def test_network_link_never_heard_is_reported_with_its_udp_port():
             )
         ]
         (text,) = [text for text in texts if f"is not heard on {net}" in text]
-        assert (f"a firewall or a switch may stop UDP {port} on the way here" in text) == is_told
+        assert (f"a firewall or a switch may stop UDP {port} on the way here" in text) == is_reported
 
 
 @pytest.mark.parametrize(
-    ("nodes", "error", "is_deaf", "is_said"),
+    ("nodes", "error", "is_deaf", "is_reported"),
     [
         ((*NODES, "n3"), "interface {} does not exist", False, False),
         ((*NODES, "n3"), "Address already in use", True, True),
         (NODES, "interface {} does not exist", False, True),
     ],
 )
-def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, error, is_deaf, is_said):
+def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, error, is_deaf, is_reported):
     """That node may have other names for its interfaces, or a network that this node is not in."""
     config = make_config(links=("unicast",), nodes=nodes)
     (link,), peer = config.links_from(THERE), make_peer(config)
@@ -455,23 +457,23 @@ def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, e
     peer = replace(peer, links={link.id: failed})
     counters = {link.id: LinkCounters(link.id, LinkRole.LISTENER, failing=True, last_error=error)}
     found = alarms(AlarmInput(make_node(config, [], peer), NOW, counters=counters))
-    assert any("DOWN here, and is being retried" in alarm.line for alarm in found) == is_said
+    assert any("DOWN here, and is being retried" in alarm.line for alarm in found) == is_reported
 
 
 @pytest.mark.parametrize(
-    ("word", "there", "is_told"),
+    ("word", "there", "is_reported"),
     [
         (TargetState.ON, State.FROZEN_STOP, True),
         (TargetState.ON, State.STARTED, False),
         (TargetState.OFF, State.FROZEN_STOP, False),
     ],
 )
-def test_a_service_that_is_to_run_but_is_frozen_on_all_nodes_is_an_alarm(word, there, is_told):
+def test_a_service_that_is_to_run_but_is_frozen_on_all_nodes_is_an_alarm(word, there, is_reported):
     """An agent's `stop --local` on one node after the other leaves it so."""
     whole = pair(State.FROZEN_STOP, make_entry(there))
     frozen = replace(whole.instances["svc1"], target=TargetOrder(word, 1, HERE), since=NOW - 60.0)
-    texts = told(replace(whole, instances={"svc1": frozen}))
-    assert any(text.endswith("to start it here: hbmgr unfreeze svc1") for text in texts) is is_told
+    texts = alarm_lines(replace(whole, instances={"svc1": frozen}))
+    assert any(text.endswith("to start it here: hbmgr unfreeze svc1") for text in texts) is is_reported
 
 
 @pytest.mark.parametrize(
@@ -483,4 +485,7 @@ def test_takeover_with_older_file_keeps_its_alarm_while_the_peer_is_dead(ours, w
     state = pair(ours, entry, liveness=Liveness.UNKNOWN)
     service = replace(state.config.services["svc1"], file_at=written_at)
     state = replace(state, config=replace(state.config, services={"svc1": service}))
-    assert any("it runs here with an older version of svc1.env" in text for text in told(state)) is has_alarm
+    assert (
+        any("it runs here with an older version of svc1.env" in text for text in alarm_lines(state))
+        is has_alarm
+    )

@@ -37,8 +37,8 @@ PAIRS = {
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
 def test_failure_forecast_matches_simulated_outcome(scene):
     config = scene.config(NODES[0])
-    told = {case.failure: case.fate for case in forecast(config).cases}
-    assert told == {failure: fate(scene, failure) for failure in told}
+    predicted = {case.failure: case.fate for case in forecast(config).cases}
+    assert predicted == {failure: fate(scene, failure) for failure in predicted}
     watched = {case.failure: case.fate for case in forecast(config, has_watchdog=True).cases}
     assert watched[Failure.HANG] == fate(scene, Failure.WATCHED_HANG)
 
@@ -59,17 +59,19 @@ def test_failure_outcomes_in_safety_documentation_match_output_of_check_command(
         what, *cells = (cell.strip(" *") for cell in line.strip("|").split("|"))
         if what == "this breaks":
             head = cells
-        for name, told in zip(head, cells):
-            if what != "this breaks" and told.strip("-"):
-                pages.setdefault(name, {})[what] = told
+        for name, predicted in zip(head, cells):
+            if what != "this breaks" and predicted.strip("-"):
+                pages.setdefault(name, {})[what] = predicted
     assert list(pages) == list(SET_UPS)
     for name, scene in SET_UPS.items():
         page = pages[name]
         for watched, shown in ((False, Failure.HANG), (True, Failure.WATCHED_HANG)):
             cases = forecast(scene.config(NODES[0]), has_watchdog=watched).cases
-            told = {(shown if c.failure is Failure.HANG else c.failure).value: c.fate.text for c in cases}
-            left_out = {Failure.HANG.value, Failure.WATCHED_HANG.value} - set(told)
-            assert told == {failure: words for failure, words in page.items() if failure not in left_out}
+            predicted = {
+                (shown if c.failure is Failure.HANG else c.failure).value: c.fate.text for c in cases
+            }
+            left_out = {Failure.HANG.value, Failure.WATCHED_HANG.value} - set(predicted)
+            assert predicted == {failure: words for failure, words in page.items() if failure not in left_out}
 
 
 def test_forecast_is_printed_as_table():
@@ -86,8 +88,8 @@ def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
     config = SET_UPS["+ disk or etcd"].config(NODES[0])
     links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
     config = replace(config, links=links)
-    told = {case.failure: case.fate for case in forecast(config).cases}
-    assert told[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, overlaps_on_resume=True)
+    predicted = {case.failure: case.fate for case in forecast(config).cases}
+    assert predicted[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, overlaps_on_resume=True)
     assert f"add a disk or etcd line for {NODES[1]}, too" in safety_notes(config)[-1]
 
 
@@ -107,11 +109,11 @@ def test_forecast_says_lone_booting_node_waits_if_fence_device_cannot_report_pow
         agent, command = ("fence_ipmilan", "") if kind == "agent" else ("", "/bin/off")
         found.append(Device(NODES[1], agent, command, (), int(level or 1), 60.0, "hb.conf", 1, "fence#1"))
     assert can_report_power(found) is can_ask
-    told = {
+    predicted = {
         name: {case.failure: case for case in forecast(SET_UPS[name].config(NODES[0]), False, can_ask).cases}
         for name in ("+ devices", "+ both")
     }
-    alone = told["+ devices"][Failure.ONE_BACK]
+    alone = predicted["+ devices"][Failure.ONE_BACK]
     assert (alone.fate.outcome is FailureOutcome.MOVES) is can_ask
     assert ("hbmgr confirm-dead NODE" in alone.text) is not can_ask
-    assert told["+ both"][Failure.ONE_BACK].fate.outcome is FailureOutcome.MOVES
+    assert predicted["+ both"][Failure.ONE_BACK].fate.outcome is FailureOutcome.MOVES

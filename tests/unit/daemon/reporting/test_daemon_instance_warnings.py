@@ -20,8 +20,8 @@ from opensvc_hb.daemon.verdict.records import Evidence
 OFF = TargetOrder(TargetState.OFF, 1, "deb1")
 
 
-def pair(own, theirs, wish=None, links=("net",), **of_peer):
-    config, instance = make_config(links=links), make_instance(own, target=wish)
+def pair(own, theirs, target=None, links=("net",), **of_peer):
+    config, instance = make_config(links=links), make_instance(own, target=target)
     peer = make_peer(config, [] if theirs is None else [make_entry(theirs)], **of_peer)
     return make_node(config, [instance], peer), instance
 
@@ -81,7 +81,7 @@ NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
 
 
 @pytest.mark.parametrize(
-    ("theirs", "wish", "liveness", "lines"),
+    ("theirs", "target", "liveness", "lines"),
     [
         (State.STARTING, None, Liveness.ALIVE, ["not known to be protected: it is STARTING on deb2"]),
         (State.START_FAILED, None, Liveness.ALIVE, [NOWHERE]),
@@ -97,14 +97,14 @@ NOWHERE = "not seen running: it runs nowhere; why: hbmgr status svc1"
         ),
     ],
 )
-def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wish, liveness, lines):
-    state, instance = pair(State.FROZEN_STOP, theirs, wish, liveness=liveness)
+def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, target, liveness, lines):
+    state, instance = pair(State.FROZEN_STOP, theirs, target, liveness=liveness)
     verdict = judge_cluster(AlarmInput(state, NOW), Evidence()).services["svc1"]
     assert instance_document(state, instance, verdict)["warnings"] == lines
 
 
 @pytest.mark.parametrize(
-    ("theirs", "wish", "of_peer", "nodes"),
+    ("theirs", "target", "of_peer", "nodes"),
     [
         (State.FROZEN_STOP, None, {}, []),
         (State.STOPPED, None, {}, ["deb2"]),
@@ -117,7 +117,7 @@ def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wis
     ],
 )
 def test_node_counts_as_possibly_running_service_unless_known_to_keep_it_stopped(
-    theirs, wish, of_peer, nodes
+    theirs, target, of_peer, nodes
 ):
-    assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, wish, **of_peer))) == nodes
-    assert list(may_run_on(*pair(State.STOPPED, theirs, wish, **of_peer))) == ["deb1", *nodes]
+    assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, target, **of_peer))) == nodes
+    assert list(may_run_on(*pair(State.STOPPED, theirs, target, **of_peer))) == ["deb1", *nodes]

@@ -12,7 +12,7 @@ from opensvc_hb.daemon.advice.settings import machine_pause_notes
 
 
 @pytest.mark.parametrize(
-    ("links", "policies", "said"),
+    ("links", "policies", "message"),
     [
         (
             ("net", "dio"),
@@ -24,9 +24,9 @@ from opensvc_hb.daemon.advice.settings import machine_pause_notes
     ],
     ids=["lease", "lease and watchdog", "networks alone"],
 )
-def test_check_warns_what_happens_if_a_node_is_paused_longer_than_timeout(links, policies, said):
+def test_check_warns_what_happens_if_a_node_is_paused_longer_than_timeout(links, policies, message):
     (note,) = machine_pause_notes(make_config(links=links, timeout_s=10.0, policies=Policies(**policies)))
-    assert said in note
+    assert message in note
 
 
 def test_check_omits_pause_warning_when_live_node_cannot_be_taken_over():

@@ -46,11 +46,13 @@ HEARD = (("n1", "alive"), ("n1 state", "STOPPED"), ("last beat net", "0.2 s"))
 
 
 def record(text, at_s=100.0, kind="state", inputs=HEARD, service="web"):
-    told = JournalRecord(at_s, "2014-06-12T08:01:02.123Z", "n2", service, kind, "U12", text, "why", inputs)
-    return replace(told, facts=facts_from_text(told))
+    reported = JournalRecord(
+        at_s, "2014-06-12T08:01:02.123Z", "n2", service, kind, "U12", text, "why", inputs
+    )
+    return replace(reported, facts=facts_from_text(reported))
 
 
-def told(*records):
+def notified(*records):
     happenings = EventFilter()
     found = [happenings.event_for(one, "web.example.com") for one in records]
     return [(e["event"], e["text"], e["peer"], e["away_s"]) for e in found if e is not None]
@@ -58,7 +60,7 @@ def told(*records):
 
 def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done():
     records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
-    assert told(*records) == [
+    assert notified(*records) == [
         (TAKEOVER_EVENT, "n2 takes web.example.com over from n1", "n1", None),
         (TAKEOVER_EVENT, "web.example.com runs on n2, taken over from n1, away for 11.5 s", "n1", 11.5),
     ]
@@ -66,7 +68,7 @@ def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done(
 
 def test_failed_takeover_is_notified_with_its_failure():
     records = [record("STOPPED -> STARTING", inputs=SILENT), record("STARTING -> START_FAILED", kind="alarm")]
-    assert told(*records)[1] == (
+    assert notified(*records)[1] == (
         TAKEOVER_EVENT,
         "n2 took web.example.com over from n1: START_FAILED",
         "n1",
@@ -76,7 +78,7 @@ def test_failed_takeover_is_notified_with_its_failure():
 
 def test_ordinary_state_changes_are_not_notified_as_takeover():
     idle = (("n1", "unknown"), ("n1 state", "STOPPED"), ("last beat net", "10.0 s"))
-    assert told(
+    assert notified(
         record("STOPPED -> STARTING"),
         record("STARTING -> STARTED"),
         record("STOPPED -> STARTING", inputs=idle),
@@ -89,7 +91,7 @@ def test_ordinary_state_changes_are_not_notified_as_takeover():
 
 def test_event_without_local_state_change_is_not_notified():
     assert (
-        told(
+        notified(
             record("n1: STOPPED -> STARTED", kind="peer state"),
             record("start done in 1.7 s", kind="action"),
             record("up -> down", kind="resources"),
@@ -199,21 +201,23 @@ def test_observer_thread_sends_alarm_notifications_and_writes_metrics(tmp_path):
 
 
 def test_failed_notification_delivery_raises_alarm_with_remedy():
-    told = {
+    reported = {
         "command": "/usr/local/bin/tell",
         "told": 3,
         "failed": 1,
         "dropped": 4,
         "problem": "exit status 7",
     }
-    notices = DaemonProblems(notify=told, metrics="/nowhere: No such file or directory")
+    notices = DaemonProblems(notify=reported, metrics="/nowhere: No such file or directory")
     assert [alarm.line for alarm in delivery_alarms(AlarmInput(None, 0.0, notices))] == [
         "the command of notify fails, 5 events reached nobody: exit status 7: try it by hand: "
         "hbmgr notify test",
         "metrics are out of date: /nowhere: No such file or directory: fix metrics_directory in "
         "hb.conf, then: hbmgr reload",
     ]
-    assert not list(delivery_alarms(AlarmInput(None, 0.0, DaemonProblems(notify={**told, "problem": ""}))))
+    assert not list(
+        delivery_alarms(AlarmInput(None, 0.0, DaemonProblems(notify={**reported, "problem": ""})))
+    )
 
 
 def test_check_reports_missing_notify_command_and_metrics_directory(tmp_path):

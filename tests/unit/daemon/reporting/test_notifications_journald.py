@@ -70,8 +70,12 @@ def test_journald_entry_has_cluster_name_and_file_name_of_service_as_fields(jour
         ("OPENSVC_RULE", "U12"),
     ]
     entry_log.log_entry(entry(service="", kind="alarm", rule=""), "")
-    told = dict(fields(journal[0].recv(65536)))
-    assert (told["PRIORITY"], told["OPENSVC_KIND"], "OPENSVC_SVC" in told) == ("4", "alarm", False)
+    reported = dict(fields(journal[0].recv(65536)))
+    assert (reported["PRIORITY"], reported["OPENSVC_KIND"], "OPENSVC_SVC" in reported) == (
+        "4",
+        "alarm",
+        False,
+    )
 
 
 def test_action_output_is_logged_to_journald_with_service_field(journal, log):

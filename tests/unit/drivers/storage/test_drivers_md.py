@@ -80,21 +80,21 @@ def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("state", "degraded", "status", "said"),
+    ("state", "degraded", "status", "message"),
     [
         ("active", 1, Status.UP, "lacks 1 of its disks: see mdadm --detail /dev/md127"),
         ("inactive", 0, Status.WARN, "inactive: see mdadm --detail /dev/md127"),
     ],
 )
-def test_degraded_array_is_reported(tmp_path, state, degraded, status, said):
+def test_degraded_array_is_reported(tmp_path, state, degraded, status, message):
     node = Node(tmp_path)
     node.assembled(state, degraded)
     assert node.resource.status() is status
-    assert node.resource.messages == [said]
+    assert node.resource.messages == [message]
 
 
 @pytest.mark.parametrize(
-    ("text", "is_told"),
+    ("text", "is_reported"),
     [
         ("", True),
         ("AUTO -all\n", False),
@@ -102,15 +102,15 @@ def test_degraded_array_is_reported(tmp_path, state, degraded, status, said):
         (f"# ours\nARRAY <ignore> UUID={UUID}\n", False),
     ],
 )
-def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, monkeypatch, text, is_told):
+def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, monkeypatch, text, is_reported):
     """Two nodes would write to the same disks, with nothing mounted."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
     monkeypatch.setattr(module, "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, FOUND, ""))])
     (tmp_path / "mdadm.conf").write_text(text)
-    told = checked(node.resource)
-    assert [line.partition(",")[0] for line in told] == (
-        ["a boot assembles it on this node"] if is_told else []
+    findings = checked(node.resource)
+    assert [line.partition(",")[0] for line in findings] == (
+        ["a boot assembles it on this node"] if is_reported else []
     )
 
 

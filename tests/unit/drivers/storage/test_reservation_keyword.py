@@ -24,12 +24,14 @@ def test_array_member_disks_are_reserved_before_assembly(tmp_path):
         return CommandResult(tuple(argv), 0, out, "")
 
     made = []
-    lent = context(tmp_path, Recorder(), service_resources=lambda: tuple(made), run=answer)
+    driver_context = context(tmp_path, Recorder(), service_resources=lambda: tuple(made), run=answer)
     array, group, mount = (driver(name) for name in ("disk.md", "disk.vg", "fs.ext4"))
-    made.append(array("disk#1", converted(array, type="md", uuid=UUID), lent))
+    made.append(array("disk#1", converted(array, type="md", uuid=UUID), driver_context))
     made[0].dev_path = tmp_path
-    made.append(group("vg#1", converted(group, vgname="vgweb"), lent))
-    made.append(mount("fs#1", converted(mount, type="ext4", dev="/dev/vgweb/lv", mnt="/srv/x"), lent))
+    made.append(group("vg#1", converted(group, vgname="vgweb"), driver_context))
+    made.append(
+        mount("fs#1", converted(mount, type="ext4", dev="/dev/vgweb/lv", mnt="/srv/x"), driver_context)
+    )
     assert [one.reservable_disks() for one in made] == [("/dev/sdc", "/dev/sdb1")] * 3
 
 
@@ -51,7 +53,7 @@ def test_disk_appearing_after_reservation_step_is_reserved_before_use(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("section", "said"),
+    ("section", "message"),
     [
         (
             "[vg#1]\nvgname = data\nscsireserve = true",
@@ -61,12 +63,12 @@ def test_disk_appearing_after_reservation_step_is_reserved_before_use(tmp_path):
         ("[app#1]\nscript = /bin/true\nscsireserv = false", ""),
     ],
 )
-def test_reservation_keyword_on_unsupported_resource_is_an_error(tmp_path, section, said):
+def test_reservation_keyword_on_unsupported_resource_is_an_error(tmp_path, section, message):
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)
     (root.etc / "web.env").write_text(f"[DEFAULT]\nservice_type = PRD\nnodes = n1 n2\n\n{section}\n")
-    if not said:
+    if not message:
         Loader(root, "n1").service("web")
         return
-    with pytest.raises(ConfigurationErrors, match=said):
+    with pytest.raises(ConfigurationErrors, match=message):
         Loader(root, "n1").service("web")

@@ -85,15 +85,15 @@ class Cluster:
                 raise SetupRefused(f"{name}: no space left on device")
             if answer is not None:
                 return answer(request) if callable(answer) else answer
-            said = json.loads(json.dumps(ask(request)))
+            reply = json.loads(json.dumps(ask(request)))
             if request["do"] == "service look":
-                said = {**said, "addresses": NODES[name]}
-                said.update({key: value for key, value in seen.items() if not key.startswith("service ")})
+                reply = {**reply, "addresses": NODES[name]}
+                reply.update({key: value for key, value in seen.items() if not key.startswith("service ")})
             if request["do"] == "service judge":  # this machine has no eth5, and its own engines
                 lacking = ("interface eth", "shop", "/d ", "/other ", "keeps its volumes")
-                said["errors"] = [line for line in said["errors"] if not any(it in line for it in lacking)]
-                said.update(seen.get("judged", {}))
-            return said
+                reply["errors"] = [line for line in reply["errors"] if not any(it in line for it in lacking)]
+                reply.update(seen.get("judged", {}))
+            return reply
 
         return asked
 
@@ -115,17 +115,17 @@ def cluster(tmp_path, monkeypatch):
 
 
 def test_add_command_writes_same_service_file_on_both_nodes(cluster):
-    code, said = cluster.add("--script", cluster.script, "--ip", "10.0.0.5")
+    code, output = cluster.add("--script", cluster.script, "--ip", "10.0.0.5")
     assert code is ExitCode.DONE
     expected = FILE.format(script=cluster.script)
     assert [(root.etc / "web.env").read_text() for root in cluster.roots.values()] == [expected] * 2
-    assert said.endswith("written; the service starts with: hbmgr on web")
+    assert output.endswith("written; the service starts with: hbmgr on web")
 
 
 def test_add_dry_run_writes_nothing(cluster):
-    code, said = cluster.add("--script", cluster.script, "--dry-run")
+    code, output = cluster.add("--script", cluster.script, "--dry-run")
     assert (code, cluster.files()) == (ExitCode.DONE, {"n1": [], "n2": []})
-    assert "[app#1]" in said
+    assert "[app#1]" in output
 
 
 def test_after_option_writes_parent_services_and_refuses_circular_dependency(cluster):
@@ -201,9 +201,9 @@ def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypa
 def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
     words = ("--script", cluster.script, "--ip", "10.0.0.5/24", "--kw", "app#1.restart=5", "--start")
     cluster.add(*words)
-    code, said = cluster.add(*words)
+    code, output = cluster.add(*words)
     assert (code, cluster.run.changed) == (ExitCode.DONE, False)
-    assert said.startswith("web exists on all nodes: nothing to do")
+    assert output.startswith("web exists on all nodes: nothing to do")
     (cluster.roots["n2"].etc / "web.env").unlink()
     cluster.add(*words)
     assert cluster.run.result["plan"] == ["write the service's file on n2", "start web"]
@@ -243,7 +243,7 @@ class Terminal(io.StringIO):
 
 
 @pytest.mark.parametrize(
-    ("words", "seen", "said"),
+    ("words", "seen", "message"),
     [
         ((), {}, "say what is to run"),
         (("--unit", "a", "--vm", "b"), {}, "one of --unit, --vm is enough"),
@@ -272,12 +272,12 @@ class Terminal(io.StringIO):
         (("--container", "nosuch"), {}, "neither podman nor docker has a container nosuch"),
     ],
 )
-def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, seen, said):
+def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, seen, message):
     cluster.seen["n1"] = {"disk": EXT4}
     cluster.seen["n2"] = {**cluster.seen["n1"], **seen}
     with pytest.raises((SetupRefused, WrongInvocation)) as refused:
         cluster.add(*words)
-    assert said in str(refused.value)
+    assert message in str(refused.value)
     assert cluster.files() == {"n1": [], "n2": []}
 
 
@@ -285,8 +285,8 @@ def test_invalid_add_arguments_are_refused_with_one_line_error(cluster, words, s
 def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
     loader = node_steps.local_client(cluster.roots["n1"], "n1")
     text = file_text(ServiceSpec(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
-    said = loader({"do": "service judge", "service": "web", "text": text, "definition": "", "starts": True})
-    assert not [line for line in said["errors"] if "unknown" in line or "neither" in line]
+    reply = loader({"do": "service judge", "service": "web", "text": text, "definition": "", "starts": True})
+    assert not [line for line in reply["errors"] if "unknown" in line or "neither" in line]
 
 
 def test_add_picks_interface_whose_network_contains_the_address():

@@ -196,14 +196,14 @@ def test_resumed_add_keeps_finished_data_copy_if_source_directory_was_already_re
 
 
 @pytest.mark.parametrize(
-    ("state", "wish", "rests"),
+    ("state", "target", "rests"),
     [("FROZEN_STOP", None, True), ("STARTING", None, False), ("FROZEN_STOP", {"word": "on"}, False)],
 )
 def test_resumed_add_does_not_copy_data_again_once_cluster_may_have_started_service(
-    monkeypatch, state, wish, rests
+    monkeypatch, state, target, rests
 ):
     """The daemon goes on with a start that a killed command has ordered."""
-    service = {"service": "web", "wish": wish, "instances": {"n1": {"state": state}}}
+    service = {"service": "web", "wish": target, "instances": {"n1": {"state": state}}}
     monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {"web": service}}})
     assert service_steps.is_at_rest(None, "web") is rests
 
@@ -230,7 +230,7 @@ def test_data_copied_to_shared_disk_is_never_deleted_once_service_has_used_it(cl
     assert files_in(cluster.disk)["new"] == "order"
 
 
-def test_add_refuses_node_local_data_unless_told_to_move_or_keep_it(cluster, tmp_path):
+def test_add_refuses_node_local_data_unless_asked_to_move_or_keep_it(cluster, tmp_path):
     cluster.has_volume(tmp_path / "rows")
     with pytest.raises(
         SetupRefused, match=r"rows would not move with the service: --move-data .*node_paths="
@@ -259,8 +259,8 @@ def test_add_accepts_identical_data_on_two_nodes_without_asking(cluster):
 def test_existing_files_on_shared_disk_are_used_only_on_request_and_never_overwritten(cluster):
     """Only a person knows whether the disk or the directory is right."""
     fill(cluster.disk, {"other": "rows"})
-    for words, said in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
-        with pytest.raises(SetupRefused, match=said):
+    for words, message in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
+        with pytest.raises(SetupRefused, match=message):
             cluster.add_all(*words)
     cluster.add_all("--data-from", "disk")
     assert (files_in(cluster.disk), files_in(cluster.data)) == ({"other": "rows"}, {})
@@ -282,19 +282,19 @@ def test_a_directory_that_another_process_writes_to_is_not_copied(cluster, monke
 
 
 @pytest.mark.parametrize(
-    ("there", "said"),
+    ("there", "message"),
     [
         ({"mounted": ["/srv"]}, "n2 has /d mounted on /srv: umount /srv"),
         ({"in_use_by": "it is part of md0"}, "n2: /d is in use: it is part of md0"),
     ],
 )
-def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkeypatch, there, said):
+def test_disk_used_by_another_node_is_not_mounted_for_inspection(cluster, monkeypatch, there, message):
     """To mount it here, if only to look, would damage its file system."""
     cluster.seen["n2"]["service data"] = {**IDLE, **there}
     monkeypatch.delattr(data_disk.DataDisk, "_mounted")
     with pytest.raises(SetupRefused) as refused:
         cluster.add_all()
-    assert str(refused.value) == f"{said}\nnothing was written"
+    assert str(refused.value) == f"{message}\nnothing was written"
 
 
 def test_blank_disk_is_formatted_only_on_explicit_request(cluster):
@@ -347,8 +347,8 @@ def test_hint_that_stays_behind_is_a_warning(cluster, tmp_path, words, left):
     doubts = {"likely": "", "doubtful": "others use it"}
     hints = [{"place": DataPlace(f"{tmp_path}/{name}", name), "doubt": doubts[name]} for name in doubts]
     cluster.seen["n1"]["service places"] = {"places": [], "hints": hints}
-    said = cluster.add_all(*words)[1]
-    assert [name for name in doubts if f"({name}) does not move with web" in said] == left
+    output = cluster.add_all(*words)[1]
+    assert [name for name in doubts if f"({name}) does not move with web" in output] == left
 
 
 def test_other_unit_that_uses_the_data_is_named_before_anything_stops(cluster):
@@ -464,8 +464,8 @@ def test_add_tells_of_writes_that_a_power_cut_loses(cluster):
 def test_add_says_that_it_has_found_no_data(cluster):
     """The proposed mount point must not look like a directory that was found."""
     cluster.seen["n1"]["service places"] = {"places": [], "homes": [], "needs_bytes": 0}
-    _, said = cluster.add("--script", cluster.script, "--disk", "/d", "--move-data", "--dry-run")
-    assert "No directory with its data was found" in said
+    _, output = cluster.add("--script", cluster.script, "--disk", "/d", "--move-data", "--dry-run")
+    assert "No directory with its data was found" in output
 
 
 def test_add_says_how_to_choose_between_data_of_equal_size(cluster):

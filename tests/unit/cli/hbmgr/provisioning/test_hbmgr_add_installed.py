@@ -92,7 +92,7 @@ def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(clus
 
 
 @pytest.mark.parametrize(
-    ("versions", "words", "said"),
+    ("versions", "words", "message"),
     [
         (("2.1",), ("--compose", "/a.yaml"), "OpenSVC agent 2.1-0 cannot run a compose container"),
         (("1.5",), ("--image", "mail:3"), "OpenSVC agent 1.5-0 cannot run a"),
@@ -102,10 +102,10 @@ def test_add_writes_run_image_keyword_for_container_under_opensvc_agent_1_8(clus
         (("1.8", "2.1"), ("--unit", "nowhere"), r"different files \(1.8 on n1, 2.1 on n2\)"),
     ],
 )
-def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, versions, words, said):
+def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, versions, words, message):
     cluster = cluster_of(*versions)
     (cluster.roots["n2"].etc / "db.conf").write_text("[ip#1]\nipname = 10.0.0.5\n")
-    with pytest.raises(SetupRefused, match=said):
+    with pytest.raises(SetupRefused, match=message):
         cluster.add(*words)
     assert cluster.files() == {"n1": [], "n2": []}
 

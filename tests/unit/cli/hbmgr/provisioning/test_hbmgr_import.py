@@ -68,14 +68,14 @@ def run(field, *words):
 
 @pytest.fixture
 def import_here(field, capsys, monkeypatch):
-    """Import in this process, as on a node where OpenHA's programs are those that are told."""
+    """Import in this process, as on a node where OpenHA's programs are the given ones."""
     for name in EZ_NAMES:
         monkeypatch.delenv(name, raising=False)
 
     def imported(is_json=False, programs=()):
         ended = hb_import.run_import(field.directory, field.root, "n1", lambda: programs, False, is_json)
-        said = capsys.readouterr()
-        return subprocess.CompletedProcess((), int(ended), said.out, said.err)
+        output = capsys.readouterr()
+        return subprocess.CompletedProcess((), int(ended), output.out, output.err)
 
     return imported
 
@@ -571,14 +571,14 @@ def test_import_with_json_format_prints_one_document(field, import_here):
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         (["import"], "name the directory of the OpenHA installation"),
         (["import", "/x", "--unfreeze"], "takes neither DIR nor --dry-run"),
     ],
 )
-def test_invalid_import_arguments_are_refused(words, said):
-    with pytest.raises(WrongInvocation, match=said):
+def test_invalid_import_arguments_are_refused(words, message):
+    with pytest.raises(WrongInvocation, match=message):
         hbmgr.run(words)
 
 

@@ -115,16 +115,16 @@ def ours_runs(monkeypatch):
 
 @pytest.mark.usefixtures("ours_runs")
 @pytest.mark.parametrize(
-    ("daemon", "said"),
+    ("daemon", "message"),
     [
         (Daemon(there="STOPPED"), r"first freeze it:\non n2: \$EZ_BIN/service -A registry freeze-stop"),
         (Daemon(liveness="unknown"), "n2 is not heard"),
         (Daemon(here="STOP_FAILED"), "registry is STOP_FAILED here"),
     ],
 )
-def test_rollback_to_openha_is_refused_without_changes_when_unsafe(field, daemon, said):
+def test_rollback_to_openha_is_refused_without_changes_when_unsafe(field, daemon, message):
     field.do()
-    with pytest.raises(MigrationRefused, match=said):
+    with pytest.raises(MigrationRefused, match=message):
         migrate_to_openha(move(field, daemon))
     assert not (field.directory / "called").exists()
     assert not has_executable_daemon(field.programs)

@@ -75,16 +75,16 @@ class Pair:
                 return {"errors": []}
             if name in self.disks and "disk" in request:
                 request = {**request, "disk": self.disks[name]}
-            said = ask(request)
+            reply = ask(request)
             if request["do"] == "look":
-                said["addresses"] = [("lo", ALL[name], 8, False)]
-                said["watchdog"] = self.watchdogs.get(name)
-            return said
+                reply["addresses"] = [("lo", ALL[name], 8, False)]
+                reply["watchdog"] = self.watchdogs.get(name)
+            return reply
 
         return asked
 
     def set_up(self, *words, source="n1", other=""):
-        """Run the command on a node, as a program would; returns its exit code and what it said."""
+        """Run the command on a node, as a program would; returns its exit code and its output."""
         options = make_parser().parse_args(["setup", "other", "--format", "json", *words])
         setup = Setup(options, self.roots[source], self.ask(source), self.ask)
         self.procedure = setup.procedure
@@ -104,8 +104,8 @@ def pair(tmp_path):
 
 
 def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pair, disk):
-    code, said = pair.set_up("--disk", str(disk))
-    assert code is ExitCode.DONE, said
+    code, output = pair.set_up("--disk", str(disk))
+    assert code is ExitCode.DONE, output
     files = pair.files("n1")
     assert files == pair.files("n2")
     assert disk.read_bytes() == bytes(1 << 20), "the mark is gone"
@@ -119,19 +119,19 @@ def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pa
         ]
         assert (place.hb / "key").stat().st_mode & 0o777 == 0o600
     for source in LOOPBACK:
-        code, said = pair.set_up("--disk", str(disk), source=source)
+        code, output = pair.set_up("--disk", str(disk), source=source)
         assert (code, pair.files("n1"), pair.files("n2")) == (ExitCode.DONE, files, files)
-        assert "nothing was changed" in said
-        assert "dio" in said
-        assert files["key"].split()[-1] not in said
+        assert "nothing was changed" in output
+        assert "dio" in output
+        assert files["key"].split()[-1] not in output
 
 
 @pytest.mark.patient
 def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
     pair.runs_check = True
-    code, said = pair.set_up("--disk", str(disk))
-    assert code is ExitCode.DONE, said
-    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", said[said.index("[1/") :] + "\n")
+    code, output = pair.set_up("--disk", str(disk))
+    assert code is ExitCode.DONE, output
+    golden(Path(__file__).parents[4] / "golden/hbmgr/setup.txt", output[output.index("[1/") :] + "\n")
 
 
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
@@ -166,10 +166,10 @@ def test_setup_copies_passwords_to_peer_without_printing_them(pair):
     fence.parent.mkdir(exist_ok=True)
     fence.write_text("[fence#1]\nnode = n2\ncommand = /bin/true --password secret-1\n")
     (pair.roots["n2"].hb / "monitor").unlink()
-    code, said = pair.set_up()
+    code, output = pair.set_up()
     assert (code, pair.files("n1")) == (ExitCode.DONE, pair.files("n2"))
-    assert "write conf.d/fence.conf, monitor on n2" in said
-    assert "secret-1" not in said
+    assert "write conf.d/fence.conf, monitor on n2" in output
+    assert "secret-1" not in output
 
 
 SEEN = {
@@ -208,8 +208,8 @@ def test_reply_of_other_node_is_validated_before_use(changed, why):
 
 @pytest.mark.parametrize("asked", ["judge", "service judge"])
 def test_control_characters_in_output_of_other_node_are_escaped(asked):
-    said = {"errors": ["\x1b[2J a\nb"]}
-    assert node_steps.parse_reply("n2", asked, json.dumps(said)) == {"errors": ["\\x1b[2J a\nb"]}
+    reply = {"errors": ["\x1b[2J a\nb"]}
+    assert node_steps.parse_reply("n2", asked, json.dumps(reply)) == {"errors": ["\\x1b[2J a\nb"]}
     with pytest.raises(SetupRefused, match="n2: what it answers is not of hbmgr setup"):
         node_steps.parse_reply("n2", asked, "[1]")
 
@@ -224,14 +224,14 @@ def test_killed_setup_is_completed_by_next_run(pair):
     files = pair.files("n1")
     for name in ("monitor", "key"):
         (pair.roots["n1"].hb / name).unlink()
-    code, said = pair.set_up()
-    assert (code, pair.files("n1"), pair.files("n2")) == (ExitCode.DONE, files, files), said
+    code, output = pair.set_up()
+    assert (code, pair.files("n1"), pair.files("n2")) == (ExitCode.DONE, files, files), output
 
 
 def test_setup_dry_run_writes_nothing_and_explains_each_line(pair, disk):
-    code, said = pair.set_up("--disk", str(disk), "--dry-run")
+    code, output = pair.set_up("--disk", str(disk), "--dry-run")
     assert code is ExitCode.DONE
-    assert "The disk that both see" in said
+    assert "The disk that both see" in output
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
     with pytest.raises(SetupRefused, match=r"n1: /dev/nowhere: does not exist.*part of one$"):
         pair.set_up("--disk", "/dev/nowhere", "--dry-run")
@@ -252,7 +252,7 @@ def test_setup_detects_when_same_device_name_is_a_different_disk_on_each_node(pa
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         ((), "say what tells a dead node from one that is unreachable"),
         (("--networks", "eth7", "--networks-alone"), r"eth7: n1 shares no network there with n2 \(have lo\)"),
@@ -260,8 +260,8 @@ def test_setup_detects_when_same_device_name_is_a_different_disk_on_each_node(pa
         (("--card", "n1=192.0.2.1"), "--card n1=ADDRESS --card n2=ADDRESS"),
     ],
 )
-def test_invalid_arguments_give_one_line_error(pair, words, said):
-    with pytest.raises(WrongInvocation, match=said) as refused:
+def test_invalid_arguments_give_one_line_error(pair, words, message):
+    with pytest.raises(WrongInvocation, match=message) as refused:
         pair.set_up(*words)
     assert len(str(refused.value).splitlines()) == 1
 
@@ -298,9 +298,9 @@ def test_setup_copies_etcd_and_bmc_passwords_to_both_nodes(pair, tmp_path):
     cards = ["--card", "n1=192.0.2.101", "--card", "n2=192.0.2.102", "--card-user", "admin"]
     cards += ["--card-password-file", str(tmp_path / "card")]
     pair.asks_nobody = True
-    code, said = pair.set_up(*etcd, *cards)
+    code, output = pair.set_up(*etcd, *cards)
     assert code is ExitCode.DONE
-    assert "s3cret" not in said
+    assert "s3cret" not in output
     for name, place in list(pair.roots.items())[:2]:
         settings = read_cluster_files(place, name, check_host=False).settings
         assert settings.etcd.password() == "s3cret of etcd"
@@ -504,7 +504,7 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
 
 
 @pytest.mark.parametrize(
-    ("said", "remedy"),
+    ("message", "remedy"),
     [
         ("ssh: connect to host n2 port 22: No route to host", "start the node, or fix its network"),
         ("root@n2: Permission denied (publickey).", "ssh-copy-id n2"),
@@ -513,13 +513,13 @@ def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
         ("ssh: Could not resolve hostname n2", "/etc/hosts"),
     ],
 )
-def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, said, remedy):
-    monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', said))
+def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message, remedy):
+    monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', message))
     with pytest.raises(
         SetupRefused, match=f"^n2 cannot be reached .*{remedy}.*run the command again$"
     ) as refused:
         node_steps.ssh_client("n2")({"do": "look"})
-    assert said.splitlines()[-1] in str(refused.value)
+    assert message.splitlines()[-1] in str(refused.value)
 
 
 @pytest.mark.patient

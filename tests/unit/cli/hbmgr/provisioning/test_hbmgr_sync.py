@@ -129,7 +129,7 @@ class Cluster:
         except HbError as error:
             code = error.exit_code
             procedure.report(str(error))
-        self.said = "\n".join(procedure.output).replace(f"{self.disk}/", "")
+        self.printed = "\n".join(procedure.output).replace(f"{self.disk}/", "")
         return code
 
     def first_sync(self, answers, has_consent=False):
@@ -153,7 +153,7 @@ def test_file_for_a_node_that_is_off_is_left_to_the_daemon(cluster):
     assert unsent_files.transfers(cluster.roots["n1"]) == []
     assert cluster.sync() is ExitCode.FAILED
     assert unsent_files.transfers(cluster.roots["n1"]) == [("web", "n2")]
-    assert "n2 gets its files in /etc/opensvc when it returns" in cluster.said
+    assert "n2 gets its files in /etc/opensvc when it returns" in cluster.printed
 
 
 @pytest.mark.parametrize("typed_on", NODES)
@@ -166,14 +166,14 @@ def test_spare_node_gets_contents_modes_and_removals_and_keeps_its_old_files(clu
     wanted = cluster.files("n1")
     former = cluster.files("n2")
     assert cluster.sync("web --dry-run", typed_on) is ExitCode.DONE
-    assert "  replace conf/a b\n" in cluster.said
+    assert "  replace conf/a b\n" in cluster.printed
     assert cluster.files("n2") == former
     assert cluster.sync("web", typed_on) is ExitCode.DONE
     assert cluster.files("n2") == cluster.files("n1") == wanted
     assert [path.stat().st_mode & 0o777 for path in (same, same.parent / "new/key")] == [0o600, 0o640]
     assert sorted(cluster.files("root-n2/var/lib/opensvc/replaced").values()) == ["further", "old"]
     assert cluster.sync("web", typed_on) is ExitCode.DONE
-    assert cluster.said == "web: n2 already has the files and images of n1"
+    assert cluster.printed == "web: n2 already has the files and images of n1"
 
 
 def test_node_without_the_service_gets_its_file_and_scripts_but_no_disk_image(cluster):
@@ -229,9 +229,9 @@ def test_newer_files_need_consent_and_only_a_person_sends_a_part(cluster):
     for name in ("conf/b", "conf/c"):
         cluster.write("n2", name, "edited", is_newest=True)
     assert cluster.sync() is ExitCode.REFUSED
-    assert "conf/b stays, because it is newer on n2; if n1 is right: hbmgr sync web --yes" in cluster.said
+    assert "conf/b stays, because it is newer on n2; if n1 is right: hbmgr sync web --yes" in cluster.printed
     assert cluster.files("n2") == {"conf/a": "old", "conf/b": "edited", "conf/c": "edited"}
-    assert "n2 got nothing of web" in cluster.said
+    assert "n2 got nothing of web" in cluster.printed
     assert cluster.sync(answers="y\n\n") is ExitCode.REFUSED
     assert cluster.files("n2") == {"conf/a": "new", "conf/b": "new", "conf/c": "edited"}
     assert cluster.sync("web --yes") is ExitCode.DONE
@@ -243,9 +243,9 @@ def test_file_of_another_service_needs_consent_unless_both_are_synced(cluster):
     cluster.running["mail"] = "n1"
     cluster.differ("conf/a")
     assert cluster.sync() is ExitCode.REFUSED
-    assert "on n2 it is used by the service mail" in cluster.said
+    assert "on n2 it is used by the service mail" in cluster.printed
     assert cluster.sync("--all") is ExitCode.DONE
-    assert cluster.said.count("replace conf/a") == 1
+    assert cluster.printed.count("replace conf/a") == 1
 
 
 def test_services_on_two_nodes_do_not_swap_a_shared_file(cluster):
@@ -264,7 +264,7 @@ def test_file_that_a_program_has_open_needs_consent(cluster):
     ):
         cluster.processes[cat.pid] = read_pid(cat.pid)
         assert cluster.sync() is ExitCode.REFUSED
-    assert "on n2 it is used by the program" in cluster.said
+    assert "on n2 it is used by the program" in cluster.printed
 
 
 @pytest.mark.parametrize(
@@ -281,7 +281,7 @@ def test_nothing_is_written_without_a_valid_source(cluster, running, line, code,
     cluster.running["web"] = running
     cluster.differ("conf/a")
     assert cluster.sync(f"{line} --yes") is code
-    assert text in cluster.said
+    assert text in cluster.printed
     assert [cluster.files(node)["conf/a"] for node in NODES] == ["new", "old"]
 
 
@@ -324,7 +324,7 @@ def test_file_whose_owner_is_missing_waits_for_the_printed_command(cluster, monk
     monkeypatch.setitem(steps._HANDLERS, "service sync offer", with_owner)
     cluster.differ("conf/a", "conf/b")
     assert cluster.sync() is ExitCode.FAILED
-    assert "no-shop is missing: groupadd -f no-shop && useradd -g no-shop -u 977 no-shop" in cluster.said
+    assert "no-shop is missing: groupadd -f no-shop && useradd -g no-shop -u 977 no-shop" in cluster.printed
     assert cluster.files("n2") == {"conf/a": "old", "conf/b": "new"}
 
 
@@ -334,7 +334,7 @@ def test_program_of_a_package_is_named_and_not_sent(cluster, monkeypatch):
     cluster.configure("[app#1]\nstart = DISK/shopd")
     cluster.write("n1", "shopd", "")
     assert cluster.sync() is ExitCode.FAILED
-    assert "shopd is missing: apt install --reinstall shop=1.2-3" in cluster.said
+    assert "shopd is missing: apt install --reinstall shop=1.2-3" in cluster.printed
     assert cluster.files("n2") == {}
 
 
@@ -353,10 +353,10 @@ def test_image_counts_as_sent_only_when_its_id_is_there(cluster):
     image = cluster.write("bin", "n2.image", "aaaa")
     full = cluster.write("bin", "n2.image.full", "")
     assert cluster.sync() is ExitCode.FAILED
-    assert "no space left" in cluster.said
+    assert "no space left" in cluster.printed
     full.unlink()
     assert cluster.sync() is ExitCode.DONE
-    assert "replace podman image localhost/shop:1 (was aaaa)" in cluster.said
+    assert "replace podman image localhost/shop:1 (was aaaa)" in cluster.printed
     assert image.read_text() == "bbbb"
 
 
