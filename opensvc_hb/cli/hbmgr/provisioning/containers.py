@@ -80,9 +80,8 @@ def container_keywords(kind: str, name: str) -> dict[str, str]:
             raise ContainersUnclear(f"{name} belongs to a compose project: use --compose {compose_file}")
         docker_api = Conversation(SYSTEM_SOCKET, LIMIT_S)
         container = docker_api.request("GET", f"/containers/{docker_container.id}/json")
-        return docker_keywords(
-            container, docker_api.request("GET", f"/images/{docker_container.image_id}/json")
-        )
+        image = docker_api.request("GET", f"/images/{docker_container.image_id}/json")
+        return docker_keywords(container, image, docker_api.request("GET", "/info"))
 
 
 def _project_keywords(compose_file: str) -> dict[str, str]:

@@ -7,11 +7,17 @@ import pytest
 from driver_loader import module
 from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
+from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.cli.hbmgr.provisioning import containers
 from opensvc_hb.cli.hbmgr.provisioning.run_options import docker_keywords, podman_keywords
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import ServiceSpec, file_text
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.parsing.ini import parse
+from opensvc_hb.parsing.values import Kind
 
 
 class Node:
@@ -205,3 +211,89 @@ def test_relative_podman_volume_path_is_made_absolute(option):
     command[2:2] = ["--env-file", "db.env"]
     with pytest.raises(HbError, match="relative path"):
         podman_keywords(container)
+
+
+@pytest.mark.parametrize(
+    ("config", "host", "option"),
+    [
+        ({"StopTimeout": 0}, {}, "--stop-timeout=0"),
+        ({"MacAddress": "02:00:00:00:00:07"}, {}, "--mac-address=02:00:00:00:00:07"),
+        ({"ExposedPorts": {"81/tcp": {}}}, {}, "--expose=81/tcp"),
+        ({"Healthcheck": {"Test": ["NONE"]}}, {}, "--no-healthcheck"),
+        ({"Healthcheck": {"Test": ["CMD-SHELL", "true"]}}, {}, "--health-cmd=true"),
+        ({"Healthcheck": {"Interval": 5_000_000_000}}, {}, "--health-interval=5000ms"),
+        ({}, {"MemorySwappiness": 0}, "--memory-swappiness=0"),
+        ({}, {"Init": False}, "--init=False"),
+        ({}, {"CgroupnsMode": "host"}, "--cgroupns=host"),
+        ({}, {"MaskedPaths": [], "ReadonlyPaths": []}, "--security-opt=systempaths=unconfined"),
+    ],
+)
+def test_docker_setting_is_kept_as_an_option_that_the_driver_accepts(config, host, option):
+    text = docker_keywords(inspected(config, **host), IMAGE)["run_args"]
+    assert module("container._run_options").run_options(text).args == ("--tty=false", option)
+
+
+def test_docker_setting_is_left_out_only_if_this_engine_has_it_by_default():
+    container = inspected(LogConfig={"Type": "json-file", "Config": {}}, CgroupnsMode="host")
+    info = {"LoggingDriver": "journald", "CgroupVersion": "1"}
+    assert docker_keywords(container, IMAGE, info)["run_args"] == "--tty=false --log-driver=json-file"
+
+
+def test_docker_container_keeps_the_network_to_which_it_was_connected_later():
+    container = inspected()
+    endpoint = {"IPAMConfig": {"IPv4Address": "10.1.0.5", "LinkLocalIPs": ["169.254.0.5"]}}
+    container["NetworkSettings"]["Networks"] = {"back": endpoint}
+    options = "--tty=false --ip=10.1.0.5 --link-local-ip=169.254.0.5 --network=back"
+    assert docker_keywords(container, IMAGE)["run_args"] == options
+
+
+def test_refusal_names_each_docker_setting_that_has_no_option():
+    container = inspected({"Healthcheck": {"Test": ["CMD", "true"]}}, CpuRealtimePeriod=5)
+    container["NetworkSettings"]["Networks"] = {"bridge": {"DriverOpts": {"a": "b"}}}
+    with pytest.raises(HbError, match=r"\(Healthcheck, CpuRealtimePeriod, DriverOpts\)"):
+        docker_keywords(container, IMAGE)
+
+
+def created_by(line, **more):
+    config = {"CreateCommand": shlex.split(line), "Env": ["TOKEN=secret"]}
+    return podman_keywords({"ImageName": "localhost/app:1", "Config": config, **more})
+
+
+@pytest.mark.parametrize(
+    "command", ["serve --name one", "serve --name=one --restart=x", "--replace-existing"]
+)
+@pytest.mark.parametrize("options", ["--name app:1 --restart always", "--name=c --replace"])
+def test_podman_command_keeps_words_that_look_like_options_of_the_cluster(options, command):
+    found = created_by(f"podman run -d {options} app:1 {command}")
+    assert found == {"image": "localhost/app:1", "run_args": "-d", "command": command}
+
+
+@pytest.mark.parametrize("option", ["-e TOKEN", "--env=TOKEN"])
+def test_podman_variable_of_the_shell_gets_its_value(option):
+    assert created_by(f"podman run {option} app:1")["run_args"] == f"{option}=secret"
+
+
+@pytest.mark.parametrize(
+    ("line", "named"),
+    [
+        ("podman --runtime runsc run app:1", "--runtime"),
+        ("podman run --env-host app:1", "--env-host"),
+        ("podman run -e 'APP_*' app:1", "APP_"),
+        ("podman run --network front,back -e 'KEY=a\nb' app:1", "KEY=a"),
+        ("podman run --network front app:1", "network back"),
+    ],
+)
+def test_podman_setting_that_cannot_be_kept_is_refused_by_name(line, named):
+    with pytest.raises(HbError, match=named):
+        created_by(line, NetworkSettings={"Networks": {"front": {}, "back": {}}})
+
+
+@pytest.mark.parametrize("word", ["a b", "a,", "${image} {svcname}", "{{.Name}} #1 ;2", "it's {type}"])
+def test_words_of_a_container_are_read_back_from_the_file_unchanged(word):
+    """The file has a syntax of its own: references, quotes around a value, and commas."""
+    keywords = docker_keywords(inspected({"Env": [f"A={word}"], "Cmd": [word], "Tty": True}), IMAGE)
+    text = file_text(ServiceSpec(["n1"], "TST", "container", "shop", keywords))
+    config = ResolvedConfig(parse(text, "", KEYS), "shop", "n1")
+    run_args = config.value("container#1", scoped("run_args", "", kind=Kind.COMMAND))
+    assert module("container._run_options").run_options(run_args).args == (f"--env=A={word}",)
+    assert shlex.split(config.value("container#1", scoped("command", "", kind=Kind.COMMAND))) == [word]
