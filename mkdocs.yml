@@ -37,6 +37,7 @@ nav:
       - ansible.md
   - "Recipes: run applications":
       - applications.md
+      - stacks.md
       - stock-applications.md
       - disks.md
       - docker-engine.md
@@ -84,6 +85,7 @@ nav:
   - "Reference: services":
       - application-types.md
       - containers.md
+      - stacks-reference.md
       - storage.md
       - data.md
       - ownership.md

@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 from pathlib import Path
 from typing import Callable, Iterator, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Finding, Names, Occasion, absolute_path
+from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Names, Occasion, absolute_path
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, volume_of
 
@@ -44,13 +45,8 @@ class FsBind(FileSystem):
             problem = f"this node keeps its volumes below {places}, so it would not use {self.mnt}"
             yield Finding(f"{problem}: give the engine the same data directory on all nodes", keyword="mnt")
 
-    def _engines(self) -> Iterator[tuple[str, str]]:
-        """Yield each container engine that answers, with its data directory."""
-        for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
-            with contextlib.suppress(ActionError):
-                result = self.context.run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
-                if result.status == 0 and result.stdout.startswith("/"):
-                    yield engine, os.path.realpath(result.stdout.strip())
+    def _engines(self) -> Sequence[tuple[str, str]]:
+        return _engines_of(self.context.service_resources, self.context.run)
 
     def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises bind mounts of our directory by device and inner path."""
@@ -75,3 +71,15 @@ class FsBind(FileSystem):
     @property
     def _directory(self) -> str:
         return self.dev.rstrip("/") or "/"
+
+
+@functools.lru_cache(maxsize=1)
+def _engines_of(_service: object, run: Callable[..., CommandResult]) -> Sequence[tuple[str, str]]:
+    """Return each container engine that answers, with its data directory; one service asks only once."""
+    engines = []
+    for engine, field in (("docker", "DockerRootDir"), ("podman", "Store.GraphRoot")):
+        with contextlib.suppress(ActionError):
+            result = run([engine, "info", "--format", f"{{{{.{field}}}}}"], timeout_s=300.0)
+            if result.status == 0 and result.stdout.startswith("/"):
+                engines.append((engine, os.path.realpath(result.stdout.strip())))
+    return engines

@@ -57,6 +57,7 @@ class ActionExecutor:
         self._stray_apps: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
         self._idle_members: Sequence[ServiceResource] = ()
+        self._unstarted_rids: set[str] = set()  # the independent resources whose start has failed
         # The cached results of `_steps_of`, by action, verb and resource group.
         self._step_cache: dict[tuple[str, str, str], list[Sequence[ServiceResource]]] = {}
         self._kinds = {member.group for member in service.members}  # the families, and the types
@@ -245,15 +246,44 @@ class ActionExecutor:
         """
         ignore_errors = group == "app" and verb == STOP
         has_failed = False
-        for resources in self._steps_of(action, verb, group):
+        is_urgent = group == "container" and verb == STOP and self.options.at_once
+        ended_rids = self._end_stacks(self._members_of(action, verb, group)) if is_urgent else set()
+        for step in self._steps_of(action, verb, group):
             try:
-                self._act_on(verb, resources, to_roll_back)
+                self._act_on(verb, [member for member in step if member.rid not in ended_rids], to_roll_back)
             except ActionAbortedError:
                 if not ignore_errors:
                     raise
                 has_failed = True
         if has_failed:
             self.log.error(APP_STOP_ERROR_TEXT)
+
+    def _end_stacks(self, members: Sequence[ServiceResource]) -> set[str]:
+        """End several compose projects in one pass, without their engine; return those that have ended."""
+        stacks = [
+            member
+            for member in members
+            if member.resource.type_name == "container.compose" and not (member.triggers or member.standby)
+        ]
+        if len(stacks) < 2 or self.options.dry_run:
+            return set()
+        from opensvc_hb.linux.containers.direct_stop import end_projects  # imported late for speed
+
+        if not end_projects({member.resource.label for member in stacks}):
+            return set()
+        self.log.info(f"the containers of {len(stacks)} stacks have ended")
+        return {member.rid for member in stacks}
+
+    def _on_failure(self, verb: str, failed: Sequence[ServiceResource]) -> None:
+        """Abort the action, unless these are independent resources and another one may still start."""
+        if verb != START or not all(member.is_independent for member in failed):
+            raise ActionAbortedError
+        self._unstarted_rids.update(member.rid for member in failed)
+        selected = filter(self.options.selects, self.service.members)
+        if all(member.rid in self._unstarted_rids for member in selected if member.is_independent):
+            raise ActionAbortedError
+        for member in failed:
+            member.resource.context.warning("not started: the service starts without it")
 
     @functools.cached_property
     def _start_steps(self) -> list[Sequence[ServiceResource]]:
@@ -286,8 +316,11 @@ class ActionExecutor:
                 (self._fork_set if is_parallel else self._batch)(verb, resources, acted_on)
             return
         for resource in resources:
-            with self.progress.step(f"{resource.rid} {verb}"):
-                self._resource_step.act(verb, resource, acted_on)
+            try:
+                with self.progress.step(f"{resource.rid} {verb}"):
+                    self._resource_step.act(verb, resource, acted_on)
+            except ActionAbortedError:
+                self._on_failure(verb, [resource])
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
@@ -343,20 +376,21 @@ class ActionExecutor:
         except OSError as error:
             self.log.error(os_error_text(error))
             raise ActionAbortedError from None
-        any_failed = False
+        failed = []
         for member, task_result in zip(resources, task_results):
             if task_result.problem:
                 member.resource.context.error(task_result.problem)
                 self.log.trace(task_result.trace or task_result.problem)
             crash_outcome = (not member.optional, False, verb == STOP)
             has_failed, is_activated, stop_failed = task_result.value or crash_outcome
-            any_failed = any_failed or has_failed
+            if has_failed:
+                failed.append(member)
             if is_activated:
                 acted_on.append(member)
             if stop_failed:
                 self._resource_step.unstopped_rids.add(member.rid)
-        if any_failed:
-            raise ActionAbortedError
+        if failed:
+            self._on_failure(verb, failed)
 
     def _roll_back(self, to_roll_back: list[ServiceResource]) -> bool:
         """Stop the resources that this run started, in reverse order; tell whether nothing is left."""

@@ -27,7 +27,15 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.core.model.states import Avail
-from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, still_up, summary
+from opensvc_hb.core.queries.health import (
+    AgentStatus,
+    Health,
+    ProbeResult,
+    ResourceProbe,
+    health_of,
+    still_up,
+    summary,
+)
 from opensvc_hb.core.queries.status_record import DaemonKeys, read_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking import started_flag
@@ -167,7 +175,7 @@ class Agent(abc.ABC):
         if service.checks:
             document.update(DaemonKeys(checks=None))  # they have not run, so their last results hold
         is_started = was_started or started_flag.is_started(self._root, svcname)
-        health = health_of(read_status(document).probes, is_started)
+        health = health_of(_after_start(service, read_status(document).probes), is_started)
         result = replace(self._judge(service, health, is_started, STATUS_LIMIT_S), document=document)
         return _with_awaited(result, service, health) if was_started and health.down else result
 
@@ -194,6 +202,14 @@ class Agent(abc.ABC):
         log = self.loader().log(svcname)
         for line in str(error).splitlines():
             log.error(line)
+
+
+def _after_start(service: Service, probes: Sequence[ResourceProbe]) -> Sequence[ResourceProbe]:
+    """If an independent resource is up, a start needs no other one: the monitor restarts those."""
+    rids = {member.rid for member in service.enabled if member.is_independent}
+    if not any(probe.rid in rids and probe.status is AgentStatus.UP for probe in probes):
+        return probes
+    return [replace(probe, needed=False) if probe.rid in rids else probe for probe in probes]
 
 
 def _with_awaited(result: ProbeResult, service: Service, health: Health) -> ProbeResult:

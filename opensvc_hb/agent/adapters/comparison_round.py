@@ -19,6 +19,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
 from opensvc_hb.agent.service.node_named_data import named_data_findings
 from opensvc_hb.agent.service.observation import Declared, Observer
+from opensvc_hb.agent.support.daemon_link import STACK_ALLOWANCE_S
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.comparison_records import (
@@ -31,6 +32,7 @@ from opensvc_hb.node.comparison_records import (
     undeclared_use,
 )
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.ownership import HoldingKind, names_of
 
 Result = TypeVar("Result")
 ApplicationsOf = Callable[[str], Mapping[str, Belongings]]
@@ -47,25 +49,18 @@ def run_comparisons(
     tasks = decode_tasks(json.loads((loader.root.run / "hb.comparison").read_text()))
     this_round = _Round(loader, tasks, applications_of)
     # Observation comes first: the guardian relies on it, and a description may take seconds.
-    warnings = _run_each(this_round.observe, tasks.to_describe)
+    warnings = this_round.run_each(this_round.observe, tasks.to_describe)
     observed = []
     for svcname in tasks.to_describe:
         observed += [undeclared_use(svcname, text) for text in warnings.get(svcname, [_NOT_OBSERVED])]
-    descriptions = _run_each(this_round.describe, tasks.to_describe)
-    differences = _run_each(this_round.compare, tasks.to_compare)
-    checked = _run_each(findings_of, tasks.to_check)
+    descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
+    differences = this_round.run_each(this_round.compare, tasks.to_compare)
+    checked = this_round.run_each(findings_of, tasks.to_check)
     observed += this_round.local_data
     observed += this_round.data_left_behind()
     times = os.times()
     cpu_s = times.user + times.system + times.children_user + times.children_system
     return encode_results(RoundResults(descriptions, differences, checked, observed, cpu_s))
-
-
-def _run_each(task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
-    results: dict[str, Result] = {}
-    for svcname in svcnames:
-        results.update(run_limited({svcname: partial(task, svcname)}, COMPARE_LIMIT_S))
-    return results
 
 
 class _Round:
@@ -78,6 +73,14 @@ class _Round:
         self._applications_of = applications_of
         self._observer = Observer(loader.root, tasks.holdings)
         self.local_data: list[Finding] = []  # the data that `describe` has found not to move
+
+    def run_each(self, task: Callable[[str], Result], svcnames: Iterable[str]) -> dict[str, Result]:
+        results: dict[str, Result] = {}
+        for svcname in svcnames:
+            stack_count = len(names_of(self._tasks.holdings.get(svcname, ()), HoldingKind.PROJECT))
+            limit_s = COMPARE_LIMIT_S + STACK_ALLOWANCE_S * stack_count
+            results.update(run_limited({svcname: partial(task, svcname)}, limit_s))
+        return results
 
     def observe(self, svcname: str) -> list[str]:
         if find_script_service(self._root, svcname) is not None:
@@ -108,7 +111,7 @@ class _Round:
         """Return the warnings of the services that ran here earlier."""
         absent = [name for name in self._tasks.to_check if name and name not in self._tasks.to_describe]
         svcnames = [name for name in absent if has_records(self._root, name)]
-        warnings = _run_each(self._left_by, svcnames)
+        warnings = self.run_each(self._left_by, svcnames)
         unknown = f"it may have left data on {self._loader.node}: see its file, and {self._root.local_data}"
         observed = []
         for svcname in svcnames:

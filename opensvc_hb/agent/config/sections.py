@@ -304,7 +304,9 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "tags",
         "Words for the option --tags. With the word noaction, no action starts or stops the resource. "
-        "With restart_on_hang, a monitored application that hangs is down: docs/hangs.md.",
+        "With restart_on_hang, a monitored application that hangs is down: docs/hangs.md. "
+        "With independent, a failed start of an application without monitor leaves the others running: "
+        "docs/stacks.md.",
         words,
         default=(),
         kind=Kind.WORDS,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 from pathlib import Path
-from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, TypeVar
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.config.file_cache import FileCache
@@ -285,6 +285,9 @@ class Loader:
         is_conf = config_file.path.endswith(".conf")
         dir_by_name = self._get_cached("directories", lambda: _directories_in(self.root))
 
+        def service_resources() -> Sequence[Resource]:  # one object for all resources: drivers cache by it
+            return tuple(builder.resources)
+
         def make_context(
             name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], get_default: Callable[[str], Any]
         ) -> ResourceContext:
@@ -301,7 +304,7 @@ class Loader:
                 warning=lambda message: log.line(WARNING, message, name),
                 error=lambda message: log.line(ERROR, message, name),
                 default=get_default,
-                service_resources=lambda: tuple(builder.resources),
+                service_resources=service_resources,
                 environment=environment,
                 cluster=cluster,
                 is_conf=is_conf,

@@ -16,6 +16,7 @@ from opensvc_hb.parsing.ini import section_name
 
 # The resource type of SCSI reservations. Each action handles them in a step apart from the other disks.
 SCSIRESERV_TYPE = "disk.scsireserv"
+INDEPENDENT_TAG = "independent"  # a word of `tags`, which each release accepts
 
 
 class NotManagedHereError(HbError):
@@ -52,6 +53,11 @@ class ServiceResource(NamedTuple):
     @property
     def group(self) -> str:
         return self.resource.group
+
+    @property
+    def is_independent(self) -> bool:
+        """Whether the service may start without this application, provided that another such one starts."""
+        return INDEPENDENT_TAG in self.tags and self.group in ("app", "container") and not self.monitor
 
     def is_named(self, name: str) -> bool:
         """Tell whether an item of --rid names this resource or its family, ignoring case."""

@@ -10,6 +10,7 @@ from opensvc_hb.node.paths import Root
 
 PROTOCOL_VERSION = 1
 REPLY_WAIT_S = 5.0  # how long a status waits for the daemon
+STACK_ALLOWANCE_S = 1.0  # the further time of a comparison's task for each compose project
 CACHE_TTL_S = 1.0  # the maximum age of a cached reply from the daemon
 
 # A function that sends one request to the daemon, and returns the reply as `ask_daemon` does.
@@ -31,7 +32,11 @@ def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = REPLY_
 
 def compare_nodes(root: Root) -> Mapping[str, Any]:
     """Have the daemons compare the nodes now; a comparison that is missing becomes a warning."""
-    reply = ask_daemon(root, {"request": "compare"}, 6 * REPLY_WAIT_S)
+    from opensvc_hb.linux.containers.stack import KeptStacks  # imported late for speed
+
+    # A round that is under way ends first, and each round asks compose twice about each stack.
+    limit_s = 6 * REPLY_WAIT_S + 4 * STACK_ALLOWANCE_S * len(KeptStacks(str(root.var)).all())
+    reply = ask_daemon(root, {"request": "compare"}, limit_s)
     error_rows = [("the nodes were not compared", "", reply["error"])] if reply.get("running") else []
     return {**reply, "warnings": [*reply.get("warnings", ()), *reply.get("unknown", ()), *error_rows]}
 

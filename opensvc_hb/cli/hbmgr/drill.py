@@ -31,6 +31,7 @@ from opensvc_hb.cli.hbmgr.history.move_outcome import (
     is_started,
     is_under_way,
     states_text,
+    unstarted_stack_lines,
 )
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
@@ -140,6 +141,9 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
             "reason": DRILL_REASON,
         }
         query(root, message, COMMAND_LIMIT_S)
+        alarms = unstarted_stack_lines(root, lambda: query_status(root), members)
+        if alarms:
+            raise SetupRefused("\n".join([f"not all stacks have started on {node}:", *alarms]))
         left = peer if node == source else source
         excused = _await_ports(ports, node, left, procedure, lambda: _require_up(root, members, node))
         tested.difference_update(excused)

@@ -73,6 +73,14 @@ def paths_of(container: Container, label: str = "config_files") -> tuple[str, ..
     return tuple(str(Path(folder, name)) for name in file_names.split(",") if name)
 
 
+@functools.lru_cache(maxsize=1)
+def _plugin_command(run: Run, docker: str) -> tuple[str, ...]:
+    """Raise ActionError without the plugin. Only a success is kept: one call serves dozens of projects."""
+    if run([docker, "compose", "version"], LIMIT_S).status != 0:
+        raise ActionError(f"{docker} has no plugin compose")
+    return (docker, "compose")
+
+
 @dataclass(frozen=True)
 class Compose:
     """Compose with the options of one project. A method that asks compose raises ActionError."""
@@ -119,8 +127,7 @@ class Compose:
     def _program(self) -> tuple[str, ...]:
         """The plugin `docker compose`, or else `docker-compose`, which needs no client."""
         with contextlib.suppress(ActionError):
-            if self.run([self.docker, "compose", "version"], LIMIT_S).status == 0:
-                return (self.docker, "compose")
+            return _plugin_command(self.run, self.docker)
         return ("docker-compose",)
 
     @functools.cached_property

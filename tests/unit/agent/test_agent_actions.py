@@ -490,3 +490,40 @@ def test_failed_repair_keeps_the_service_started_and_its_storage_up(site):
     site.service("svc", FAMILIES + "[container#2]\ntype = fake\nfile = FILE:second\nfails = start\n")
     assert (do(site, "svc", "start"), site.journal) == (1, ["start fs#2"])
     assert is_started(site.root, "svc")
+
+
+def independent_stacks(subset, *fails, more=""):
+    text = f"{BASE}[fs#1]\ntype = fake\nfile = FILE:fs\n[subset#container:a]\nparallel = true\n"
+    for number, verb in enumerate(fails, 1):
+        text += f"[container#{number}]\ntype = fake\nfile = FILE:{number}\nfails = {verb}\n"
+        text += f"subset = {subset}\ntags = independent\n{more}"
+    return text
+
+
+@pytest.mark.parametrize("subset", ["a", "b"])
+def test_service_starts_without_an_independent_resource_that_fails(site, subset):
+    """The daemon is told that the start has succeeded, and by the status that one resource is down."""
+    site.service("svc", independent_stacks(subset, "start", ""))
+    assert do(site, "svc", "start") == 0
+    assert site.journal == ["start fs#1", "start container#2"]
+    result = EmbeddedAgent(site.root, site.node, site.loader).examine("svc", was_started=True)
+    assert (result.avail, result.awaits) == (Avail.UP, ())
+    assert result.document["resources"]["container#1"]["status"] == "down"
+    assert do(site, "svc", "start", rids=("container#1",)) == 1
+
+
+@pytest.mark.parametrize("subset", ["a", "b"])
+@pytest.mark.parametrize(("second_fails", "more"), [("start", ""), ("", "monitor = true\n")])
+def test_start_fails_if_no_independent_resource_starts_or_a_monitored_one_fails(
+    site, subset, second_fails, more
+):
+    site.service("svc", independent_stacks(subset, "start", second_fails, more=more))
+    assert do(site, "svc", "start") == 1
+    assert site.journal[-1] == "stop fs#1"
+
+
+def test_failed_stop_of_an_independent_resource_keeps_its_file_system(site):
+    site.service("svc", independent_stacks("a", "stop", ""))
+    assert do(site, "svc", "start") == 0
+    assert do(site, "svc", "stop") == 1
+    assert "stop fs#1" not in site.journal

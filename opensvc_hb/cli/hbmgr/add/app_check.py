@@ -9,6 +9,7 @@ from typing import Iterator
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.model import INDEPENDENT_TAG
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.process.table import SYSTEM_PATH
@@ -57,8 +58,15 @@ def with_check(config_text: str, line: str) -> str:
 def restart_notes(config_text: str) -> Iterator[str]:
     """Explain each line that restarts an application which still runs."""
     file = parse(config_text, "", KEYS)
+    has_stacks = False
     for section in file.sections:
         tags = file.own(section, "tags")
-        if tags is not None and RESTART_TAG in tags.value.split():
+        words = [] if tags is None else tags.value.split()
+        if RESTART_TAG in words and INDEPENDENT_TAG in words:
+            has_stacks = True
+        elif RESTART_TAG in words:
             effect = f"if {section} hangs while clients wait, it is restarted"
             yield f"{RESTART_TAG}: {effect}; for only an alarm: --kw {section}.tags="
+    if has_stacks:
+        remedy = f"--kw container#NAME.tags={INDEPENDENT_TAG}"
+        yield f"{RESTART_TAG}: a stack that hangs or is unhealthy is restarted; for only an alarm: {remedy}"

@@ -15,20 +15,24 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Container, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.config.names import list_services
-from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import app_check, data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
+from opensvc_hb.cli.hbmgr.add.join import JoinCommand
+from opensvc_hb.cli.hbmgr.add.mount import Maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
+from opensvc_hb.cli.hbmgr.add.stack_change import plan_file
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
-from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
+from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
+from opensvc_hb.cli.hbmgr.add.wanted import AddRequest, values_of
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value, as_list
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import installed
+from opensvc_hb.cli.hbmgr.provisioning.application import describe_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, run_ok, state_file
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
@@ -37,8 +41,10 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     Judgement,
     Request,
 )
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import quoted
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.containers.stack import decode_stack
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.unit_triggers import Trigger, binding_commands, undoing_commands
 from opensvc_hb.linux.process.programs import (
@@ -57,6 +63,7 @@ class AddPlan:
     text: str = ""  # the text of the service's file
     called: str = "the application"
     definition: str = ""  # a virtual machine's XML definition
+    stacks: Sequence[str] = ()  # the encoded description of each compose project
     device: str = ""
     directories: list[str] = field(default_factory=list)  # directories to move; the mount point is first
     source: str = ""  # the node (or "disk") whose data the operator chose; "" if there was no choice
@@ -82,9 +89,25 @@ def add(options: argparse.Namespace, root: Root) -> ExitCode:
                 node: client for node, client in clients.items() if node in kw_nodes[-1]
             }  # the service's nodes
         with service_lock(root, data_disk.DATA_LOCK, 0.0):
+            if _may_join(options, root):
+                maintenance = Maintenance(root, options.service, clients)
+                if JoinCommand(options, maintenance, procedure).execute():
+                    return ExitCode.DONE
             return AddCommand(options, root, procedure, clients).execute()
 
     return procedure.run(add_service)
+
+
+def _may_join(options: argparse.Namespace, root: Root) -> bool:
+    """Tell whether the options may name further stacks for a service whose own `add` has come to its end."""
+    name = options.service
+    if not (options.compose or options.all_stacks) or choose_agent(root).active is not None:
+        return False
+    if name not in list_services(root) or state_file(root, name, "plan").exists():
+        return False
+    text = text_of(service_file(root, name))
+    files = {quoted(os.path.abspath(file)) for file in options.compose}  # noqa: PTH100 - keep links
+    return options.all_stacks or plan_file(root, name).exists() or not files <= values_of(text)
 
 
 class AddCommand:
@@ -99,7 +122,7 @@ class AddCommand:
         self._clients = clients
         self._node = next(iter(clients))
         self._svc: str = options.service
-        self._request = AddRequest(options, clients, procedure)
+        self._request = AddRequest(options, root, clients, procedure)
         self._plan = AddPlan()
         self._transfer = Transfer(procedure, clients)
         self._first_sync = FirstSync(self._svc, options.sync, procedure, clients)
@@ -135,7 +158,7 @@ class AddCommand:
             raise SetupRefused("an application is stopped only with --start: nothing was written")
         self._run_steps(steps)
         if will_start:
-            self._report_differences()
+            report_differences(self._root, self._svc, self._run)
         self._report_result(will_start)
         return ExitCode.DONE
 
@@ -200,6 +223,9 @@ class AddCommand:
                     "A power cut loses what the application has not written through, such as a new upload; "
                     "see mnt_opt = sync in docs/applications.md"
                 )
+        networks = _external_networks(self._plan.stacks)
+        if networks and len(self._clients) > 1:
+            self._run.report(f"A start on another node creates these networks as they are here: {networks}")
         if not has_started:
             self._run.report(f"written; the service starts with: hbmgr on {name}")
         elif len(self._clients) > 1:
@@ -230,19 +256,25 @@ class AddCommand:
             plan.text = request.render()
             (known_settings, plan.definition) = request.existing_settings
             plan.called = known_settings.get("project") or request.program or plan.called
+            if len(request.stacks) > 1:
+                plan.called = f"the {len(request.stacks)} stacks"
             plan.device = request.disk
             plan.directories = [request.mount] if request.disk else []
             plan.suffix = new_suffix(self._svc)
-            self._validate_nodes(is_final_check=False)
+            if not request.stacks:
+                self._validate_nodes(is_final_check=False)
         disk, disk_survey = self._survey_disk()
         if not is_resumed:
             request.resolve_local_data(disk_survey.contents)
             plan.text = request.render()
             plan.directories = [*plan.directories, *request.extra_dirs]
+            if request.stacks:  # only now is it known which of their files the disk brings along
+                self._validate_nodes(is_final_check=False)
         self._run.report(f"--- {self._svc}, on {' and '.join(self._clients)}\n{plan.text}")
         for line in app_check.restart_notes(plan.text):
             self._run.report(line)
         restarts = self._validate_nodes(is_final_check=True)
+        plan.stacks = plan.stacks or describe_stacks(self._root, self._node, self._message)
         former = request.own_facts.former
         if former and not plan.device:
             self._run.report(f"warning: {plan.called} had its data on {former.disk}, and gets no disk now")
@@ -292,9 +324,9 @@ class AddCommand:
         if restarts and self._node not in (*restarts, *self._plan.restarts):
             nodes = " and ".join(restarts)
             raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: type this command there")
-        errors = _once_each({node: judgement.errors for node, judgement in judgements.items()})
+        errors = once_each({node: judgement.errors for node, judgement in judgements.items()})
         if is_final_check:
-            for line in _once_each({node: judgement.warnings for node, judgement in judgements.items()}):
+            for line in once_each({node: judgement.warnings for node, judgement in judgements.items()}):
                 self._run.report(line)
         if is_final_check and not errors:
             errors += query_node(self._clients[self._node], "probe", self._message, Judgement).errors
@@ -408,9 +440,8 @@ class AddCommand:
 
     def _write_step(self, node: str) -> Step:
         definition = "" if node == self._node else self._plan.definition
-        write_file = partial(
-            order, self._clients[node], "write", replace(self._message, definition=definition)
-        )
+        request = replace(self._message, definition=definition, stacks=tuple(self._plan.stacks))
+        write_file = partial(order, self._clients[node], "write", request)
         return Step(f"write the service's file on {node}", write_file, partial(self._call, node, "remove"))
 
     def _renames(self) -> list[Step]:
@@ -421,20 +452,12 @@ class AddCommand:
         self._run.report(str(query(self._root, start_request, COMMAND_LIMIT_S).get("text", "")))
         _sync_to_peers(self._svc, choose_agent(self._root).active)
 
-    def _report_differences(self) -> None:
-        node_comparison = compare_nodes(self._root)
-        for name, _node, text in (*node_comparison.get("errors", ()), *node_comparison["warnings"]):
-            if name == self._svc:
-                self._run.report(f"warning: {name}: {text}")
 
-
-def _once_each(lines_by_node: Mapping[str, Sequence[str]]) -> list[str]:
-    """Return each line once, after the nodes that have it."""
-    nodes_by_line: dict[str, list[str]] = {}
-    for node, lines in lines_by_node.items():
-        for line in dict.fromkeys(lines):
-            nodes_by_line.setdefault(line, []).append(node)
-    return [f"{' and '.join(nodes)}: {line}" for line, nodes in nodes_by_line.items()]
+def _external_networks(encoded_stacks: Sequence[str]) -> str:
+    names: set[str] = set()
+    for stack in filter(None, map(decode_stack, encoded_stacks)):
+        names.update(network.name for network in stack.networks if network.is_external and network.settings)
+    return " ".join(sorted(names))
 
 
 def _sync_to_peers(service: str, agent: Optional[InstalledAgent] = None) -> None:
@@ -455,7 +478,8 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_repeated(parser, "--unit", "UNIT", "a systemd unit; several start in this order")
     add_single(parser, "--container", "NAME", "a container that podman or docker has here")
     add_single(parser, "--image", "IMAGE", "for a new container of podman's")
-    add_single(parser, "--compose", "FILE", "a compose file")
+    add_repeated(parser, "--compose", "FILE", "a compose file; it joins a service that exists")
+    add_flag(parser, "--all-stacks", "each compose stack that runs here without a service")
     add_single(parser, "--script", "FILE", "called with start, stop or status")
     add_single(parser, "--vm", "NAME", "a virtual machine of libvirt's")
     add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")

@@ -158,6 +158,23 @@ class DataDisk:
             self._write_extra_dirs(mnt, set(text_of(mnt / _EXTRAS_FILE).splitlines()) - set(unused_copies))
             self._mark_finished(mnt)
 
+    def require_mounted(self) -> None:
+        if not os.path.ismount(os.path.realpath(self.mount)):
+            raise StepFailed(f"{self.mount} is not mounted: see hbmgr status {self.service}")
+
+    def aside_path(self, directory: str) -> str:
+        return self._target(Path(self.mount), directory) + self.suffix
+
+    def set_aside(self, directories: Sequence[str]) -> None:
+        """Rename further directories on the mounted disk, so that no later service takes them."""
+        disk_root = Path(self.mount)
+        for directory in directories:
+            if not Path(self.aside_path(directory)).exists():
+                Path(self._target(disk_root, directory)).rename(self.aside_path(directory))
+        listed = text_of(disk_root / _EXTRAS_FILE).splitlines()
+        self._write_extra_dirs(disk_root, set(listed) - set(directories))
+        run_ok("sync", "--file-system", self.mount)
+
     def _mark_unfinished(self, disk_root: Path, directories: Sequence[str]) -> None:
         (disk_root / META_DIR).mkdir(0o700, exist_ok=True)
         unfinished_copy = {"source": self._copy_source, "directories": directories}

@@ -12,25 +12,34 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
 )
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import PROGRAM_KINDS, parse_mount, shared_networks
 
+ALL_STACKS = "all stacks"  # stands for a kind of application in the answer of `choose_programs`
+
 
 def choose_programs(service: str, programs: Mapping[str, Sequence[str]]) -> tuple[str, list[str]]:
-    """Return the application's kind and names; propose the only one, or one named as the service."""
+    """Return the application's kind and names; propose its namesake, all stacks, or the only one."""
     candidates: list[tuple[str, str]] = []
     for kind, names in programs.items():
         candidates += [(kind, name) for name in names]
     matches = [
         number for number, (_, name) in enumerate(candidates, 1) if service in re.split(r"[/@.]", name)
     ]
-    default = matches[0] if len(matches) == 1 else int(len(candidates) == 1)
+    default = int(len(candidates) == 1)
     lines = [f"{name}  ({PROGRAM_KINDS[kind].description} that runs here)" for kind, name in candidates]
+    stack_count = len(programs.get("compose", ()))
+    if stack_count > 1:
+        lines.append(f"all {stack_count} compose stacks, on one disk and one address")
+        candidates.append((ALL_STACKS, ALL_STACKS))
+        default = len(candidates)
+    if len(matches) == 1:
+        default = matches[0]
     lines += ["another systemd unit", "a start script"]
     candidates += [("unit", ""), ("script", "")]
 
     def parse_numbers(answer: str) -> list[tuple[str, str]]:
         words = answer.replace(",", " ").split() or [""]
         chosen = [candidates[questions.parse_number(len(lines), word) - 1] for word in words]
-        if len(chosen) > 1 and any(kind != "unit" for kind, _ in chosen):
-            raise ValueError("only systemd units can be combined")
+        if len(chosen) > 1 and {kind for kind, _ in chosen} not in ({"unit"}, {"compose"}):
+            raise ValueError("only systemd units can be combined, or only compose files")
         return chosen
 
     print(

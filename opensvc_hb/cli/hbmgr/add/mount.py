@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import argparse
 from functools import partial
-from typing import Callable, Mapping
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.before_stop import check_stop
-from opensvc_hb.cli.hbmgr.add.data_disk import DATA_LOCK
+from opensvc_hb.cli.hbmgr.add.data_disk import DATA_LOCK, DataDisk
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
@@ -22,6 +22,7 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts, Parts, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.tracking.data_paths import is_disk_type
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
@@ -56,6 +57,16 @@ class Maintenance:
     def mount_points(self) -> list[str]:
         file_systems = [member.resource for member in self.service.enabled if member.group == "fs"]
         return [str(resource.options["mnt"]) for resource in file_systems if "mnt" in resource.options]
+
+    def data_disk(self, suffix: str) -> Optional[DataDisk]:
+        """Return the service's first file system on a disk."""
+        for member in self.service.enabled:
+            options = member.resource.options
+            fs_type = str(options.get("type"))
+            is_disk = member.group == "fs" and (is_disk_type(fs_type) or fs_type == "auto")
+            if is_disk and not (member.standby or member.optional):
+                return DataDisk(self.root, self.node, self.name, options["dev"], options["mnt"], True, suffix)
+        return None
 
     def file_texts(self) -> dict[str, str]:
         request = Request(self.name, may_exist=True)

@@ -29,7 +29,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Reques
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source, parse_mounts, with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_disk_type
+from opensvc_hb.linux.tracking.data_paths import contains, is_below
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on
 
@@ -56,15 +56,9 @@ class MoveData:
         self._begun_copies: list[Step] = []
 
     def _data_disk(self) -> DataDisk:
-        """Return the service's first file system on a disk."""
-        for member in self._maintenance.service.enabled:
-            options = member.resource.options
-            fs_type = str(options.get("type"))
-            is_disk = member.group == "fs" and (is_disk_type(fs_type) or fs_type == "auto")
-            if is_disk and not (member.standby or member.optional):
-                root = self._maintenance.root
-                suffix = new_suffix(self._name)
-                return DataDisk(root, self._node, self._name, options["dev"], options["mnt"], True, suffix)
+        disk = self._maintenance.data_disk(new_suffix(self._name))
+        if disk is not None:
+            return disk
         remedy = f"hbmgr remove {self._name}, and then hbmgr add with --disk"
         raise SetupRefused(f"{self._name} has no file system on a disk: {remedy}")
 
@@ -184,8 +178,7 @@ class MoveData:
 
     def _copy_steps(self, contents: Mapping[str, Mapping[str, DirStats]]) -> list[Step]:
         """Settle whose data count; the disk must be mounted."""
-        if not os.path.ismount(os.path.realpath(self._disk.mount)):
-            raise SetupRefused(f"{self._disk.mount} is not mounted: see hbmgr status {self._name}")
+        self._disk.require_mounted()
         survey = self._disk.survey(self._uncopied)
         by_holder = {}
         for holder, by_directory in {**contents, DISK: survey.contents}.items():

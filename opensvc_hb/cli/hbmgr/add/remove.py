@@ -9,8 +9,10 @@ from typing import Iterator, Mapping
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.add.leave import leave
+from opensvc_hb.cli.hbmgr.add.mount import run_maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
-from opensvc_hb.cli.hbmgr.arguments import Command, add_value
+from opensvc_hb.cli.hbmgr.arguments import Command, add_repeated, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
@@ -23,7 +25,9 @@ from opensvc_hb.node.paths import Root, root
 
 
 def remove(options: argparse.Namespace, root: Root) -> ExitCode:
-    """Stop a service on all nodes, and remove its file there."""
+    """Stop a service on all nodes, and remove its file there; or let some of its stacks leave."""
+    if options.compose:
+        return run_maintenance(partial(leave, options), options, root)
     procedure = Procedure(options)
     return procedure.run(lambda: remove_service(options.service, procedure, node_clients(root)))
 
@@ -100,6 +104,7 @@ def _leftover_data_text(name: str, parts: Parts) -> Iterator[str]:
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "service", "SVC")
+    add_repeated(parser, "--compose", "FILE|PROJECT", "only this stack leaves; the others keep running")
 
 
 COMMANDS = {"remove": Command(remove, _add_options, needs_cluster=True, has_json_errors=True)}

@@ -16,6 +16,12 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Contents, Request
 
+_LISTED_MAX = 5  # a step names so many directories; the service's file has them all
+
+
+def _listed(folders: Sequence[str]) -> str:
+    return ", ".join(folders) if len(folders) <= _LISTED_MAX else f"{len(folders)} directories"
+
 
 def new_suffix(service: str) -> str:
     """Return what is appended to the name of each old data directory."""
@@ -73,7 +79,7 @@ class Transfer:
             raise SetupRefused(
                 f"the data need {needed}, and {disk.device} takes {free}: choose a larger disk"
             )
-        text = f"copy {', '.join(copied)} to {disk.device} ({content_text(total)})"
+        text = f"copy {_listed(list(copied))} to {disk.device} ({content_text(total)})"
         copy = partial(disk.copy, list(copied), total.needs_bytes, self._procedure.report)
         return [Step(text, copy, partial(disk.discard, list(copied)))]
 
@@ -81,7 +87,7 @@ class Transfer:
         steps = []
         for node, folders in by_node.items():
             request = Request(service, directories=tuple(folders), suffix=suffix)
-            text = f"on {node}, rename {', '.join(folders)} to *{suffix}"
+            text = f"on {node}, rename {_listed(folders)} to *{suffix}"
             put_back = partial(order, self._clients[node], "put back", request)
             steps.append(Step(text, partial(self._rename, node, request), put_back))
         return steps
@@ -101,5 +107,6 @@ class Transfer:
                 old = " ".join(f"{folder}{suffix}" for folder in folders)
                 report(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
         if self._renamed.get(self._node):
-            places = " or ".join(self._renamed[self._node])
+            folders = self._renamed[self._node]
+            places = " or ".join(folders) if len(folders) <= _LISTED_MAX else "one of them"
             report(f"a shell that stood in {places} is now among the old files: cd again")

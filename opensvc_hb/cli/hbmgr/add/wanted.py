@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+from functools import cached_property
 from pathlib import Path
 from typing import Iterable, Mapping, Sequence
 
@@ -14,8 +15,10 @@ from opensvc_hb.agent.service.change import split_parameter
 from opensvc_hb.cli.hbmgr.add import app_check, dialogue
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, places_text
 from opensvc_hb.cli.hbmgr.add.node_calls import query_node
+from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
+from opensvc_hb.cli.hbmgr.provisioning import inventory
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DataReport,
@@ -30,7 +33,9 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     parse_mounts,
     quoted,
 )
+from opensvc_hb.cli.hbmgr.provisioning.stack_sections import ENGINE_CHECK, Keywords, with_stacks
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below, is_node_folder, volume_of
+from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import parse
 
 _NO_PLACES = (
@@ -43,26 +48,29 @@ class AddRequest:
     """The operator's request, and what the nodes see; `clients` has this node first."""
 
     def __init__(
-        self, options: argparse.Namespace, clients: Mapping[str, Client], procedure: Procedure
+        self, options: argparse.Namespace, root: Root, clients: Mapping[str, Client], procedure: Procedure
     ) -> None:
         self._options = options
         self._clients = clients
         self._procedure = procedure
         self._own_node = next(iter(clients))
-        for text in (*vars(options).values(), *options.ip, *options.unit):
+        for text in (*vars(options).values(), *options.ip, *options.unit, *options.compose):
             if isinstance(text, str) and not text.isprintable():
                 raise WrongInvocation(f"add: {text!r} is no name: it has more than one line")
         for url in filter(app_check.is_url, options.check):
             raise WrongInvocation(f"add --check tests each node; for the application write --app-check {url}")
         self._app_check = "" if options.app_check is None else app_check.command_line(options.app_check)
         kinds = [kind for kind in PROGRAM_KINDS if getattr(options, kind)]
-        if len(kinds) > 1:
-            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind in kinds)} is enough")
+        kind_options = [f"--{kind}" for kind in kinds] + (["--all-stacks"] if options.all_stacks else [])
+        if len(kind_options) > 1:
+            raise WrongInvocation(f"add: one of {', '.join(kind_options)} is enough")
+        self.chooser = StackChooser(root, self._own_node, options.service, procedure)
+        self.stacks: Sequence[Keywords] = ()  # empty for a single stack, which has the disk to itself
         self.kind = ""
         self.program = ""
-        self._further_units: list[str] = []
+        self._further_programs: list[str] = []
         if kinds:
-            self._choose(kinds[0], options.unit or [getattr(options, kinds[0])])
+            self._choose(kinds[0], options.unit or options.compose or [getattr(options, kinds[0])])
         self.disk: str = options.disk or ""
         try:
             mounts = [self._original_path(path) for path in parse_mounts(options.mount)]
@@ -78,11 +86,20 @@ class AddRequest:
     def own_facts(self) -> NodeFacts:
         return self.node_facts[self._own_node]
 
+    @property
+    def programs(self) -> list[str]:
+        return [self.program, *self._further_programs] if self.program else []
+
+    @property
+    def directories(self) -> list[str]:
+        return [self.mount, *self.extra_dirs] if self.mount else []
+
     def _choose(self, kind: str, names: Sequence[str]) -> None:
         self.kind = kind
-        self.program, *self._further_units = {name.removesuffix(".service"): name for name in names}.values()
         if kind in ("script", "compose"):
-            self.program = self._original_path(os.path.abspath(self.program))  # noqa: PTH100 - keep links
+            names = [self._original_path(os.path.abspath(name)) for name in names]  # noqa: PTH100 - keep links
+        distinct = {name.removesuffix(".service"): name for name in names}
+        self.program, *self._further_programs = distinct.values()
 
     def _original_path(self, path: str) -> str:
         """Return the path that a shell means if it still stands in a directory that `add` has renamed."""
@@ -94,7 +111,7 @@ class AddRequest:
             self._options.service,
             kind=self.kind,
             program=self.program,
-            units=tuple(self._further_units),
+            units=tuple(self._further_programs) if self.kind == "unit" else (),
             disk=self.disk,
             programs=list_programs,
             may_exist=True,
@@ -110,26 +127,34 @@ class AddRequest:
 
     def matches_file(self, config_text: str) -> bool:
         """Tell whether a service's file says all that the options say."""
-        file = parse(config_text, "", KEYS)
-        file_values = set()
-        for section in file.sections:
-            for entry in file.entries(section):
-                file_values.add(entry.value)
-        file_values |= {value.removesuffix(".service") for value in file_values}
-        programs = [name.removesuffix(".service") for name in (self.program, *self._further_units)]
-        wanted = (*programs, self.disk, self.mount, *self.extra_dirs)
-        required = [*map(quoted, filter(None, wanted)), *(addr.partition("/")[0] for addr in self.addresses)]
-        return file_values.issuperset(required) and self._apply_keywords(config_text) == config_text
+        programs = [name.removesuffix(".service") for name in self.programs]
+        has_values = values_of(config_text).issuperset(map(quoted, (*programs, *self.directories)))
+        return has_values and self.has_settings_of(config_text, self._options.kw)
+
+    def has_settings_of(self, config_text: str, keyword_lines: Sequence[str]) -> bool:
+        """Tell whether a service's file has the disk, the addresses, the checks and these keywords."""
+        required = [address.partition("/")[0] for address in self.addresses]
+        required += [quoted(self.disk)] if self.disk else []
+        has_values = values_of(config_text).issuperset(required)
+        return has_values and self._apply_keywords(config_text, keyword_lines) == config_text
 
     def prompt_for_missing(self) -> None:
         """Ask for what the options omit."""
         options = self._options
         is_interactive = self._procedure.is_interactive
-        asks_all = is_interactive and not self.kind and not options.kw
+        takes_all_stacks = options.all_stacks
+        asks_all = is_interactive and not self.kind and (takes_all_stacks or not options.kw)
         if asks_all:
             self.discover(list_programs=True)
             facts_with_disks = self.node_facts
-            self._choose(*dialogue.choose_programs(options.service, self.own_facts.programs))
+        if asks_all and not takes_all_stacks:
+            kind, names = dialogue.choose_programs(options.service, self.own_facts.programs)
+            takes_all_stacks = kind == dialogue.ALL_STACKS
+            if not takes_all_stacks:
+                self._choose(kind, names)
+        if takes_all_stacks or self.kind == "compose":
+            self._choose_stacks(takes_all_stacks)
+        if asks_all or takes_all_stacks:
             self.discover()
         if is_interactive and self.kind == "unit":
             self._require_units()
@@ -149,6 +174,23 @@ class AddRequest:
         self._require_units()
         self.check_disk(options.mkfs)
 
+    def _choose_stacks(self, takes_all: bool) -> None:
+        """Settle which stacks the service gets, and which services it follows."""
+        if self.own_facts.dialect:
+            if takes_all or self._further_programs:
+                raise SetupRefused("add: beside an installed agent a service takes no compose stacks")
+            return
+        files = self.chooser.all_files() if takes_all else self.chooser.with_related(self.programs)
+        if not files:
+            raise SetupRefused(f"no compose stack runs on {self._own_node} without a service: start one")
+        self._choose("compose", files)
+        if takes_all or len(files) > 1:
+            self.stacks = self.chooser.keywords_of(self.programs)
+        if not any(line.startswith("DEFAULT.hard_affinity=") for line in self._options.kw):
+            leaders = self.chooser.services_to_follow(files)
+            if leaders:
+                self._options.kw = [*self._options.kw, f"DEFAULT.hard_affinity={' '.join(leaders)}"]
+
     def _require_complete(self) -> None:
         if bool(self.disk) != bool(self.mount):
             raise WrongInvocation(
@@ -159,6 +201,8 @@ class AddRequest:
             raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
         if self._app_check and self.own_facts.dialect:
             raise SetupRefused("add: an installed agent runs no --app-check: leave it out; see docs/hangs.md")
+        if self._app_check and len(self.stacks) > 1:
+            raise WrongInvocation("add --app-check: name the stack, as in --kw container#NAME.check=COMMAND")
         if self.extra_dirs and self.own_facts.dialect:
             raise SetupRefused("add: beside an installed agent a disk takes one directory: give one --mount")
 
@@ -172,7 +216,7 @@ class AddRequest:
         companions = self._data_report().companions
         for unit, reason in companions.items():
             if dialogue.confirm(f"{unit} {reason}. Make it a part of the service?"):
-                self._further_units.append(unit)
+                self._further_programs.append(unit)
         if companions:
             self.discover()
 
@@ -187,7 +231,8 @@ class AddRequest:
     def _ask_for_disk(self, node_facts: Mapping[str, NodeFacts]) -> None:
         report = self._data_report()
         places = likely_places(report)
-        self._show_places(places)
+        if not self.stacks:  # their long list comes with the question whether to move them
+            self._show_places(places)
         if not self.disk:
             has_data = bool(report.places or report.homes) or not all(place.is_empty for place in places)
             self.disk = dialogue.choose_disk(self._options.service, node_facts, report.needs_bytes, has_data)
@@ -197,6 +242,8 @@ class AddRequest:
         """Return the disk's former place, the project's directory, or the only directory with data."""
         if self.own_facts.former_mount:
             return self.own_facts.former_mount
+        if self.stacks:
+            return f"/srv/{self._options.service}-disk"
         if self.kind == "compose" and not is_node_folder(str(Path(self.program).parent)):
             return str(Path(self.program).parent)
         report = self._data_report()
@@ -278,29 +325,54 @@ class AddRequest:
         spec = ServiceSpec(
             nodes=tuple(self._clients),
             environment=facts.environment,
-            kind=self.kind,
+            kind="" if self.stacks else self.kind,
             program=self.program,
             keywords=self.existing_settings[0],
             interfaces=interfaces,
             dialect=facts.dialect,
             stop_limit_s=facts.stops_within_s,
-            further_units=self._further_units,
+            further_units=self._further_programs,
         )
         if self.disk and self.mount:
             kind = facts.disk.type or "ext4"
             spec = spec._replace(disk=self.disk, fs_type=kind, mount=self.mount, extra_dirs=self.extra_dirs)
-        return self._apply_keywords(file_text(spec), lacks_disk=bool(self.disk) and not self.mount)
+        text = file_text(spec)
+        if self.stacks:
+            text = with_stacks(f"{text}\n{self._engine_check}", self.stacks, self.chooser.providers)
+        keyword_lines = self._options.kw
+        if self.disk and not self.mount:  # a line for a disk without a section would make the file invalid
+            keyword_lines = [line for line in keyword_lines if not line.startswith("fs#")]
+        return self._apply_keywords(text, keyword_lines)
 
-    def _apply_keywords(self, config_text: str, lacks_disk: bool = False) -> str:
-        """Add the options' lines; those for a disk that has no section yet would make the file invalid."""
+    @cached_property
+    def _engine_check(self) -> str:
+        is_a_unit = inventory.unit_properties("ActiveState", "docker.service").strip() == "active"
+        return ENGINE_CHECK if is_a_unit else ""
+
+    def _apply_keywords(self, config_text: str, keyword_lines: Sequence[str]) -> str:
+        """Add these lines, and those that other options stand for."""
         kw_lines = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
         kw_lines += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
         kw_lines += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
-        for keyword in (*kw_lines, *self._options.kw):
-            parameter, equals_sign, value = keyword.partition("=")
-            section, key = split_parameter(parameter)
-            if not (equals_sign and section and key):
-                raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
-            if not (lacks_disk and section.startswith("fs#")):
-                config_text = set_value(config_text, section, key, value, may_add_section=True)
+        config_text = with_keywords(config_text, [*kw_lines, *keyword_lines])
         return app_check.with_check(config_text, self._app_check) if self._app_check else config_text
+
+
+def with_keywords(config_text: str, keyword_lines: Sequence[str]) -> str:
+    """Return a service's file with the values of --kw."""
+    for line in keyword_lines:
+        parameter, equals_sign, value = line.partition("=")
+        section, key = split_parameter(parameter)
+        if not (equals_sign and section and key):
+            raise WrongInvocation(f"add --kw {line}: write SECTION.KEYWORD=TEXT")
+        config_text = set_value(config_text, section, key, value, may_add_section=True)
+    return config_text
+
+
+def values_of(config_text: str) -> set[str]:
+    file = parse(config_text, "", KEYS)
+    values = set()
+    for section in file.sections:
+        for entry in file.entries(section):
+            values.add(entry.value)
+    return values | {value.removesuffix(".service") for value in values}

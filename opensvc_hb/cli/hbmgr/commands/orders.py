@@ -92,6 +92,17 @@ def explain_failed_move(options: argparse.Namespace, root: Root, services: Optio
             print_text(line, sys.stderr)
 
 
+def warn_of_unstarted_stacks(options: argparse.Namespace, root: Root, services: Optional[list[str]]) -> None:
+    """After a move, print the stacks without which the service has started."""
+    if options.format == "json":
+        return
+    from opensvc_hb.cli.hbmgr.history.move_outcome import unstarted_stack_lines
+
+    with contextlib.suppress(HbError, DaemonError):  # the daemon may have left; its answer has been printed
+        for line in unstarted_stack_lines(root, lambda: query_status(root), services or ()):
+            print_text(line, sys.stderr)
+
+
 def warn_of_downtime(options: argparse.Namespace, node_root: Root, services: Optional[list[str]]) -> None:
     """Before an order, warn about the services that will stay down because no node can take them."""
     # This only warns; the order is sent anyway, because scripts rely on that.

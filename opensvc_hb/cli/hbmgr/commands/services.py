@@ -19,6 +19,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
     order_progress,
     require_safe_stop,
     warn_of_downtime,
+    warn_of_unstarted_stacks,
 )
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking import mount_flag
@@ -50,6 +51,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         exit_code = send_order(options, node_root, message)
     if options.command in ("switch", "giveback") and exit_code in (ExitCode.FAILED, ExitCode.PARTLY):
         explain_failed_move(options, node_root, services)
+    if options.command in ("switch", "giveback") and exit_code == ExitCode.DONE:
+        warn_of_unstarted_stacks(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
         from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 

@@ -5,10 +5,14 @@ The daemon answers as soon as it knows of the failure. The way back takes a mome
 
 from __future__ import annotations
 
+import contextlib
 from typing import Callable, Optional, Sequence
 
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.findings import finding_lines, findings_of
+from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import FindingStatus, NodeStatus, ServiceStatus, states_of
 
 RETURN_LIMIT_S = 10.0  # after this time the states are shown as they are
@@ -42,6 +46,29 @@ def failed_start_lines(read_status: Callable[[], NodeStatus], names: Optional[Se
     for name, service in _failed_services(status, names).items():
         lines.append(f"{name} is {states_text(service)}")
     return lines
+
+
+def unstarted_stack_lines(
+    root: Root, read_status: Callable[[], NodeStatus], names: Sequence[str]
+) -> list[str]:
+    """A start succeeds without some of its independent stacks; return the alarms that follow it at once."""
+    services = read_status()["services"]
+    watched = [name for name in names if name in services and _has_stacks(root, services[name]["service"])]
+
+    def alarms(status: NodeStatus) -> list[FindingStatus]:
+        findings = [finding for finding in findings_of(status) if finding["service"] in watched]
+        return [finding for finding in findings if finding["id"] == "resource-failed"]
+
+    if not watched or not wait_until(lambda: bool(alarms(read_status())), ALARM_LIMIT_S, POLL_S):
+        return []
+    status = read_status()
+    return finding_lines(status, alarms(status))
+
+
+def _has_stacks(root: Root, svcname: str) -> bool:
+    with contextlib.suppress(HbError):  # this node may have no valid file of the service
+        return any(member.is_independent for member in Loader(root, node_name()).service(svcname).enabled)
+    return False
 
 
 def _failed_services(status: NodeStatus, names: Optional[Sequence[str]]) -> dict[str, ServiceStatus]:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.adapters.installed_commands import config_suffix
-from opensvc_hb.agent.adapters.installed_sections import holdings_of, value_of
+from opensvc_hb.agent.adapters.installed_sections import holdings_of
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
@@ -20,7 +21,9 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import all_holdings, file_holdings, service_holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import read_paths
-from opensvc_hb.cli.hbmgr.provisioning import installed, inventory
+from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.cli.hbmgr.provisioning import containers, installed, inventory
 from opensvc_hb.cli.hbmgr.provisioning.directories import run_ok
 from opensvc_hb.cli.hbmgr.provisioning.inventory import QUERY_LIMIT_S, VIRSH
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
@@ -31,6 +34,7 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.containers.stack import KeptStacks, decode_stack, encode_stack
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.managers.unit_triggers import Trigger
@@ -76,12 +80,19 @@ class NewService:
     def _holdings(self) -> Sequence[Holding]:
         return file_holdings(self.service) if self.agent is None else tuple(holdings_of(self.config))
 
-    def compose_section(self) -> dict[str, str]:
-        """Return the keywords of its compose project; {} without one."""
-        if value_of(self.config, "container#1", "type") != "compose" or self.application is None:
-            return {}
-        keywords = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
-        return keywords | {key: str(self.application.options.get(key) or "") for key in ("file", "directory")}
+    @property
+    def stacks(self) -> list[ServiceResource]:
+        members = self.service.of_group("container") if self.service else ()
+        return [member for member in members if member.resource.type_name == "container.compose"]
+
+    def compose_sections(self) -> list[dict[str, str]]:
+        """Return the keywords of each of its compose projects."""
+        sections = []
+        for stack in self.stacks:
+            keywords = {entry.keyword: entry.value for entry in self.config.file.entries(stack.rid)}
+            paths = {key: str(stack.resource.options.get(key) or "") for key in ("file", "directory")}
+            sections.append(keywords | paths)
+        return sections
 
     @property
     def mount_points(self) -> list[str]:
@@ -137,11 +148,11 @@ class NewService:
         return is_up or bool(self._live_containers())
 
     def _live_containers(self) -> list[Container]:
-        containers = Containers(
+        existing = Containers(
             [held for held in self._holdings() if held.kind in CONTAINER_KINDS], run
         ).existing()
         return sorted(
-            (container for container in containers if container.is_alive),
+            (container for container in existing if container.is_alive),
             key=lambda container: container.started_at,
         )
 
@@ -158,9 +169,15 @@ class NewService:
 
     def stop(self) -> None:
         """Stop the application in the way that its service would."""
-        for resource in reversed(self.resources("app", "container") if self.is_running() else []):
-            resource.stop_by = boottime() + float(resource.context.default("stop_timeout") or 0.0)
-            resource.stop()
+        if self.service is not None and self.is_running():
+            members = self.service.of_group("app", "container")
+            for set_name in dict.fromkeys(member.set_name for member in reversed(members)):
+                resources = [member.resource for member in reversed(members) if member.set_name == set_name]
+                if set_name in self.service.parallel_sets:
+                    _stop_side_by_side(resources)
+                    continue
+                for resource in resources:
+                    _stop_resource(resource)
         if self.agent is not None:
             for argv in self._stop_commands():
                 run_ok(*argv)
@@ -176,3 +193,30 @@ class NewService:
         vm_names = [vm.name for vm in self._holdings() if vm.kind is HoldingKind.MACHINE]
         commands += [(*VIRSH, "shutdown", name) for name in vm_names if name in inventory.running_machines()]
         return commands + [(vm.engine, "stop", vm.id) for vm in self._live_containers()]
+
+
+def describe_stacks(root: Root, node: str, request: Request) -> tuple[str, ...]:
+    """Describe a new service's compose projects for all nodes: a takeover may precede a comparison."""
+    sections = NewService(root, node, request).compose_sections()
+    return tuple(map(encode_stack, containers.for_each_stack(containers.descriptions, sections)))
+
+
+def keep_stacks(root: Root, request: Request) -> None:
+    """Keep the descriptions that a request brings, and forget those of the projects that leave."""
+    kept = KeptStacks(str(root.var))
+    for stack in filter(None, map(decode_stack, request.stacks)):
+        kept.keep(stack)
+    for project in request.leaving:
+        kept.forget(project)
+
+
+def _stop_resource(resource: Resource) -> None:
+    resource.stop_by = boottime() + float(resource.context.default("stop_timeout") or 0.0)
+    resource.stop()
+
+
+def _stop_side_by_side(resources: Sequence[Resource]) -> None:
+    results = run_forked([partial(_stop_resource, resource) for resource in resources], None, len(resources))
+    for resource, result in zip(resources, results):
+        if result.problem:
+            raise ActionError(f"{resource.label}: {result.problem}")

@@ -9,9 +9,10 @@ import json
 import os
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Callable, Iterable, Iterator, Mapping, Sequence, TypeVar
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.hbmgr.provisioning.run_options import docker_keywords, podman_keywords
@@ -21,12 +22,16 @@ from opensvc_hb.linux.containers.compose import LIMIT_S, NONE, Compose, paths_of
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, is_one_off, service_of
 from opensvc_hb.linux.containers.docker_api import Conversation, EngineDownError, parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
+from opensvc_hb.linux.containers.stack import Stack
+from opensvc_hb.linux.containers.stack_survey import describe_stack
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, MountUser
 from opensvc_hb.parsing.values import Kind, parse_value
+
+Answer = TypeVar("Answer")
 
 
 class ContainersUnclear(HbError):
@@ -121,9 +126,7 @@ def _needed_profiles(
     if {*map(service_of, file_containers)} <= cfg["services"].keys():
         return []
     svcs = compose.config(all_profiles=True)["services"]
-    project = [
-        container for container in _docker_containers() if container.labels.get(PROJECT) == compose.project
-    ]
+    project = _docker_containers(lambda labels: labels.get(PROJECT) == compose.project)
 
     def profiles(names: Iterable[str]) -> set[str]:
         return {profile for name in names for profile in svcs.get(name, {}).get("profiles", ())}
@@ -137,11 +140,22 @@ def _needed_profiles(
     return needed
 
 
+def for_each_stack(
+    question: Callable[[Mapping[str, str]], Iterable[Answer]], sections: Sequence[Mapping[str, str]]
+) -> list[Answer]:
+    """Return all answers about these compose sections; compose is slow, so several calls run at a time."""
+    answers: list[Answer] = []
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        for of_section in pool.map(lambda section: list(question(section)), sections):
+            answers += of_section
+    return answers
+
+
 def compose_differences(section: Mapping[str, str]) -> list[str]:
     """Return a line for each way in which a start of a compose section would not give what runs now."""
     file = section["file"]
     name = section.get("project", "")
-    containers = [container for container in _docker_containers() if container.labels.get(PROJECT) == name]
+    containers = _docker_containers(lambda labels: labels.get(PROJECT) == name)
     live_containers = [container for container in containers if container.is_alive]
     if not live_containers:
         other_projects = sorted(
@@ -204,6 +218,12 @@ def _data_path(config: Mapping[str, Any], mount: Mapping[str, Any], docker_root:
     return f"{docker_root}/volumes/{volume['name']}/_data" if is_plain else ""
 
 
+def descriptions(section: Mapping[str, str]) -> Iterator[Stack]:
+    """Yield the description of a compose section's project, unless its file is on an unmounted disk."""
+    if Path(section["file"]).exists():
+        yield describe_stack(_compose_for(section))
+
+
 def _compose_for(section: Mapping[str, str]) -> Compose:
     keys = ("overrides", "env_files", "profiles")
     lists: dict[str, Any] = {key: parse_value(section.get(key, ""), Kind.PATHS).text.split() for key in keys}
@@ -238,21 +258,18 @@ def _names_to_recreate(compose: Compose, live_containers: Sequence[Container]) -
 
 
 def _compose_containers(file: str) -> list[Container]:
-    return [
-        container
-        for container in _docker_containers()
-        if os.path.realpath(file) in map(os.path.realpath, paths_of(container))
-    ]
+    def is_made_from_file(labels: Mapping[str, str]) -> bool:
+        paths = paths_of(Container("", "", "", "", labels=labels))
+        return os.path.realpath(file) in map(os.path.realpath, paths)
+
+    return _docker_containers(is_made_from_file)
 
 
-def _docker_containers() -> list[Container]:
+def _docker_containers(has_labels: Callable[[Mapping[str, str]], bool] = lambda _: True) -> list[Container]:
     """Return docker's containers, the youngest first; none if docker does not run."""
     try:
-        return [
-            container
-            for container in Engine(SYSTEM_SOCKET).select(lambda *_: True)
-            if not is_one_off(container)
-        ]
+        selected = Engine(SYSTEM_SOCKET).select(lambda _name, labels: has_labels(labels))
+        return [container for container in selected if not is_one_off(container)]
     except EngineDownError:
         return []
 

@@ -9,10 +9,11 @@ import contextlib
 import os
 import pwd
 from pathlib import Path
-from typing import Sequence
+from typing import Iterator, Sequence
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
+from opensvc_hb.agent.service.model import INDEPENDENT_TAG
 from opensvc_hb.agent.service.node_named_data import named_data_finder, running_since
 from opensvc_hb.cli.hbmgr.provisioning import containers, inventory
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
@@ -25,7 +26,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking import settings
-from opensvc_hb.linux.tracking.data_paths import DataPlace, is_disk_type
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_disk_type, is_node_folder
 from opensvc_hb.node.ownership import HoldingKind, names_of
 
 _PATH_PROPERTIES = "RequiresMountsFor,ReadWritePaths,BindPaths,WorkingDirectory,ExecStart,Environment"
@@ -52,10 +53,9 @@ class DataSurvey:
         # Also take what the units and the compose file name: a stopped application shows no open files.
         filled_homes = [path for path in homes if path.startswith("/var/") and measure(path).files]
         named = [DataPlace(path, "its unit names it") for path in filled_homes]
-        if service.compose_section():
-            named += containers.data_places(service.compose_section())
+        named += containers.for_each_stack(containers.data_places, service.compose_sections())
         places = node_local_data(self._root, service.config, self._holdings, named)
-        hints = self._hints()
+        hints = [*self._stack_folders(), *self._hints()]
         likely = top_paths([*places, *(hint.place for hint in hints if not hint.doubt)])
         folders = [place.path for place in likely if not place.obstacle]
         return DataReport(
@@ -73,6 +73,15 @@ class DataSurvey:
         mount_points = names_of(self._holdings, HoldingKind.MOUNT_POINT)
         finder = named_data_finder(service.config, [*mount_points, *folders], service.settings_section)
         return tuple(finder.find(self._pids, since=running_since(self._root, service.name, self._pids)))
+
+    def _stack_folders(self) -> Iterator[DataHint]:
+        """Yield the directory of each stack that shares a disk; a single stack has its disk mounted there."""
+        finder = DataFinder(read_mounts(), self._covered)
+        for stack in self._service.stacks:
+            options = stack.resource.options
+            folder = os.path.realpath(options["directory"] or Path(options["file"]).parent)
+            if INDEPENDENT_TAG in stack.tags and not is_node_folder(folder):
+                yield from map(DataHint, finder.of_folder(folder, f"the files of {stack.resource.label}"))
 
     def _hints(self) -> list[DataHint]:
         not_on_disks = [mount.mount_point for mount in read_mounts() if not is_disk_type(mount.fs_type)]

@@ -77,12 +77,17 @@ def former_service(root: Root, node: str, program: str) -> Optional[FormerServic
             config = ResolvedConfig(read(path, known=KEYS), path.stem, node)
             programs = [name.removesuffix(".service") for name in _values_in(config, _APP_KEYWORDS)]
             if program.removesuffix(".service") in programs:
-                is_compose = value_of(config, "container#1", "type") == "compose"
-                compose_entries = config.file.entries("container#1") if is_compose else ()
-                keywords = {entry.key: entry.value for entry in compose_entries}
+                keywords = _compose_keywords(config, program)
                 disk = value_of(config, "fs#1", "dev")
                 return FormerService(str(path), disk, value_of(config, "fs#1", "mnt"), keywords)
     return None
+
+
+def _compose_keywords(config: ResolvedConfig, compose_file: str) -> dict[str, str]:
+    for section in config.file.sections:
+        if section.startswith("container#") and value_of(config, section, "file") == compose_file:
+            return {entry.key: entry.value for entry in config.file.entries(section) if entry.key != "subset"}
+    return {}
 
 
 def existing_settings(app_kind: str, name: str) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Which requests does one node answer for `hbmgr mount`, `unmount` and `move-data`?
+"""Which requests does one node answer for `hbmgr mount`, `unmount`, `move-data`, and a change of stacks?
 
 While one node has a service's disks, the service is frozen in the agent of every node. That flag outlasts a
 boot, and no daemon starts a service that has it. Called by `node_steps`. Each change can be repeated.
@@ -9,15 +9,15 @@ from __future__ import annotations
 import contextlib
 
 from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.adapters.declare import find_conflict
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.early_processes import DATA_GROUPS
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support import frozen
+from opensvc_hb.agent.support import frozen, saved_config
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
-from opensvc_hb.cli.hbmgr.provisioning.application import NewService
+from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
 from opensvc_hb.client import DaemonDown
@@ -102,7 +102,41 @@ def replace_text(root: Root, node: str, request: Request) -> Done:
         return request.text
 
     change.change_file(Loader(root, node), request.service, new_text)
+    keep_stacks(root, request)
     _reload(root)
+    return Done()
+
+
+def apply_text(root: Root, node: str, request: Request) -> Done:
+    """Replace a service's file; if the service runs here, start its new resources or stop its removed ones.
+
+    The file changes under the service's lock. Otherwise the monitor would find the new resources down.
+    """
+    name = request.service
+    lines: list[str] = []
+    loader = Loader(root, node, write_log=lines.append)
+    before = loader.started_version(name) or loader.service(name, cluster=True)
+    after = loader.check_text(name, loader.path_of(name), request.text).service
+    if after is None:
+        raise StepFailed(f"the new file of {name} is not valid")
+    old_rids = {member.rid for member in before.enabled}
+    new_rids = {member.rid for member in after.enabled}
+    if old_rids == new_rids or not is_started(root, name):
+        return replace_text(root, node, request)
+
+    def replace_while_started() -> bool:
+        if not is_started(root, name):
+            raise StepFailed(f"{name} has left this node meanwhile")
+        replace_text(root, node, request)
+        return True
+
+    verb, service = (START, after) if new_rids > old_rids else (STOP, before)
+    changed_rids = tuple(sorted(old_rids ^ new_rids))
+    options = Options(cluster=True, by_hand=True, rids=changed_rids, is_removal=verb == STOP)
+    if run_action(loader, service, verb, options, may_begin=replace_while_started) != 0:
+        raise StepFailed("\n".join([f"the {verb} has failed:", *map(str.rstrip, lines)]))
+    saved_config.save_config(root, name, service.path)
+    _reload(root)  # the daemon and the guardian forget what was stopped
     return Done()
 
 

@@ -31,6 +31,8 @@ class Request:
     program: str = ""
     units: tuple[str, ...] = ()
     definition: str = ""  # a virtual machine's XML definition
+    stacks: tuple[str, ...] = ()  # the encoded descriptions of new compose projects
+    leaving: tuple[str, ...] = ()  # the compose projects that the new text no longer has
     disk: str = ""
     directories: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()

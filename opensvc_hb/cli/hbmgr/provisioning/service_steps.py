@@ -20,6 +20,7 @@ from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.monitoring.parted_stacks import services_by_project
 from opensvc_hb.agent.resource import Finding as DriverFinding
 from opensvc_hb.agent.resource import Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import run
@@ -33,7 +34,7 @@ from opensvc_hb.agent.service.relations import ServiceIndex, relation_errors
 from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory, maintenance
-from opensvc_hb.cli.hbmgr.provisioning.application import NewService
+from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
 from opensvc_hb.cli.hbmgr.provisioning.data_survey import DataSurvey
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, StepFailed, measure, run_ok, state_file
 from opensvc_hb.cli.hbmgr.provisioning.discovery import addresses_here
@@ -197,8 +198,8 @@ def _disk_name_warnings(disk: str) -> list[str]:
 def _driver_findings(service: NewService, request: Request) -> tuple[list[str], list[str]]:
     """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
     # The disk will be mounted over a spare node's compose file, so errors in that file do not matter.
-    compose_file = service.compose_section().get("file", "")
-    is_compose_hidden = not request.starts and is_below(compose_file, service.mount_points)
+    files = [section["file"] for section in service.compose_sections()]
+    is_compose_hidden = not request.starts and all(is_below(file, service.mount_points) for file in files)
     # Untracked work, or a tie to another unit, does not prevent a start.
     undeclared = [finding for finding in _dangers(service) if finding.kind is FindingKind.UNDECLARED]
     harmless_causes = {finding.cause for finding in (*undeclared, *_settled_by_add(service, request))}
@@ -244,8 +245,8 @@ def _further_errors(service: NewService, request: Request) -> list[str]:
     conflict = service.service and find_conflict(service.loader, service.service, service.config.file)
     if conflict:
         errors.append(conflict.problem)
-    if request.starts and service.compose_section():
-        errors += containers.compose_differences(service.compose_section())
+    if request.starts:
+        errors += containers.for_each_stack(containers.compose_differences, service.compose_sections())
     if service.application is not None and request.definition:
         remedy = f"the disks of {service.application.label} must be where all nodes see them"
         for disk in disk_files(request.definition):
@@ -374,6 +375,7 @@ def _write_service(root: Root, node: str, request: Request) -> Done:
             change.file_mode(service.text, service.path, change.NEW_FILE_MODE),
         )
     else:
+        keep_stacks(root, request)
         if file_path is None or read_text(file_path).text != service.text:
             create_file(service.loader, service.name, service.text, service.path.suffix)
         link_svcmgr_command(root, service.name)
@@ -393,6 +395,9 @@ def _remove_service(root: Root, node: str, request: Request) -> Done:
     name = request.service
     removed_paths = []
     agent = choose_agent(root).active
+    projects = [
+        project for project, owner in services_by_project(Loader(root, node)).items() if owner == name
+    ]
     for path in _service_files(root, name):
         with contextlib.suppress(HbError):  # if the file is invalid, we cannot know its links
             if agent is not None:
@@ -408,6 +413,7 @@ def _remove_service(root: Root, node: str, request: Request) -> Done:
     with contextlib.suppress(DaemonDown):
         query_daemon(root, {"request": "reload", "removed": [name]}, COMMAND_LIMIT_S)
     forget_local_data(root, name)
+    keep_stacks(root, Request(leaving=tuple(projects)))
     return Done(removed=tuple(removed_paths))
 
 
@@ -425,7 +431,7 @@ def _require_mounts(root: Root, _node: str, request: Request) -> Done:
 
 def _delete_add_state(root: Root, _node: str, request: Request) -> Done:
     """Delete the notes of an interrupted `add`."""
-    for kind in ("copy", "plan"):
+    for kind in ("copy", "plan", "stacks"):
         state_file(root, request.service, kind).unlink(missing_ok=True)
     return Done()
 
@@ -476,6 +482,7 @@ _HANDLERS: Mapping[str, Callable[[Root, str, Request], object]] = {
     "service unmount": partial(maintenance.act_on_storage, "stopfs"),
     "service judge change": maintenance.judge_change,
     "service replace": maintenance.replace_text,
+    "service apply": maintenance.apply_text,
     "service switch": partial(_send_order, "switch", "hbmgr drill"),  # sent by `drill` of release 0.2.0
 }
 

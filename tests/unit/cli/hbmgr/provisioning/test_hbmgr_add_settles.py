@@ -99,7 +99,7 @@ def test_data_under_the_name_of_the_node_are_a_warning_in_a_script_and_stop_at_e
     cluster.seen["n1"]["disk"] = EXT4
     options = make_parser().parse_args(["add", "web", "--unit", "cups", "--disk", "/d", "--mount", "/m"])
     procedure = Procedure(options)
-    request = AddRequest(options, {node: cluster.ask(node) for node in NODES}, procedure)
+    request = AddRequest(options, cluster.roots["n1"], {node: cluster.ask(node) for node in NODES}, procedure)
     request.discover()
     request.resolve_local_data(())
     assert procedure.output[0].startswith("warning: these data are named after n1: /m/rabbit@n1\n")

@@ -1,0 +1,109 @@
+"""Which compose projects share a network or a volume with a service's, and would not move with it?
+
+Such a project belongs to another service without a `hard_affinity` to this one, or to no service. It only
+warns, and changes nothing. Called by `adapters/preflight`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Iterator, Mapping, Optional
+
+from opensvc_hb.agent.resource import Finding, Severity
+from opensvc_hb.agent.service.holdings import file_holdings
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.relations import read_relations
+from opensvc_hb.core.model.relations import RelationKind
+from opensvc_hb.errors import ActionError, HbError
+from opensvc_hb.linux.containers import declared
+from opensvc_hb.linux.containers.stack import KeptStacks
+from opensvc_hb.linux.containers.stack_ties import Footprint, read_footprints
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.ownership import HoldingKind, names_of
+
+
+def projects_of(service: Service) -> dict[str, str]:
+    """Return the section of each compose project of a service."""
+    stacks = [member for member in service.enabled if member.resource.type_name == "container.compose"]
+    return {member.resource.label: member.rid for member in stacks}
+
+
+def services_by_project(loader: Loader) -> dict[str, str]:
+    """Return the service of each compose project that a section names, also one that a unit starts."""
+    services = {}
+    for svcname in loader.svcnames():
+        with contextlib.suppress(HbError):  # an invalid file has its own finding
+            for name in names_of(file_holdings(loader.service(svcname)), HoldingKind.PROJECT):
+                services[name.partition(" from ")[0]] = svcname
+    return services
+
+
+def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[str, Finding]]:
+    """Yield each finding with its section; of two services, only the one whose name comes later has it."""
+    rids = projects_of(service)
+    if not rids or len(service.nodes) < 2:
+        return
+    try:
+        footprints = read_footprints(declared.SYSTEM_SOCKET, KeptStacks(str(loader.root.var)).all())
+    except ActionError:  # the driver reports an engine that does not answer
+        return
+    own = [footprints[project] for project in sorted(rids) if project in footprints]
+    ties = {}
+    for project in sorted(footprints.keys() - rids.keys()):
+        tie = _first_tie(own, footprints[project])
+        if tie is not None:
+            ties[project] = tie
+    if not ties:
+        return
+    owners = services_by_project(loader)
+    group = _group_of(loader, service.name)
+    of_services = {}
+    for project, (own_project, shared) in ties.items():
+        fact = f"{own_project} shares {shared} with the stack {project}"
+        owner = owners.get(project)
+        if owner is None and footprints[project].is_running and is_started(loader.root, service.name):
+            remedy = f"type  hbmgr add {service.name} --compose {footprints[project].file}"
+            yield rids[own_project], _warning(f"{fact}, which would stay behind: {remedy}")
+        elif owner is not None and owner < service.name and owner not in group:
+            remedy = f"write  hard_affinity = {owner}  into [DEFAULT], or see docs/stacks.md"
+            cause = f"{fact} of the service {owner}, and a move of one would part them: {remedy}"
+            of_services[owner] = (rids[own_project], _warning(cause))
+    if of_services:  # if many services share a network, each has to follow only the first one
+        yield of_services[min(of_services)]
+
+
+def _first_tie(own: list[Footprint], other: Footprint) -> Optional[tuple[str, str]]:
+    for footprint in own:
+        shared = footprint.shared_with(other)
+        if shared is not None:
+            return footprint.project, shared
+    return None
+
+
+def _warning(cause: str) -> Finding:
+    return Finding(cause, "", Severity.WARNING, "project", is_advisory=True)
+
+
+def _group_of(loader: Loader, svcname: str) -> set[str]:
+    """Return the services that `hard_affinity` ties to a service in either direction, and that service."""
+    neighbours = _neighbours(loader)
+    group = set()
+    pending = [svcname]
+    while pending:
+        name = pending.pop()
+        if name not in group:
+            group.add(name)
+            pending += neighbours.get(name, ())
+    return group
+
+
+def _neighbours(loader: Loader) -> Mapping[str, list[str]]:
+    neighbours: dict[str, list[str]] = {}
+    for svcname in loader.svcnames():
+        with contextlib.suppress(HbError):  # an unreadable file states no relation
+            for kind, other, _ in read_relations(loader.read_config(svcname)):
+                if kind is RelationKind.WITH:
+                    neighbours.setdefault(svcname, []).append(other)
+                    neighbours.setdefault(other, []).append(svcname)
+    return neighbours

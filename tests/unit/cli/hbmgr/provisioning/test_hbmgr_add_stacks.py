@@ -1,0 +1,343 @@
+"""Several compose stacks share one service; one joins or leaves, and never loses or mixes up its data."""
+
+import json
+import os
+
+import pytest
+from fake_engine import FakeEngine, short_directory
+from test_hbmgr_add import NODES, Terminal
+from test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
+
+from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.cli.hbmgr.add import dialogue, join, leave, mount
+from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import containers, service_steps
+from opensvc_hb.cli.hbmgr.provisioning.stack_sections import with_stacks, without_sections
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers import declared
+from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork, encode_stack
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.data_paths import DataPlace
+
+__all__ = ["cluster"]
+HEAD = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\n"
+PAGES = {"page": "text", "sub/draft": "more"}
+
+
+def stack(project):
+    return {"file": f"/opt/{project}/compose.yaml", "project": project}
+
+
+class Host(FakeEngine):
+    """An engine whose list has all that a real one tells of each container."""
+
+    def __init__(self, top):
+        super().__init__(top / "docker.sock")
+        self.top = top
+        self.rows = []
+
+    def add(self, project, networks=(), mounts=(), state="running", mode="bridge"):
+        folder = self.top / project
+        fill(folder, {"compose.yaml": ""})
+        labels = {"": project, ".working_dir": str(folder), ".config_files": "compose.yaml"}
+        self.rows.append(
+            {
+                "Id": project,
+                "Names": [f"/{project}-1"],
+                "State": state,
+                "Labels": {f"{declared.PROJECT}{key}": text for key, text in labels.items()},
+                "Mounts": list(mounts),
+                "NetworkSettings": {"Networks": {name: {} for name in networks}},
+                "HostConfig": {"NetworkMode": mode},
+            }
+        )
+        return str(folder / "compose.yaml")
+
+    def reply(self, method, path):
+        return (200, self.rows) if path.startswith("/containers/json") else super().reply(method, path)
+
+
+@pytest.fixture
+def host(monkeypatch):
+    with short_directory() as top:
+        made = Host(top)
+        monkeypatch.setattr(declared, "SYSTEM_SOCKET", str(made.path))
+        yield made
+        made.close()
+
+
+def chooser_of(cluster):
+    cluster.run = Procedure(make_parser().parse_args(["add", "new", "--format", "json"]))
+    return StackChooser(cluster.roots["n1"], "n1", "new", cluster.run)
+
+
+def write_service(cluster, name, projects, head=HEAD):
+    for root in cluster.roots.values():
+        (root.etc / f"{name}.env").write_text(with_stacks(head, [*map(stack, projects)], {}))
+
+
+def subsets_in(cluster, text):
+    service = Loader(cluster.roots["n1"], "n1").check_text("web", cluster.data / "web.env", text).service
+    stacks = service.of_group("container")
+    assert all(member.is_independent and member.set_name in service.parallel_sets for member in stacks)
+    return {member.resource.label: member.subset for member in stacks}
+
+
+def test_stack_starts_after_those_that_make_its_networks(cluster):
+    """That holds for a stack that joins, too; a circle does not keep any from starting."""
+    providers = {"app": {"proxy", "unmanaged"}, "tunnel": {"app"}, "a": {"b"}, "b": {"a"}}
+    text = with_stacks(HEAD, [stack("app"), stack("proxy"), stack("db")], providers)
+    assert subsets_in(cluster, text) == {"proxy": "stacks1", "db": "stacks1", "app": "stacks2"}
+    longer = with_stacks(text, [stack("tunnel"), stack("a"), stack("b")], providers)
+    assert subsets_in(cluster, longer)["tunnel"] == "stacks3"
+    assert without_sections(longer, ["container#tunnel", "container#a", "container#b"]) == text
+
+
+@pytest.mark.parametrize(("service", "chosen"), [("stacks", ["all stacks"]), ("b", ["/opt/b/compose.yaml"])])
+def test_enter_takes_all_stacks_unless_one_is_named_as_the_service(monkeypatch, service, chosen):
+    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    programs = {"unit": ["exim4.service"], "compose": [stack("a")["file"], stack("b")["file"]]}
+    assert dialogue.choose_programs(service, programs)[1] == chosen
+
+
+def test_stacks_that_share_something_are_proposed_also_through_each_other(cluster, host, monkeypatch):
+    """A LAN, the default bridge and the node's own places tie nothing; neither does a stopped stack."""
+    host.add_network("edge", "172.20.0.0/16", Labels={declared.PROJECT: "proxy"})
+    host.add_network("lan", "192.0.2.0/24", driver="macvlan")
+    socket = {"Source": "/var/run/docker.sock", "RW": True}
+    first = host.add("app", ["edge", "lan", "bridge"], [socket, {"Name": "files", "Source": "/v/files"}])
+    related = [
+        host.add("backup", mounts=[{"Name": "files"}, {"Source": "/srv/dumps", "RW": True}]),
+        host.add("proxy", ["edge"]),
+        host.add("upload", mounts=[{"Source": "/srv/dumps/today"}]),
+        host.add("tunnel", mode="container:proxy-1"),
+    ]
+    host.add("dns", ["lan", "bridge"], [socket])
+    host.add("old", ["edge"], state="exited")
+    chooser = chooser_of(cluster)
+    assert chooser.with_related([first]) == [first]
+    assert "upload shares the directory /srv/dumps with backup" in cluster.run.output[0]
+    assert cluster.run.output[1].endswith(" ".join(f"--compose {file}" for file in related))
+    cluster.run.is_interactive = True
+    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    assert chooser.with_related([first]) == [first, *related]
+    assert (chooser.providers["app"], chooser.providers["tunnel"]) == ({"proxy"}, {"proxy"})
+
+
+def test_stack_of_another_service_is_followed_and_never_taken(cluster, host, monkeypatch):
+    front = host.add("front", ["edge"])
+    back = host.add("back", ["edge"])
+    write_service(cluster, "door", ["front"])
+    chooser = chooser_of(cluster)
+    assert (chooser.all_files(), chooser.services_to_follow([back])) == ([back], [])
+    assert f"hbmgr add door --compose {back}" in cluster.run.output[-1]
+    cluster.run.is_interactive = True
+    monkeypatch.setattr("sys.stdin", Terminal("\n"))
+    assert chooser.services_to_follow([back]) == ["door"]
+    monkeypatch.setattr(containers, "container_keywords", lambda *_: {"project": "front"})
+    with pytest.raises(HbError, match="front belongs to the service door"):
+        chooser.keywords_of([front])
+
+
+def findings_of(cluster, name):
+    loader = Loader(cluster.roots["n1"], "n1")
+    findings = [finding for _, finding in parted_stack_findings(loader, loader.service(name))]
+    assert all(finding.is_advisory for finding in findings)
+    return [finding.cause for finding in findings]
+
+
+def test_services_that_share_a_network_have_one_finding_until_they_move_together(cluster, host):
+    """The descriptions tell that, also on a node without their containers."""
+    for name in ("a", "b", "c"):
+        write_service(cluster, name, [name])
+        KeptStacks(str(cluster.roots["n1"].var)).keep(Stack(name, networks=(StackNetwork("edge", True),)))
+    assert [len(findings_of(cluster, name)) for name in "abc"] == [0, 1, 1]
+    assert "c shares the network edge with the stack a of the service a" in findings_of(cluster, "c")[0]
+    for name in ("b", "c"):
+        write_service(cluster, name, [name], HEAD.replace("nodes", "hard_affinity = a\nnodes"))
+    assert [findings_of(cluster, name) for name in "abc"] == [[], [], []]
+
+
+def test_stack_without_a_service_is_a_finding_where_its_proxy_runs(cluster, host):
+    host.add("proxy", ["edge"])
+    wiki = host.add("wiki", ["edge"])
+    write_service(cluster, "web", ["proxy"])
+    assert findings_of(cluster, "web") == []
+    started_flag.set_started(cluster.roots["n1"], "web")
+    (cause,) = findings_of(cluster, "web")
+    assert cause.endswith(f"hbmgr add web --compose {wiki}")
+
+
+class Running:
+    """The service web runs on n1 with the stack blog, next to the stack wiki; this object is their daemon."""
+
+    def __init__(self, cluster, host, monkeypatch):
+        self.cluster = cluster
+        self.state = "STARTED"
+        self.is_wiki_up = True
+        self.pages = cluster.data.with_name("pages")
+        self.copy = cluster.disk / f".hbmgr{self.pages}"
+        fill(self.pages, PAGES)
+        self.file = host.add("wiki", mounts=[{"Source": str(self.pages), "RW": True}])
+        write_service(
+            cluster, "web", ["blog"], f"{HEAD}[fs#1]\ntype = ext4\ndev = /d\nmnt = {cluster.disk}\n"
+        )
+        self.former_text = self.texts()[0]
+        cluster.seen["n2"]["service judge"] = {"errors": []}
+        cluster.seen["n1"].update(
+            {
+                "service judge": lambda _: {"errors": [], "runs": self.is_wiki_up, "restarts": [["up"]]},
+                "service places": {"places": [DataPlace(str(self.pages), "/pages of wiki")]},
+                "service stop": lambda _: self.set_wiki(False),
+                "service restart": lambda _: self.set_wiki(True),
+            }
+        )
+        monkeypatch.setattr(containers, "container_keywords", lambda *_: {"project": "wiki"})
+        monkeypatch.setattr(join, "describe_stacks", lambda *_: (encode_stack(Stack("wiki")),))
+        monkeypatch.setattr(join, "report_differences", lambda *_: None)
+        monkeypatch.setattr(service_steps, "query", self.query)
+        monkeypatch.setattr(os.path, "ismount", lambda _path: True)
+        run_ok = leave.run_ok
+        monkeypatch.setattr(leave, "run_ok", lambda *argv: argv[0] == "sync" or run_ok(*argv))
+
+    def set_wiki(self, is_up):
+        self.is_wiki_up = is_up
+        return {}
+
+    def query(self, *_):
+        instances = {"n1": {"state": self.state}, "n2": {"state": "STOPPED"}}
+        return {"status": {"services": {"web": {"service": "web", "instances": instances}}}}
+
+    def type(self, command, *words, node="n1"):
+        options = make_parser().parse_args([command, "web", "--format", "json", *map(str, words)])
+        clients = {name: self.cluster.ask(name) for name in (node, *NODES)}
+        maintenance = mount.Maintenance(self.cluster.roots[node], "web", clients)
+        procedure = Procedure(options)
+        (join.JoinCommand if command == "add" else leave.LeaveCommand)(
+            options, maintenance, procedure
+        ).execute()
+        return procedure
+
+    def join(self, *words, node="n1"):
+        return self.type("add", "--compose", self.file, "--move-data", "--start", *words, node=node)
+
+    def texts(self):
+        return [(root.etc / "web.env").read_text() for root in self.cluster.roots.values()]
+
+    def kill_once(self, node, step):
+        def kill(_request):
+            del self.cluster.seen[node][step]
+            raise Killed
+
+        self.cluster.seen[node][step] = kill
+
+    def expect(self, has_joined):
+        assert (files_in(self.copy), files_in(self.pages)) == ((PAGES, {}) if has_joined else ({}, PAGES))
+        for root, text in zip(self.cluster.roots.values(), self.texts()):
+            assert text.count("[container#wiki]") == text.count(f"mnt = {self.pages}\n") == has_joined
+            assert bool(KeptStacks(str(root.var)).get("wiki")) == has_joined
+        assert not list(self.cluster.roots["n1"].var.glob("hb/adding/*.stacks"))
+
+
+@pytest.fixture
+def running(cluster, host, monkeypatch):
+    return Running(cluster, host, monkeypatch)
+
+
+def test_stack_joins_with_its_data_and_only_it_is_stopped(running):
+    stopped = []
+    running.cluster.seen["n1"]["service stop"] = lambda request: stopped.append(request["text"]) or {}
+    running.join()
+    assert [("wiki" in text, "blog" in text) for text in stopped] == [(True, False)]
+    assert not running.join().changed
+    running.expect(has_joined=True)
+
+
+def test_node_with_the_mounted_disk_is_not_asked_for_the_directories_before_their_copy(running):
+    texts = {}
+    for node in NODES:
+        running.cluster.seen[node]["service judge"] = lambda request, node=node: (
+            texts.update({node: request["text"]}) or {"errors": []}
+        )
+    running.join("--dry-run")
+    assert ["type = bind" in texts[node] for node in NODES] == [False, True]
+
+
+def test_interrupted_copy_of_a_joining_stack_is_undone(running, monkeypatch):
+    cut_copy(running.cluster, monkeypatch, KeyboardInterrupt)
+    with pytest.raises(StepsFailed, match="all steps were undone"):
+        running.join()
+    assert running.is_wiki_up
+    running.expect(has_joined=False)
+
+
+@pytest.mark.parametrize("where", ["n1 service set aside", "n1 service apply", "n2 service replace"])
+def test_killed_join_is_continued_by_the_same_command(running, where):
+    """The stopped stack no longer shows its data."""
+    running.kill_once(*where.split(" ", 1))
+    with pytest.raises(Killed):
+        running.join()
+    running.cluster.seen["n1"]["service places"] = {"places": []}
+    if "set aside" not in where:
+        with pytest.raises(HbError, match="first repeat hbmgr add web --compose"):
+            running.type("remove", "--compose", "blog")
+    running.join()
+    running.expect(has_joined=True)
+
+
+def test_join_is_refused_before_the_stack_is_stopped(running):
+    refusals = {
+        ("--compose", running.file, "--start"): "would not move with the service",
+        ("--compose", running.file, "--move-data"): "only with --start",
+        ("--compose", running.file, "--ip", "10.0.0.9"): "with other settings",
+        ("--compose", running.file, "--kw", "fs#1.dev=/other"): "with other settings",
+        ("--compose", "/nowhere/compose.yaml"): "is no file on n1",
+    }
+    for words, text in refusals.items():
+        with pytest.raises(HbError, match=text):
+            running.type("add", *words)
+    with pytest.raises(HbError, match="web runs on n1"):
+        running.join(node="n2")
+    running.state = "FROZEN_START"
+    with pytest.raises(HbError, match="first type hbmgr on web"):
+        running.join()
+    assert running.is_wiki_up
+    running.expect(has_joined=False)
+
+
+@pytest.mark.parametrize("killed_at", [None, ("n1", "service apply"), ("n2", "service replace")])
+def test_stack_leaves_with_its_newest_data_and_can_join_again(running, killed_at):
+    running.join()
+    fill(running.copy, {"newer": "page"})
+    if killed_at:
+        running.kill_once(*killed_at)
+        with pytest.raises(Killed):
+            running.type("remove", "--compose", "wiki")
+    running.type("remove", "--compose", running.file)
+    assert not running.type("remove", "--compose", "wiki").changed
+    (aside,) = running.copy.parent.glob("pages.before-web-*")
+    assert files_in(running.pages) == files_in(aside) == {**PAGES, "newer": "page"}
+    assert running.texts() == [running.former_text] * 2
+    (running.pages / "newer").unlink()
+    running.expect(has_joined=False)
+    running.is_wiki_up = True
+    for old in running.pages.parent.glob("pages.before-web-*"):
+        old.rename(old.with_name("old"))  # the next suffix may have the same second
+    running.join()
+    running.expect(has_joined=True)
+
+
+def test_directory_that_another_stack_uses_stays_on_the_disk(running, host):
+    running.join()
+    host.add("blog", mounts=[{"Source": f"{running.pages}/sub"}])
+    said = json.dumps(running.type("remove", "--compose", "wiki").output)
+    assert f"{running.pages} stays with web" in said
+    assert files_in(running.copy) == PAGES
+    assert all(
+        f"mnt = {running.pages}\n" in text and "wiki" not in text.split("[fs")[0] for text in running.texts()
+    )
+    with pytest.raises(HbError, match="nothing would be left of web"):
+        running.type("remove", "--compose", "blog")

@@ -1,0 +1,63 @@
+"""An urgent stop ends the containers of several projects by signals, and only if it can see them all."""
+
+import json
+import signal
+import subprocess
+
+import pytest
+
+from opensvc_hb.linux.containers import direct_stop
+from opensvc_hb.linux.containers.declared import PROJECT
+from opensvc_hb.linux.process.table import read_pid
+
+
+class Node:
+    """Docker's files, and one child process for each running container."""
+
+    def __init__(self, top, monkeypatch):
+        self.top = top
+        self.children = {}
+        (top / "daemon.json").write_text(json.dumps({"data-root": str(top)}))
+        monkeypatch.setattr(direct_stop, "DAEMON_JSON", str(top / "daemon.json"))
+        monkeypatch.setattr(direct_stop, "GRACE_S", 0.2)
+        monkeypatch.setattr(direct_stop, "processes_of", self.processes_of)
+        monkeypatch.setattr(direct_stop, "_container_id_of", self.container_id_of)
+
+    def run(self, project, stop_signal="SIGTERM", policy="no", has_files=True):
+        container_id = f"{len(self.children):064x}"
+        self.children[container_id] = subprocess.Popen(["sleep", "600"])
+        if has_files:
+            folder = self.top / "containers" / container_id
+            folder.mkdir(parents=True)
+            config = {"Labels": {PROJECT: project}, "StopSignal": stop_signal}
+            (folder / "config.v2.json").write_text(json.dumps({"Config": config}))
+            (folder / "hostconfig.json").write_text(json.dumps({"RestartPolicy": {"Name": policy}}))
+        return self.children[container_id]
+
+    def processes_of(self, ids):
+        return tuple(read_pid(self.children[each].pid) for each in ids if self.children[each].poll() is None)
+
+    def container_id_of(self, pid):
+        return next((each for each, child in self.children.items() if child.pid == pid), None)
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    made = Node(tmp_path, monkeypatch)
+    yield made
+    for child in made.children.values():
+        child.kill()
+        child.wait()
+
+
+def test_each_container_gets_its_stop_signal_and_is_killed_if_it_ignores_that(node):
+    children = [node.run("blog", "SIGUSR1"), node.run("wiki", "SIGWINCH"), node.run("bystander")]
+    assert direct_stop.end_projects({"blog", "wiki", "never-started"})
+    assert [child.poll() for child in children] == [-signal.SIGUSR1, -signal.SIGKILL, None]
+
+
+@pytest.mark.parametrize("odd", [{"policy": "always"}, {"has_files": False}])
+def test_container_that_would_restart_or_is_unknown_leaves_the_stop_to_the_daemon(node, odd):
+    children = [node.run("blog"), node.run("wiki", **odd)]
+    assert not direct_stop.end_projects({"blog", "wiki"})
+    assert [child.poll() for child in children] == [None, None]
