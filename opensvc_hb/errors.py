@@ -45,6 +45,10 @@ class ActionError(HbError):
     """An action on a resource failed; the text is the ERROR line under the resource's name."""
 
 
+class TimedOutError(ActionError):
+    """A tool did not end in its time and was killed."""
+
+
 class ConfigurationError(HbError):
     """A problem in a configuration file. If it is raised, nothing was started or changed.
 

@@ -6,7 +6,7 @@ The daemon checks their values. Runs in the agent's processes, with Python 2.6, 
 KEYWORDS = {
     "DEFAULT": """parents children hard_affinity hard_anti_affinity soft_affinity soft_anti_affinity priority
         start_timeout stop_timeout recovery_stop_timeout pre_monitor_action restart_window max_moves
-        move_window""",
+        move_window disk_timeout""",
     "hb": "failback",
     "check": "check timeout optional disable disable_on comment",
 }

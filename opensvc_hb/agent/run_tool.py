@@ -9,17 +9,13 @@ from __future__ import annotations
 import os
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, ToolMissingError
+from opensvc_hb.agent.resource import ActionError, CommandResult, TimedOutError, ToolMissingError
 from opensvc_hb.linux.process.programs import (
     Program,
 )
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 SYSTEMCTL_LIMIT_S = 1000.0  # more than TimeoutStopSec plus TimeoutStartSec of opensvc-hb.service
-
-
-class TimedOutError(ActionError):
-    """A tool did not end in its time and was killed."""
 
 
 def tool_environment(base: Mapping[str, str], extra: Optional[Mapping[str, str]] = None) -> dict[str, str]:

@@ -333,7 +333,8 @@ class NodeComparer(Worker):
                 if instance is None or instance.state in UP or instance.state in TRANSITIONAL:
                     continue
                 has_alarm = bool(instance.health.missing_prerequisite)  # a difference would repeat that alarm
-                descriptions[svcname] = PeerDescription(owner, Description() if has_alarm else description)
+                compared = Description(disks=description.disks) if has_alarm else description
+                descriptions[svcname] = PeerDescription(owner, compared)
         return descriptions
 
     def _tasks(

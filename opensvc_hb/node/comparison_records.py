@@ -6,18 +6,20 @@ The other side may be of another release, so unknown keys are ignored, and the e
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.node.finding.checks import check_finding, sync_fix, without_fix
 from opensvc_hb.node.finding.edge import facts_of_old_check, is_old_data_warning
 from opensvc_hb.node.finding.record import Finding, Fix, Severity
-from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.ownership import Holding, HoldingKind, UsedDisk
 from opensvc_hb.parsing.printable import printable
 
 Source = TypeVar("Source")
 Target = TypeVar("Target")
 _DRILL_ORIGIN = "drill"  # marks the rows that are endpoints; no node compares a fact of this origin
+_DISK_ORIGIN = "used disk"  # marks the rows that are disks; older releases skip them in the same way
 TEXT_CHARS_MAX = 2000
 # The result of a comparison has at most one finding of each of these kinds, and none for an equal node.
 START_FAILS = Finding("nodes-differ", Severity.ERROR)
@@ -53,6 +55,7 @@ class Description:
     endpoints: Sequence[Endpoint] = ()
     failure: str = ""  # the reason why the service could not be described
     has_file: bool = True  # False for a service of scripts alone, whose needs nobody knows
+    disks: Mapping[str, UsedDisk] = field(default_factory=dict)  # the mounted disks, by resource ID
 
 
 @dataclass(frozen=True)
@@ -225,7 +228,10 @@ def _encode_description(description: Description) -> object:
     if description.failure or not description.has_file:
         return {"unknown": description.failure} if description.failure else {}
     endpoint_rows = [DescribedFact(_DRILL_ORIGIN, port, address) for port, address in description.endpoints]
-    return sorted((*description.facts, *endpoint_rows))
+    disk_rows = [
+        DescribedFact(_DISK_ORIGIN, rid, json.dumps(disk)) for rid, disk in description.disks.items()
+    ]
+    return sorted((*description.facts, *endpoint_rows, *disk_rows))
 
 
 def _decode_description(encoded: Any) -> Description:
@@ -233,13 +239,16 @@ def _decode_description(encoded: Any) -> Description:
         return Description(failure=_unknown_reason(encoded), has_file=bool(encoded))
     facts = []
     endpoints = []
+    disks = {}
     for row in encoded:
         fact = DescribedFact(*row[: len(DescribedFact._fields)])
         if fact.origin == _DRILL_ORIGIN:
             endpoints.append(Endpoint(port=fact.kind, address=fact.name))
+        elif fact.origin == _DISK_ORIGIN:
+            disks[fact.kind] = UsedDisk(*json.loads(fact.name)[: len(UsedDisk._fields)])
         else:
             facts.append(fact)
-    return Description(facts, endpoints)
+    return Description(facts, endpoints, disks=disks)
 
 
 def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> dict[str, object]:

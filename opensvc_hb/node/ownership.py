@@ -87,6 +87,15 @@ WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # stands for a service that on
 UNKNOWN_HOLDING = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
 
 
+class UsedDisk(NamedTuple):
+    """The disk of a file system, as the node that has mounted it sees that; "" stands for unknown."""
+
+    dev: str  # its name in that node's file
+    lasting_id: str
+    fs_uuid: str
+    attachment: str  # what identifies the device on that node until it is detached
+
+
 def names_of(holdings: Iterable[Holding], kind: HoldingKind) -> list[str]:
     return [holding.name for holding in holdings if holding.kind is kind]
 

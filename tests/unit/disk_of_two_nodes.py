@@ -72,8 +72,8 @@ class SharedDisk:
         if len(paths) > 1:
             multipath = self._show("dm-0")
             for path in paths:
-                (multipath / "slaves" / path).mkdir()
-                (self.sys / "devices" / path / "holders/dm-0").mkdir()
+                (multipath / "slaves" / path).symlink_to(self.sys / "devices" / path)
+                (self.sys / "devices" / path / "holders/dm-0").symlink_to(multipath)
             (multipath / "dm").mkdir()
             (multipath / "dm/uuid").write_text("mpath-36001\n")
             (multipath / "dm/name").write_text("mpatha\n")

@@ -6,14 +6,11 @@ its disks; a multipath device is one disk with several paths.
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterable, Iterator
+from typing import Callable, Iterable
 
-from opensvc_hb.linux.kernel_files import names_in, text_of
-
-MULTIPATH_PREFIX = "mpath-"  # the prefix of a multipath device's uuid
+from opensvc_hb.linux.storage.disks import DiskKind, disk_named, through_multipath
 
 
 @dataclass(frozen=True)
@@ -24,6 +21,7 @@ class ScsiDisk:
     name: str  # the disk's kernel name: sda, dm-3
     paths: tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
     is_multipath: bool = False
+    wwid: str = ""  # the ID by which multipath.conf names a multipath device
 
 
 @dataclass(frozen=True)
@@ -37,52 +35,31 @@ class FoundDisks:
 def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
     disks: set[ScsiDisk] = set()
     non_scsi: set[str] = set()
-    pending_names = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119
-    for name, sys_dir in _visit_devices(pending_names, sys_path):
-        uuid = text_of(sys_dir / "dm/uuid")
-        if (sys_dir / "partition").exists():
-            pending_names.append(sys_dir.parent.name)
-        elif uuid.startswith(MULTIPATH_PREFIX):
-            paths = tuple(f"/dev/{slave}" for slave in sorted(names_in(sys_dir / "slaves")))
-            disks.add(ScsiDisk(f"/dev/mapper/{text_of(sys_dir / 'dm/name')}", name, paths, is_multipath=True))
-        elif names_in(sys_dir / "slaves"):
-            pending_names.extend(names_in(sys_dir / "slaves"))
-        elif _bus_of(sys_dir) == "scsi":
-            disks.add(ScsiDisk(f"/dev/{name}", name, (f"/dev/{name}",)))
+    named = (disk_named(Path(device).resolve().name, sys_path) for device in devices)
+    pending = [disk for disk in named if disk is not None]
+    while pending:
+        disk = through_multipath(pending.pop())
+        if disk.kind is DiskKind.MULTIPATH:
+            paths = tuple(path.path for path in disk.below)
+            disks.add(ScsiDisk(disk.path, disk.name, paths, is_multipath=True, wwid=disk.lasting_id))
+        elif disk.below:
+            pending += disk.below
+        elif disk.bus == "scsi":
+            disks.add(ScsiDisk(disk.path, disk.name, (disk.path,)))
         else:
-            bus = _bus_of(sys_dir)
-            non_scsi.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
+            non_scsi.add(f"{disk.path} ({disk.bus})" if disk.bus else disk.path)
     return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(non_scsi)))
 
 
 def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> tuple[str, ...]:
     """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
-    pending_names = [disk.name]
-    claimed_devices: list[str] = []
-    for name, sys_dir in _visit_devices(pending_names, sys_path):
-        upper_devices = [*names_in(sys_dir / "holders"), *_partitions_of(sys_dir)]
-        pending_names.extend(upper_devices)
-        if not upper_devices and is_claimed(f"/dev/{name}"):
-            claimed_devices.append(text_of(sys_dir / "dm/name") or name)
-    return tuple(sorted(claimed_devices))
-
-
-def _visit_devices(pending_names: list[str], sys_path: Path) -> Iterator[tuple[str, Path]]:
-    """Yield the name and the sysfs folder of each waiting device that exists; the caller may add more."""
-    seen_names: set[str] = set()
-    while pending_names:
-        name = pending_names.pop()
-        sysfs_link = sys_path / "class/block" / name
-        if name and name not in seen_names and sysfs_link.exists():
-            seen_names.add(name)
-            yield name, sysfs_link.resolve()
-
-
-def _bus_of(sys_dir: Path) -> str:
-    """Return the kind of hardware, such as `scsi`, `virtio`, `nvme`; "" for none (a loop device)."""
-    subsystem = sys_dir / "device/subsystem"
-    return subsystem.resolve().name if subsystem.exists() else ""
-
-
-def _partitions_of(sys_dir: Path) -> list[str]:
-    return sorted(path.parent.name for path in sys_dir.glob("*/partition"))
+    bottom = disk_named(disk.name, sys_path)
+    pending = [] if bottom is None else [bottom]
+    topmost = set()
+    while pending:
+        device = pending.pop()
+        upper_devices = device.above()
+        pending += upper_devices
+        if not upper_devices:
+            topmost.add(device)
+    return tuple(sorted(top.mapper_name or top.name for top in topmost if is_claimed(f"/dev/{top.name}")))

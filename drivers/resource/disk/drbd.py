@@ -27,6 +27,7 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
@@ -34,7 +35,6 @@ from .._installed_programs import is_installed
 from .._keywords import regex_converter, required_word
 from ._drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
 from ._drbd_settings import config_problems, unit_problems, units_argv
-from ._lvm import scanned_disks
 
 COMMAND_TIMEOUT_S = 60.0
 # How long a start waits for the peer: after a boot, DRBD may count a copy as outdated until both connect.
@@ -151,7 +151,7 @@ class DiskDrbd(Resource):
         if not any(sibling.type_name == "disk.vg" for sibling in self.context.service_resources()):
             return
         backing_disks = self.context.run(["drbdadm", "sh-ll-dev", self.name], QUERY_TIMEOUT_S).stdout.split()
-        lvm_scanned = {os.path.realpath(disk) for disk in scanned_disks(self.context)}
+        lvm_scanned = {os.path.realpath(disk) for disk in scanned_disks(self.context.run)}
         for disk in backing_disks:
             if os.path.realpath(disk) in lvm_scanned:
                 problem_text = f"LVM finds the volume group on {disk}, too, and would write past DRBD"

@@ -7,7 +7,6 @@ disk is in use here: late writes would destroy what the other node has written s
 
 from __future__ import annotations
 
-import re
 import shutil
 import time
 from pathlib import Path
@@ -22,12 +21,14 @@ from opensvc_hb.agent.resource import (
     Resource,
     Severity,
     Status,
+    TimedOutError,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import is_claimed
 
 from .._findings import findings_of
+from ._multipath_keys import configured_key, key_problem
 from ._reservation_poller import Poll, ReservationPoller
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
 from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below
@@ -38,6 +39,7 @@ SG_PERSIST = "sg_persist"
 NO_TOOL = Finding("sg_persist is not installed", install_command("sg3-utils", "sg3_utils"))
 OLD_PORT_TEXT = "a former connection of this node (initiator port)"
 RESTART_TIP = "stop and start the service"
+STAYS_TEXT = "the reservation stays, and a start elsewhere takes it over"
 MULTIPATH_TIMEOUT_S = 10.0
 
 
@@ -78,8 +80,8 @@ class DiskScsireserv(Resource):
     @property
     def key(self) -> int:
         """This node's reservation key: `prkey` of node.conf, or else derived from the node's name."""
-        configured_key = self.context.reservation_key
-        return key_of_node(self.context.node) if configured_key is None else configured_key
+        stated_key = self.context.reservation_key
+        return key_of_node(self.context.node) if stated_key is None else stated_key
 
     def status(self) -> Status:
         if not self._has_tool(SG_PERSIST):
@@ -109,8 +111,9 @@ class DiskScsireserv(Resource):
             return [Finding(str(error))]
         problems = [f"{device} takes no reservations: set scsireserv = false" for device in scan.unsupported]
         findings = findings_of(Severity.ERROR, problems)
-        if any(disk.is_multipath for disk in scan.disks):
-            findings += self._multipath_findings()
+        maps = [disk for disk in scan.disks if disk.is_multipath]
+        if maps:
+            findings += self._multipath_findings(maps)
         obstacles = [self._reservations().obstacle(disk) for disk in scan.disks]
         return findings + findings_of(Severity.ERROR, obstacles)
 
@@ -150,11 +153,16 @@ class DiskScsireserv(Resource):
             return
         reservations = self._reservations()
         registered_views: list[DiskView] = []
-        for disk in self._find_disks().disks:
+        try:
+            disks = self._find_disks().disks
+        except TimedOutError as error:
+            self.context.warning(f"{error}: {STAYS_TEXT}")
+            return
+        for disk in disks:
             disk_view = reservations.view(disk)
             if not disk_view.live_paths:
                 reason = "; ".join(path.problem for path in disk_view.paths)
-                self.context.warning(f"{reason}: the reservation stays, and a start elsewhere takes it over")
+                self.context.warning(f"{reason}: {STAYS_TEXT}")
             elif self.key in disk_view.keys:
                 registered_views.append(disk_view)
         if not registered_views:
@@ -168,7 +176,11 @@ class DiskScsireserv(Resource):
         if not self._has_tool(SG_PERSIST):
             return ()
         reservations = self._reservations()
-        views = [reservations.view(disk) for disk in self._find_disks().disks]
+        try:
+            disks = self._find_disks().disks
+        except TimedOutError:  # the disks are unreachable, and the next start preempts this node's key
+            return ()
+        views = [reservations.view(disk) for disk in disks]
         return tuple(f"SCSI reservation of {view.disk.device}" for view in views if view.has_registration)
 
     def watch(self, was_reserved: bool) -> Callable[[], Poll]:
@@ -221,7 +233,7 @@ class DiskScsireserv(Resource):
     def _has_tool(self, name: str) -> bool:
         return shutil.which(name, path=self.tools_path) is not None
 
-    def _multipath_findings(self) -> list[Finding]:
+    def _multipath_findings(self, maps: Sequence[ScsiDisk]) -> list[Finding]:
         if not self._has_tool("mpathpersist"):
             fix = install_command("multipath-tools", "device-mapper-multipath")
             return [Finding("mpathpersist is not installed", fix)]
@@ -229,10 +241,10 @@ class DiskScsireserv(Resource):
             config_dump = self.context.run(["multipath", "-t"], MULTIPATH_TIMEOUT_S)
         except ActionError as error:
             return [Finding(str(error))]
-        if config_dump.status == 0 and not re.search(r"(?m)^\s*reservation_key\s", config_dump.stdout):
-            advice = "write reservation_key file into the defaults of multipath.conf"
-            return [Finding(f"mpathpersist needs a key: {advice}")]
-        return []
+        if config_dump.status != 0:
+            return []
+        settings = (configured_key(config_dump.stdout, disk.wwid) for disk in maps)
+        return findings_of(Severity.ERROR, dict.fromkeys(key_problem(each, self.key) for each in settings))
 
     @property
     def _guarded_resource(self) -> Resource:

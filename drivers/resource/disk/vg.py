@@ -12,11 +12,13 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import ClassVar, Iterator
+from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    Cause,
     Finding,
+    FindingKind,
     Holding,
     HoldingKind,
     Names,
@@ -24,17 +26,19 @@ from opensvc_hb.agent.resource import (
     Resource,
     Severity,
     Status,
+    TimedOutError,
     ToolMissingError,
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.storage import lvm
+from opensvc_hb.linux.storage.disks import Disk, active_volumes, multipath_devices, no_path_text, volume_name
 
 from .._commands import run_logged, run_ok, run_retrying
 from .._findings import findings_of
 from .._keywords import regex_converter, required_word
 from .._reservation_check import disks_of_arrays, require_reservation
-from . import _lvm as lvm
 
 # The rules for a volume group's name are those of lvm(8).
 parse_vg_name = regex_converter(r"(?!-|\.\.?\Z)[A-Za-z0-9+_.-]{1,127}", "is not the name of a volume group")
@@ -64,6 +68,8 @@ class DiskVg(Resource):
     tools_path: ClassVar[str] = SYSTEM_PATH
     systemd_paths: ClassVar[tuple[Path, ...]] = (Path("/usr/lib/systemd"), Path("/lib/systemd"))
 
+    _unreachable_text: Optional[str] = None  # why the last status has not found the whole group; "" if it has
+
     @property
     def name(self) -> str:
         return str(self.options["vgname"])
@@ -79,16 +85,27 @@ class DiskVg(Resource):
 
     def status(self) -> Status:
         """Return the group's status; a warning if it is active under another node's tag."""
+        self._unreachable_text = ""
+        pathless_maps = self._pathless_maps()
+        if pathless_maps:  # LVM would hang
+            self.cause = Cause.DISK_WAITS
+            self._unreachable_text = no_path_text(pathless_maps)
+            return self.report(Status.DOWN, self._unreachable_text)
         try:
-            volume_group = lvm.volume_group(self.context, self.name)
-            settings = lvm.lvm_settings(self.context) if volume_group is not None else {}
+            volume_group = lvm.volume_group(self.context.run, self.name)
+            settings = lvm.lvm_settings(self.context.run) if volume_group is not None else {}
         except ActionError as error:
-            return self.report(Status.WARN, str(error))
+            if not isinstance(error, TimedOutError) or self._mapper_names():
+                return self.report(Status.WARN, str(error))
+            self._unreachable_text = f"LVM cannot read the disks: {error}"
+            return self.report(Status.DOWN, self._unreachable_text)
         if volume_group is None:
-            return self.report(Status.DOWN, self._not_found_text())
+            self._unreachable_text = self._not_found_text()
+            return self.report(Status.DOWN, self._unreachable_text)
         status = Status.UP if volume_group.is_up else Status.DOWN
         if volume_group.missing_count:
-            self.say(self._lost_pvs(volume_group))
+            self._unreachable_text = self._lost_pvs(volume_group)
+            self.say(self._unreachable_text)
             status = Status.WARN if volume_group.active else status
         if volume_group.active and self._foreign_tags(volume_group):
             self.say(self._foreign_active_text(volume_group))
@@ -101,11 +118,13 @@ class DiskVg(Resource):
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         """Report what prevents a start, and any activation of the group outside the service."""
         yield from super().findings(occasion)
+        if occasion is Occasion.STANDBY:
+            yield from findings_of(Severity.ERROR, [self._standby_obstacle()], "vgname")
         if not occasion.is_thorough:
             return
         try:
-            volume_group = lvm.volume_group(self.context, self.name)
-            settings = {} if volume_group is None else lvm.lvm_settings(self.context)
+            volume_group = lvm.volume_group(self.context.run, self.name)
+            settings = {} if volume_group is None else lvm.lvm_settings(self.context.run)
         except ActionError as error:
             fix = install_command("lvm2") if isinstance(error, ToolMissingError) else ""
             yield Finding(str(error), fix, keyword="vgname")
@@ -123,18 +142,23 @@ class DiskVg(Resource):
             fix = f"vgchange -a n {self.name}"
             yield Finding(self._foreign_active_text(volume_group), fix, Severity.WARNING, "vgname")
         boot_warning = lvm.boot_warning(volume_group, settings, self.tag, self._has_lvm_generator())
-        yield from findings_of(Severity.ADVICE, (boot_warning, *self._unknown_tag_texts(volume_group)))
+        if boot_warning:
+            yield Finding(boot_warning, severity=Severity.ADVICE, kind=FindingKind.SETTLED_BY_ADD)
+        yield from findings_of(Severity.ADVICE, self._unknown_tag_texts(volume_group))
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.VOLUME_GROUP, self.name),)
 
     def held(self) -> tuple[str, ...]:
         """Return the group's active volumes from sysfs, which works even if LVM hangs."""
-        active_devices = lvm.active_devices(self.name, self.sys_path)
-        return tuple(f"logical volume {name}" for name in dict.fromkeys(map(lvm.lv_name_of, active_devices)))
+        active_devices = self._mapper_names()
+        return tuple(f"logical volume {name}" for name in dict.fromkeys(map(volume_name, active_devices)))
 
     def reservable_disks(self) -> tuple[str, ...]:
-        return lvm.disks_of_group(self.context, self.name) or disks_of_arrays(self)
+        pathless_maps = self._pathless_maps()
+        if pathless_maps:
+            raise TimedOutError(no_path_text(pathless_maps))
+        return lvm.disks_of_group(self.context.run, self.name) or disks_of_arrays(self)
 
     def start(self) -> None:
         self.activated = False
@@ -159,8 +183,11 @@ class DiskVg(Resource):
         self.activated = not volume_group.active or bool(self._foreign_tags(volume_group))
 
     def stop(self) -> None:
-        volume_group = lvm.volume_group(self.context, self.name)
-        if volume_group is None and lvm.active_devices(self.name, self.sys_path):
+        if self._pathless_maps():  # LVM would also read the node's other disks, which may still queue
+            self._remove_stale_dm()
+            return
+        volume_group = lvm.volume_group(self.context.run, self.name)
+        if volume_group is None and self._mapper_names():
             self._remove_stale_dm()
             return
         if volume_group is None or not (volume_group.active or self.tag in volume_group.tags):
@@ -176,8 +203,27 @@ class DiskVg(Resource):
         if self.tag in volume_group.tags:
             self._remove_tag()
 
+    def _pathless_maps(self) -> list[Disk]:
+        maps: list[Disk] = []
+        for volume in active_volumes(self.name, self.sys_path):
+            maps += volume.pathless_maps()
+        return list(dict.fromkeys(maps))
+
+    def _standby_obstacle(self) -> str:
+        """Return why this spare node cannot read the group, unless another resource brings its disks."""
+        disks = [sibling for sibling in self.context.service_resources() if sibling.group == "disk"]
+        if any(sibling.type_name not in (self.type_name, "disk.scsireserv") for sibling in disks):
+            return ""
+        # An installed agent takes the status itself, so ours may not have run.
+        if self._unreachable_text is None and multipath_devices(self.sys_path):
+            self.status()
+        return self._unreachable_text or ""
+
+    def _mapper_names(self) -> list[str]:
+        return [volume.mapper_name for volume in active_volumes(self.name, self.sys_path)]
+
     def _require_group(self) -> lvm.VolumeGroup:
-        volume_group = lvm.volume_group(self.context, self.name)
+        volume_group = lvm.volume_group(self.context.run, self.name)
         if volume_group is None:
             raise ActionError(self._not_found_text())
         return volume_group
@@ -211,7 +257,7 @@ class DiskVg(Resource):
 
     def _hidden_disks_hint(self) -> str:
         """Return the remedy if LVM's devices file omits disks of the group, otherwise ""."""
-        commands = [f"lvmdevices --adddev {disk}" for disk in lvm.hidden_disks(self.context, self.name)]
+        commands = [f"lvmdevices --adddev {disk}" for disk in lvm.hidden_disks(self.context.run, self.name)]
         return f": its disks are not in LVM's devices file: run {'; '.join(commands)}" if commands else ""
 
     def _has_lvm_generator(self) -> bool:
@@ -284,7 +330,7 @@ class DiskVg(Resource):
     def _remove_stale_dm(self) -> None:
         """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
         problem_text = f"{self.name} cannot be found on any disk, and is active"
-        dm_names = lvm.active_devices(self.name, self.sys_path)
+        dm_names = self._mapper_names()
         self.context.warning(f"{problem_text}: its volumes are removed from the kernel")
         limit_s = self.context.limit_s("stop")
         while dm_names:
@@ -292,7 +338,7 @@ class DiskVg(Resource):
                 run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in dm_names
             ]
             previous_names = dm_names
-            dm_names = lvm.active_devices(self.name, self.sys_path)
+            dm_names = self._mapper_names()
             if len(dm_names) == len(previous_names):  # fail only if a round has removed no volume
                 boot_warning = " ".join(result.error_text for result in results)
                 raise ActionError(f"{problem_text}: {', '.join(dm_names)}: {boot_warning}")

@@ -27,6 +27,7 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.storage.disk_names import distinct_disks
 
 from .._commands import require_ok, run_logged, run_retrying
 from .._installed_programs import is_installed
@@ -61,6 +62,7 @@ class DiskZpool(Resource):
     )
 
     proc_path: ClassVar[Path] = Path("/proc")
+    sys_path: ClassVar[Path] = Path("/sys")
     retry_s: ClassVar[float] = 1.0  # the pause between attempts to export the pool
 
     @property
@@ -111,7 +113,7 @@ class DiskZpool(Resource):
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the pool's disks, found by their label even if the pool is not imported."""
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", f"LABEL={self.name}"]
-        return tuple(self.context.run(argv, QUERY_TIMEOUT_S).stdout.split())
+        return distinct_disks(self.context.run(argv, QUERY_TIMEOUT_S).stdout.split(), self.sys_path)
 
     def start(self) -> None:
         self.activated = False

@@ -14,6 +14,7 @@ from typing import Callable, ClassVar, Iterable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    Cause,
     Fact,
     Finding,
     FindingKind,
@@ -25,44 +26,41 @@ from opensvc_hb.agent.resource import (
     Occasion,
     Severity,
     Status,
+    UsedDisk,
 )
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.storage import device_mapper
 from opensvc_hb.linux.storage.device_use import DeviceProbe, is_claimed, wait_for_release
-from opensvc_hb.linux.storage.disk_names import device_number, disk_name, disks_with
+from opensvc_hb.linux.storage.disk_names import announce_to_udev, disk_name, disks_with
+from opensvc_hb.linux.storage.disks import (
+    Disk,
+    device_number,
+    disk_at,
+    mapper_path,
+    mounted_disk,
+    no_path_text,
+)
 from opensvc_hb.linux.storage.loop_devices import is_backed_by, loop_devices_of
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
-from opensvc_hb.linux.storage.writable import is_disk_lost
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
 from .._commands import run_logged
 from .._findings import findings_of
 from .._path_mounts import hidden_files_warning, sibling_mounts_of
 from .._reservation_check import disks_of_arrays
+from ._activation import activation_findings
+from ._answers import allows_reset, is_unreadable, stuck_requests
 from ._boot_mounts import system_mounts
 from ._file_system import PROBE_TIMEOUT_S, FileSystem
+from ._last_disk import DiskMemory
 
 CACHE_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
 DEVICE_POLL_S = 0.05
-HANG_POLL_S = 0.1
 SYSFS_FOLDERS = ("ext4", "xfs", "btrfs/*/devices")  # where /sys/fs lists the devices of open file systems
 LOOP_MAJOR = "7:"
 # The errors of a mount point whose file system was shut down, or has lost its device for good.
 SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint is not connected")
-
-
-def read_io_counters(sys_dir: Path) -> tuple[int, int]:
-    """Return how many requests a device has completed, and how many wait, from `stat` in its sysfs folder."""
-    counters = [int(word) for word in text_of(sys_dir / "stat").split()] + [0] * 16  # old kernels have fewer
-    return sum(counters[column] for column in (0, 4, 11, 15)), counters[8]
-
-
-def mapper_name(device: str) -> str:
-    """Convert /dev/GROUP/VOLUME to its path in /dev/mapper; return any other path unchanged."""
-    path_parts = device.split("/")
-    if len(path_parts) != 4 or path_parts[:2] != ["", "dev"] or path_parts[2] in ("mapper", "disk"):
-        return device
-    return f"/dev/mapper/{path_parts[2].replace('-', '--')}-{path_parts[3].replace('-', '--')}"
 
 
 class DeviceFileSystem(FileSystem):
@@ -79,13 +77,15 @@ class DeviceFileSystem(FileSystem):
 
     # The cache of a label's devices: when it expires, and the devices.
     _cache: tuple[float, tuple[str, ...]] = (0.0, ())
+    _search_error = ""  # why the last search for the label has given no answer
+    _accepted_disk: Optional[Disk] = None  # the device that this start has compared with the last disk
 
     def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         path = self.device_path()
         major_minor = device_number(path)
         if path is None or major_minor is None:
             # the device node is gone, but the mount may still exist
-            return lambda mount: mount.source in (self.dev, mapper_name(self.dev))
+            return lambda mount: mount.source in (self.dev, mapper_path(self.dev))
         is_our_dev = {major_minor: True}
 
         def is_own(mount: Mount) -> bool:
@@ -113,7 +113,10 @@ class DeviceFileSystem(FileSystem):
 
     def held(self) -> tuple[str, ...]:
         """Return every mount of the device, and the device itself while the kernel reports it as in use."""
-        return super().held() or self._uses(self.mount_lock.is_claimed)
+        uses = super().held() or self._uses(self.mount_lock.is_claimed)
+        if not uses and self._search_error:
+            raise ActionError(f"it is unknown which disk has {self.dev}: {self._search_error}")
+        return uses
 
     def stop(self) -> None:
         """Unmount the file system everywhere, and verify that the kernel has released the device.
@@ -153,9 +156,19 @@ class DeviceFileSystem(FileSystem):
 
     def health(self, mount: Mount) -> tuple[Status, str]:
         """Also detect a hung or lost device, and a shutdown that only `stat` reveals."""
+        disk = mounted_disk(mount, self.sys_path)
+        pathless_maps = [] if disk is None or mount.is_failed else disk.pathless_maps()
+        if pathless_maps:
+            is_queued = any(device_mapper.may_queue(each.mapper_name) for each in pathless_maps)
+            if is_queued or super().health(mount)[0] is Status.UP:
+                self.cause = Cause.DISK_WAITS
+            return Status.DOWN, no_path_text(pathless_maps)
         hang_text = "" if mount.is_failed else self._hang_message(mount)
+        if hang_text and allows_reset(self.context):
+            self.cause = Cause.DISK_WAITS
+            return Status.DOWN, hang_text
         status, problem_text = (Status.WARN, hang_text) if hang_text else super().health(mount)
-        if not problem_text and is_disk_lost(self.sys_path / "dev/block" / mount.device):
+        if not problem_text and disk is not None and disk.is_lost:
             return Status.DOWN, f"this node has lost the disk {mount.source}: see the kernel's log"
         if problem_text or self.table_shows_shutdown:
             return status, problem_text
@@ -173,16 +186,54 @@ class DeviceFileSystem(FileSystem):
         deadline = boottime() + self.appear_s
         while True:
             if device_number(self.device_path(refresh=True)) is not None:
-                clone_warning = self._clone_warning()
-                if clone_warning:
-                    raise ActionError(clone_warning)
+                refusal = self._clone_warning() or self._other_disk_warning()
+                if refusal:
+                    raise ActionError(refusal)
                 return True
             if not self._has_disk_resources() or boottime() >= deadline:
                 return False
             time.sleep(DEVICE_POLL_S)
 
+    def may_start(self) -> Optional[str]:
+        """Refuse another disk before it is reserved. The mount checks a device that appears later."""
+        return self._other_disk_warning() or None
+
+    def used_disk(self) -> Optional[UsedDisk]:
+        is_own = self.own_mount_test(self.mounts())
+        disk = self._disk() if any(map(is_own, mounts_at(self.mounts(), self.mnt))) else None
+        return None if disk is None else self._memory.describe(disk)
+
+    def note_used_disk(self, disk: UsedDisk) -> None:
+        self._memory.note(disk, self._disk)
+
+    @property
+    def _memory(self) -> DiskMemory:
+        return DiskMemory(
+            self.context, self.rid, self.dev, self.sys_path, may_span_disks=not self.is_one_disk
+        )
+
+    def _disk(self) -> Optional[Disk]:
+        """Return the block device that `dev` means now; None for an image file, or if it is missing."""
+        return disk_at(self.device_path(), self.sys_path)
+
+    def _other_disk_warning(self) -> str:
+        """Return a message if `dev` is known not to be the disk on which the service last ran."""
+        last = self._memory.last_disk()
+        if last is None or mounts_at(self.mounts(), self.mnt):
+            return ""
+        disk = self._disk()
+        if disk is None or disk == self._accepted_disk:
+            return ""
+        refusal = self._memory.refusal(last, disk)
+        self._accepted_disk = None if refusal else disk
+        return refusal
+
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         yield from super().findings(occasion)
+        if occasion.is_thorough and not self.is_started_here and not mounts_at(self.mounts(), self.mnt):
+            yield from activation_findings(self, self._disk())
+        if occasion is Occasion.CHECK:  # the daemon's rounds compare the disk with the running node's
+            yield from findings_of(Severity.ERROR, [self._other_disk_warning()], "dev")
         if occasion.wants_dangers:
             yield from findings_of(Severity.DANGER, self._danger_texts())
         if occasion is Occasion.CHECK and not mounts_at(self.mounts(), self.mnt):
@@ -190,19 +241,27 @@ class DeviceFileSystem(FileSystem):
             if warning:
                 yield Finding(warning, severity=Severity.ADVICE, kind=FindingKind.SETTLED_BY_ADD)
         # The result of a thorough check would stay for minutes after the disk is back.
-        if occasion is Occasion.STANDBY and self._is_disk_offline():
-            yield Finding(f"this node has lost the disk {self.dev}: see the kernel's log", keyword="dev")
+        if occasion is Occasion.STANDBY:
+            yield from findings_of(Severity.ERROR, [self._unreachable_warning()], "dev")
 
-    def _is_disk_offline(self) -> bool:
+    def _unreachable_warning(self) -> str:
+        """Return a message if this spare node could not use the disk."""
+        disk = self._disk()
+        if disk is None:
+            return ""
+        pathless_maps = disk.pathless_maps()
+        if pathless_maps:
+            return no_path_text(pathless_maps)
         if self._has_disk_resources():  # an array or a replicated disk has no size before its start
-            return False
-        major_minor = device_number(self.device_path())
-        if not major_minor:
-            return False
-        folder = self.sys_path / "dev/block" / major_minor
+            return ""
         # A trigger may yet attach a virtual device, which has no size until then.
-        is_attached = any((folder / name).exists() for name in ("device", "partition", "loop", "dm"))
-        return is_attached and is_disk_lost(folder)
+        is_attached = any((disk.folder / name).exists() for name in ("device", "partition", "loop", "dm"))
+        if is_attached and disk.is_lost:
+            return f"this node has lost the disk {self.dev}: see the kernel's log"
+        # The running node gives up a disk that does not answer only if this node can read it.
+        if (disk.has_multipath or allows_reset(self.context)) and is_unreadable(self.context, disk):
+            return f"this node cannot read {self.dev}: see the kernel's log"
+        return ""
 
     def named_by(self, keyword: Keyword) -> Iterable[Named]:
         """Name a device by the path that the status has found for its label, which saves a second search."""
@@ -219,9 +278,12 @@ class DeviceFileSystem(FileSystem):
         for resource in disks or [self]:
             if disks_visible:
                 paths.extend(resource.reservable_disks())
-        sys_dirs = [self.sys_path / "dev/block" / str(device_number(path)) for path in paths]
         if not paths:
             return ()
+        found = [disk for disk in (disk_at(path, self.sys_path) for path in paths) if disk is not None]
+        for pathless_maps in filter(None, (disk.pathless_maps() for disk in found)):  # blkid would hang
+            raise ActionError(no_path_text(pathless_maps))
+        sys_dirs = [disk.folder for disk in found]
         uuids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
         is_ro = "ro" not in self.mount_options and "1" in (text_of(resource / "ro") for resource in sys_dirs)
         fact_rows = (
@@ -257,7 +319,7 @@ class DeviceFileSystem(FileSystem):
         """Tell whether `source`, a path or a tag, names the same device as `dev`."""
         name = disk_name(source)
         own_path = self.device_path()
-        if mapper_name(source) == mapper_name(self.dev) or (name is not None and name == disk_name(self.dev)):
+        if mapper_path(source) == mapper_path(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
         path = source if name is None else name.link
         major_minor = device_number(path)
@@ -269,6 +331,12 @@ class DeviceFileSystem(FileSystem):
         """Return the resolved mount point; "" for an image file, which may be on another mount."""
         is_disk = "=" in self.dev or self.dev.startswith("/dev/") or Path(self.dev).is_block_device()
         return real_path(self.mnt, mount_points_of(self.proc_path, os.getpid())) if is_disk else ""
+
+    def mount(self) -> Callable[[], None]:
+        disk = self._disk() if self.source_to_mount() != self.dev else None
+        if disk is not None:
+            announce_to_udev(disk)
+        return super().mount()
 
     def make_mount_point(self) -> None:
         super().make_mount_point()
@@ -284,6 +352,14 @@ class DeviceFileSystem(FileSystem):
         if path is None or not Path(path).exists():
             return disks_of_arrays(self)
         return (path,) if Path(path).is_block_device() else ()
+
+    def source_to_mount(self) -> str:
+        """Return the device of a label by its path if udev's link leads to a path, a snapshot or nowhere."""
+        name = disk_name(self.dev)
+        disk = None if name is None else self._disk()
+        if name is None or disk is None or disk == disk_at(name.link, self.sys_path):
+            return self.dev
+        return disk.path
 
     def options_to_mount(self) -> tuple[str, ...]:
         options: list[str] = list(self.mount_options)
@@ -347,16 +423,8 @@ class DeviceFileSystem(FileSystem):
 
     def _hang_message(self, mount: Mount) -> str:
         """Return a message if the device has pending requests and completes none for `hung_s`."""
-        folder = self.sys_path / "dev/block" / mount.device
-        completed_ios, pending_ios = read_io_counters(folder)
-        initial_ios = completed_ios
-        deadline = boottime() + self.hung_s
-        while pending_ios and completed_ios == initial_ios:
-            if boottime() >= deadline:
-                return f"{mount.source} does not answer: {pending_ios} requests wait for {self.hung_s:g} s"
-            time.sleep(HANG_POLL_S)
-            completed_ios, pending_ios = read_io_counters(folder)
-        return ""
+        count = stuck_requests(self.sys_path / "dev/block" / mount.device, self.hung_s)
+        return f"{mount.source} does not answer: {count} requests wait for {self.hung_s:g} s" if count else ""
 
     def device_path(self, refresh: bool = False) -> Optional[str]:
         """Return the device's path, None if no disk has the name; `refresh` ignores the cache."""
@@ -369,10 +437,12 @@ class DeviceFileSystem(FileSystem):
         label = disk_name(self.dev)
         now = boottime()
         if label is not None and (force_refresh or now >= self._cache[0]):
+            self._search_error = ""
             try:
                 disks = disks_with(self.context.run, label, self.sys_path)
-            except ActionError:  # the search timed out on a hung disk: fall back on udev's link
+            except ActionError as error:  # the search timed out on a hung disk: fall back on udev's link
                 disks = (label.link,) if device_number(label.link) else ()
+                self._search_error = "" if disks else str(error)
             local = {mount.device for mount in mounts_at(self.mounts(), self.mnt)} if disks[1:] else set()
             local_first = sorted(disks, key=lambda disk: device_number(disk) not in local)
             self._cache = (now + CACHE_S, tuple(local_first))

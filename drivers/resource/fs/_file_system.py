@@ -32,8 +32,9 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage import mounts as mount_table
 from opensvc_hb.linux.storage.device_use import MountLock
+from opensvc_hb.linux.storage.disks import mounted_disk
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
-from opensvc_hb.linux.storage.writable import is_disk_lost, is_given_up
+from opensvc_hb.linux.storage.writable import is_given_up
 
 from .._commands import log_output, os_errors_as, require_ok, run_logged, run_ok, start_command
 from .._installed_programs import is_installed
@@ -182,9 +183,11 @@ class FileSystem(Resource):
         covering_mount = mount_table.hidden_by(mount_list, top_mount) if is_own(top_mount) else top_mount
         if covering_mount is not None:
             return self.report(Status.WARN, f"{covering_mount.source} is mounted over it")
+        self.cause = None
         status, reason = self.health(top_mount)
-        if status is Status.DOWN:
-            is_lost = is_disk_lost(self.sys_path / "dev/block" / top_mount.device)
+        if status is Status.DOWN and self.cause is None:
+            disk = mounted_disk(top_mount, self.sys_path)
+            is_lost = disk is not None and (disk.is_lost or bool(disk.pathless_maps()))
             self.cause = Cause.DISK_LOST if is_lost else Cause.GIVEN_UP
         if not reason and "ro" in top_mount.options and "ro" not in self.mount_options:
             status = Status.WARN
@@ -267,7 +270,10 @@ class FileSystem(Resource):
         mount_list = self.mounts()
         mnt_mounts = mounts_at(mount_list, self.mnt)
         if mnt_mounts and self.own_mount_test(mount_list)(mnt_mounts[-1]):
+            self.cause = None
             health, reason = self.health(mnt_mounts[-1])
+            if self.cause is Cause.DISK_WAITS:
+                raise ActionError(reason)
             if health is not Status.DOWN:
                 self.context.info(f"fs({self.dev} {self.mnt}) is already mounted")
                 return True
@@ -286,7 +292,7 @@ class FileSystem(Resource):
         """Start the mount; return a function that waits for its end."""
         options = ",".join(self.options_to_mount())
         option_args = ["-o", options] if options else []
-        argv = ["mount", "-t", self.type_to_mount(), *option_args, self.dev, self.mnt]
+        argv = ["mount", "-t", self.type_to_mount(), *option_args, self.source_to_mount(), self.mnt]
         self.context.info(" ".join(argv))
         wait_for_mount = start_command(self.context, argv, self.context.limit_s("start"))
         return lambda: require_ok(log_output(self.context, wait_for_mount())) and None
@@ -344,6 +350,9 @@ class FileSystem(Resource):
 
     def type_to_mount(self) -> str:
         return str(self.options["type"])
+
+    def source_to_mount(self) -> str:
+        return self.dev
 
     def options_to_mount(self) -> tuple[str, ...]:
         return self.mount_options

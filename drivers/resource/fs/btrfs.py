@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Callable, Sequence
 
-from opensvc_hb.linux.storage.disk_names import device_number
+from opensvc_hb.linux.storage.disks import device_number
 from opensvc_hb.linux.storage.mounts import Mount
 
 from .._path_mounts import sibling_mounts_of

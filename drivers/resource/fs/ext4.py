@@ -6,7 +6,7 @@ import time
 from typing import Callable, ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import Finding, Occasion, Severity
-from opensvc_hb.linux.storage.disk_names import device_number
+from opensvc_hb.linux.storage.disks import device_number
 
 from .._commands import run_ok
 from ._device import DeviceFileSystem
@@ -43,7 +43,7 @@ class FsExt(DeviceFileSystem):
         superblock = self._read_superblock()
         journal_suffices = superblock is not None and superblock.has_journal and superblock.is_clean
         if superblock is None or not journal_suffices or superblock.reason_to_check(time.time()):
-            command = ["e2fsck", "-p", self.dev]
+            command = ["e2fsck", "-p", self.source_to_mount()]
             run_ok(self.context, command, self.context.limit_s("start"), FSCK_OK_CODES, fatal=FSCK_FAIL_CODES)
 
     def mount(self) -> Callable[[], None]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Iterator, Optional
 
 from opensvc_hb.agent.resource import ActionError, Finding, Occasion, Severity
-from opensvc_hb.linux.storage.disk_names import device_number
+from opensvc_hb.linux.storage.disks import device_number
 
 from .._findings import findings_of
 from ._device import DeviceFileSystem

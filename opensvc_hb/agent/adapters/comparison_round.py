@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+from dataclasses import replace
 from functools import partial
 from typing import Callable, Iterable, Mapping, Sequence, TypeVar
 
@@ -14,6 +15,7 @@ from opensvc_hb.agent.adapters.comparison import NodeComparison
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
+from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, local_data_warnings, read_paths
@@ -32,7 +34,7 @@ from opensvc_hb.node.comparison_records import (
     undeclared_use,
 )
 from opensvc_hb.node.finding.record import Finding
-from opensvc_hb.node.ownership import HoldingKind, names_of
+from opensvc_hb.node.ownership import HoldingKind, UsedDisk, names_of
 
 Result = TypeVar("Result")
 ApplicationsOf = Callable[[str], Mapping[str, Belongings]]
@@ -103,7 +105,7 @@ class _Round:
             for text in local_data_warnings(self._root, config, holdings, comparison.section, runs_here=True):
                 self.local_data.append(undeclared_use(svcname, text, is_data=True))
             self.local_data += named_data_findings(self._root, config, holdings, comparison.section)
-            return comparison.describe()
+            return replace(comparison.describe(), disks=self._note_own_disks(svcname))
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return Description(failure=self._failure_text(error))
 
@@ -136,9 +138,31 @@ class _Round:
         try:
             if find_script_service(self._root, svcname) is not None:
                 return []
+            self._note_disks(svcname, peer.description.disks)
             return self._comparison(svcname).compare(peer.owner, peer.description)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return [not_compared(self._failure_text(error))]
+
+    def _note_own_disks(self, svcname: str) -> dict[str, UsedDisk]:
+        """Remember and return the disks that a service has mounted here."""
+        disks = {}
+        for resource in self._moving_resources(svcname):
+            disk = resource.used_disk()
+            if disk is not None:
+                resource.note_used_disk(disk)
+                disks[resource.rid] = disk
+        return disks
+
+    def _note_disks(self, svcname: str, disks: Mapping[str, UsedDisk]) -> None:
+        if not disks:
+            return
+        for resource in self._moving_resources(svcname):
+            if resource.rid in disks:
+                resource.note_used_disk(disks[resource.rid])
+
+    def _moving_resources(self, svcname: str) -> list[Resource]:
+        """A standby resource is up on each node, and so has a disk on each."""
+        return [member.resource for member in self._loader.service(svcname).enabled if not member.standby]
 
     def _comparison(self, svcname: str) -> NodeComparison:
         holdings = self._tasks.holdings.get(svcname, ())

@@ -29,8 +29,7 @@ from opensvc_hb.agent.config.sections import KEYS, KEYWORD_BY_NAME, read_setting
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.background_status import complete_status
 from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart_until_up
-from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.agent.run_tool import TimedOutError
+from opensvc_hb.agent.resource import ActionError, CommandResult, TimedOutError
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
@@ -50,6 +49,7 @@ from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.storage.device_use import MountLock
+from opensvc_hb.linux.storage.last_disks import has_last_disks
 from opensvc_hb.linux.tracking import former_holdings, process_tags, started_flag
 from opensvc_hb.linux.tracking.ended_programs import LaunchRecord
 from opensvc_hb.node import run_history
@@ -146,9 +146,24 @@ class InstalledAdapter(Agent):
         if self._agent.is_frozen(svcname):
             ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
             return 1
+        refusal = self._disk_refusal(svcname)
+        if refusal:
+            ServiceLog(svcname).error(refusal)
+            return 1
         _is_locked(self._agent.action_lock(svcname), waits=True)
         with self._address_proof(svcname):
             return self._start_now(svcname) if may_begin() else 1
+
+    def _disk_refusal(self, svcname: str) -> str:
+        """Return which device is known to be another disk; a volume that the agent activates is not seen."""
+        if not has_last_disks(str(self._root.var), svcname):
+            return ""
+        with contextlib.suppress(HbError):  # the agent reports an invalid file
+            for member in self.loader().service(svcname).of_group("fs"):
+                refusal = None if member.disable or member.optional else member.resource.may_start()
+                if refusal:
+                    return f"{member.rid}: {refusal}"
+        return ""
 
     def prefetch(self, svcname: str) -> None:
         if pings_addresses(self._agent):

@@ -25,6 +25,7 @@ from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
 from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
 from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
+from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
@@ -38,11 +39,14 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.core.model.config import NO_MONITORING
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.storage.disks import multipath_devices
+from opensvc_hb.linux.storage.queueing import Queues, maps_of
 from opensvc_hb.linux.tracking import busy, started_flag
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.finding.file_errors import (
@@ -56,6 +60,7 @@ from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
+from opensvc_hb.parsing.ini import DEFAULT
 
 
 def select_agent(root: Root, node: str, loader: Loader) -> Agent:
@@ -191,6 +196,7 @@ class NodeAdapter:
         `may_begin` is called as late as possible, but before a check script, which may fence the peer.
         """
         self.is_kept = False
+        self._queues(svcname).restore()
         line = find_script_service(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
@@ -216,9 +222,26 @@ class NodeAdapter:
         self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
     ) -> int:
         line = find_script_service(self._root, svcname)
-        if line is None:
+        if line is not None:
+            return self._script_service(line).act("stop", at_once=at_once)
+        is_urgent = at_once or grace_s is not None
+        # Any other stop waits for the paths: no node would gain by the loss of the queued data.
+        maps = maps_of(self.holdings(svcname)) if (is_urgent or gives_notice) and multipath_devices() else []
+        if not maps:
             return self._agent.stop(svcname, at_once, gives_notice, grace_s)
-        return self._script_service(line).act("stop", at_once=at_once)
+        with self._queues(svcname).failing_after(0.0 if is_urgent else self._disk_wait_s(svcname), maps):
+            return self._agent.stop(svcname, at_once, gives_notice, grace_s)
+
+    def _queues(self, svcname: str) -> Queues:
+        return Queues(
+            str(self._root.run), run_tool, lambda text: self._agent.loader().log(svcname).warning(text)
+        )
+
+    def _disk_wait_s(self, svcname: str) -> float:
+        try:
+            return float(read_setting(self._agent.loader().read_config(svcname), DEFAULT, "disk_timeout"))
+        except HbError:  # the service stops by the copy of its file
+            return NO_MONITORING.disk_wait_s
 
     def holdings(self, svcname: str) -> Sequence[Holding]:
         """Return at least a service's mount points and volume groups; none if its file has an error."""
@@ -265,6 +288,7 @@ class NodeAdapter:
         self._agent.gather(svcnames)
 
     def status(self, svcname: str) -> dict[str, Any]:
+        self._queues(svcname).restore()
         line = find_script_service(self._root, svcname)
         if line is None:
             return self._agent.status(svcname)

@@ -208,6 +208,12 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "by the monitor, and after a failed start.",
         default=10.0,
     ),
+    _seconds_keyword(
+        "disk_timeout",
+        "Seconds that this node may have no path to a monitored disk. The service then moves if another node "
+        "can read the disk: docs/storage.md.",
+        default=30.0,
+    ),
     scoped(
         "monitor_action",
         "What happens to the service if a monitored resource is down and no restart helped: "

@@ -8,7 +8,8 @@ from functools import partial
 from typing import Sequence
 
 from opensvc_hb.agent.config.keywords import arguments
-from opensvc_hb.agent.run_tool import TimedOutError, start_tool
+from opensvc_hb.agent.resource import TimedOutError
+from opensvc_hb.agent.run_tool import start_tool
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.probe_threads import run_in_threads

@@ -28,6 +28,7 @@ def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> M
         is_action_stated=is_stated(config, DEFAULT, "monitor_action"),
         is_moves_max_stated=is_stated(config, DEFAULT, "max_moves"),
         stop_grace_s=float(read_setting(config, DEFAULT, "recovery_stop_timeout")) if has_grace else None,
+        disk_wait_s=float(read_setting(config, DEFAULT, "disk_timeout")),
     )
 
 

@@ -152,6 +152,7 @@ class Monitoring:
     is_action_stated: bool = False
     is_moves_max_stated: bool = False
     stop_grace_s: Optional[float] = None  # `recovery_stop_timeout`, if the file states it
+    disk_wait_s: float = 30.0  # how long a disk may wait before the service leaves this node
 
 
 NO_MONITORING = Monitoring()

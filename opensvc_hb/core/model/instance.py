@@ -234,6 +234,16 @@ class CheckRound:
 
 
 @dataclass(frozen=True)
+class DiskQuestion:
+    """The question whether a spare node can read a service's disks; 0 stands for no question."""
+
+    sent: int = 0  # this node's question, while a disk waits here
+    sent_at: float = -math.inf  # the time of that question
+    heard: int = 0  # the question of a peer; the next status answers it
+    answered: int = 0  # the question that the last status has answered
+
+
+@dataclass(frozen=True)
 class InstanceHealth:
     """The known condition of the service's resources on this node. Only `instance_health` changes it."""
 
@@ -245,6 +255,7 @@ class InstanceHealth:
     checks: tuple[ResourceReport, ...] = ()  # the last result of each check
     passing_since: Optional[float] = None  # since when the checks of this unfit node pass again
     check_round: CheckRound = CheckRound()  # the requests for fresh results
+    disk_question: DiskQuestion = DiskQuestion()
     detail: str = ""  # the message of the last action, for people
     status_unknown: bool = False  # whether the probe of a frozen, stopped service failed; peers see UNKNOWN
     force_started: bool = False  # whether the service is up only according to `force-start`; no restarts

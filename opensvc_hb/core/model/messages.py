@@ -70,6 +70,10 @@ class Entry:
     has_down_resource: bool = False  # whether one of `failed_resources` is down, and not merely unknown
     # `Service.file_unsent_to`, separated by blanks. Older releases do not send it; it is part of the digest.
     file_unsent_to: str = ""
+    # Whether another node can read the disk that hangs on the sender: the number of that question, and of the
+    # one that the sender has answered. Both bump `state_sequence`, and older releases do not send them.
+    disk_question: int = 0
+    disk_answer: int = 0
 
     @property
     def failed_resources(self) -> str:

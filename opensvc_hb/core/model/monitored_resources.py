@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import Cause, ProbeStatus
+from opensvc_hb.core.model.states import AWAITED_FAULTS, Cause, ProbeStatus
 
 RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up
 
@@ -32,7 +32,7 @@ class WatchedResource:
     rule_id: str = ""  # the monitor rule that matched last, kept so that only changes are journaled
     upgrading_since: Optional[float] = None  # when the resource was found stopped for a package upgrade
     cause: Optional[Cause] = None  # why the resource is down, if that is known
-    link_lost_at: Optional[float] = None  # since when the resource has no link; None if it has one
+    link_lost_at: Optional[float] = None  # since when the resource has no link, or its disk waits
 
     @property
     def status_text(self) -> str:
@@ -50,7 +50,7 @@ class MonitoredResources:
     failbacks: tuple[float, ...] = ()  # the times of the failbacks that this node began, oldest first
     paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
     is_prepared: bool = False  # `pre_monitor_action` has run
-    # since when another node could take the service; set only while a resource has no link here
+    # since when another node could take the service; set only while a resource has `link_lost_at`
     spare_since: Optional[float] = None
 
     @property
@@ -87,7 +87,8 @@ def record_probe(
         status = ProbeStatus.STOPPED
     status = ProbeStatus.DOWN if status is ProbeStatus.STOPPED and resource.downs_count else status
     # A network manager may remove an address while its link is away. That counts as a clean stop.
-    if resource.link_lost_at is not None and cause is None and status is ProbeStatus.DOWN:
+    was_unplugged = resource.link_lost_at is not None and resource.cause is not Cause.DISK_WAITS
+    if was_unplugged and cause is None and status is ProbeStatus.DOWN:
         status = ProbeStatus.STOPPED
     is_down = status in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
     downs_count = resource.downs_count + 1 if is_down else 0
@@ -98,8 +99,8 @@ def record_probe(
 
 
 def record_link(resource: WatchedResource, now: float) -> WatchedResource:
-    """Note when a probe first finds the link missing; an unknown result does not end that."""
-    if resource.cause is Cause.NO_LINK:
+    """Note when a probe first finds one of the awaited faults; an unknown result does not end that."""
+    if resource.cause in AWAITED_FAULTS:
         return replace(resource, link_lost_at=now) if resource.link_lost_at is None else resource
     return resource if resource.status is ProbeStatus.UNKNOWN else replace(resource, link_lost_at=None)
 

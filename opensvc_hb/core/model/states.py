@@ -124,14 +124,17 @@ class Cause(enum.Enum):
 
     NO_LINK = "no link"  # the interface of an address has no link; for [hb#N], a heartbeat link is down
     DISK_LOST = "disk lost"  # the kernel has taken the disk of a file system offline
+    DISK_WAITS = "disk waits"  # the requests of a disk wait, as for a path; it may answer again
     GIVEN_UP = "given up"  # the kernel has shut a file system down after an error
     STOPPED = "stopped"  # somebody has stopped the resource cleanly
     UPGRADING = "upgrading"  # the resource was stopped cleanly while a package manager runs
 
 
 # No restart repairs these faults, and the kernel shows when they are over.
-NODE_FAULTS = frozenset({Cause.NO_LINK, Cause.DISK_LOST})
-STORAGE_FAULTS = frozenset({Cause.DISK_LOST, Cause.GIVEN_UP})
+NODE_FAULTS = frozenset({Cause.NO_LINK, Cause.DISK_LOST, Cause.DISK_WAITS})
+# These faults often end by themselves, and often strike all nodes at once.
+AWAITED_FAULTS = frozenset({Cause.NO_LINK, Cause.DISK_WAITS})
+STORAGE_FAULTS = frozenset({Cause.DISK_LOST, Cause.DISK_WAITS, Cause.GIVEN_UP})
 
 
 class Avail(enum.Enum):

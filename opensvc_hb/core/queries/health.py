@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Iterable, Mapping, Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.states import STORAGE_FAULTS, Avail, Cause, ProbeStatus
+from opensvc_hb.core.model.states import AWAITED_FAULTS, STORAGE_FAULTS, Avail, Cause, ProbeStatus
 
 
 class AgentStatus(enum.Enum):
@@ -94,7 +94,7 @@ def down_status(cause: Optional[Cause]) -> ProbeStatus:
 def has_lost_storage(probes: Iterable[ResourceProbe]) -> bool:
     """Tell whether a service has file systems, and its programs can save their data on none of them."""
     causes = {probe.cause for probe in probes if probe.rid.startswith(("fs#", "volume#"))}
-    return bool(causes) and causes <= STORAGE_FAULTS
+    return bool(causes) and causes <= STORAGE_FAULTS - AWAITED_FAULTS
 
 
 def check_result_text(check: ResourceReport) -> str:

@@ -234,6 +234,8 @@ def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> En
         unproven_check="" if service is None else check_without_result(service, instance),
         check_request=instance.health.check_round.requested,
         check_answer=instance.health.check_round.answered,
+        disk_question=instance.health.disk_question.sent,
+        disk_answer=instance.health.disk_question.answered,
         has_down_resource=_has_down_resource(instance),
         followers=" ".join(node.config.relations.naming(instance.service, RelationKind.WITH)),
         stops_children=instance.pending_stop.stops_children,

@@ -55,7 +55,7 @@ class MonitorSituation:
     moved_often: bool = False  # the service has reached its limit of automatic moves
     action: MonitorAction = MonitorAction.FREEZE_STOP
     unprepared: bool = False  # the service has a `pre_monitor_action` that has not run yet
-    awaits_link: bool = False  # the resource has no link, and the time to wait for it is not over
+    awaits_link: bool = False  # the resource has no link or its disk waits, and the wait is not over
 
 
 @dataclass(frozen=True)
@@ -186,8 +186,8 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
     MonitorRule(
         "M20",
         MonitorVerdict.WAIT,
-        "the monitored address has no link, and another node has one: the service moves if that lasts for "
-        "the timeout, or for the time that its file states",
+        "the monitored address has no link, or the monitored disk does not answer: the service moves if that "
+        "lasts for its time limit, and another node has the link or can read the disk",
         awaits_link=True,
     ),
     MonitorRule(

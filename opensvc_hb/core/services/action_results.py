@@ -189,6 +189,8 @@ def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
     if instance is None or instance.action is not None or not instance.verified or event.checks:
         return True
     health = instance.health
+    if health.disk_question.answered != health.disk_question.heard:
+        return True
     is_status_known = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
     return not (is_status_known and is_unchanged) or is_monitored(state, instance) or bool(health.checks)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import ResourceReport
-from opensvc_hb.core.model.instance import CheckRound, Instance, InstanceHealth
+from opensvc_hb.core.model.instance import CheckRound, DiskQuestion, Instance, InstanceHealth
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import NODE_FAULTS, UP, Cause, State
 
@@ -31,6 +31,10 @@ def note_checks(
 
 def with_check_round(instance: Instance, check_round: CheckRound) -> Instance:
     return replace(instance, health=replace(instance.health, check_round=check_round))
+
+
+def with_disk_question(instance: Instance, question: DiskQuestion) -> Instance:
+    return replace(instance, health=replace(instance.health, disk_question=question))
 
 
 def note_detail(instance: Instance, detail: str) -> Instance:

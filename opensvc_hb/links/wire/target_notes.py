@@ -40,6 +40,7 @@ _LINE_FIELDS |= {"monitor_moves": int, "start_failed": bool}
 _LINE_FIELDS |= {"unproven_check": str, "check_request": int, "check_answer": int}
 _LINE_FIELDS |= {"followers": str, "stops_children": bool}
 _LINE_FIELDS |= {"has_down_resource": bool, "file_unsent_to": str}
+_LINE_FIELDS |= {"disk_question": int, "disk_answer": int}
 _TARGET_STATES = {state.value: state for state in TargetState}
 
 
@@ -123,7 +124,7 @@ def _digest_column(note: bytes, service_count: int) -> tuple[str, ...]:
     return tuple("" if digest == _NO_DIGEST else digest for digest in digests)
 
 
-@lru_cache(maxsize=16)
+@lru_cache(maxsize=32)
 def _field_column(note: bytes, service_count: int) -> tuple[str, ...]:
     values = {}
     for line in note.decode("utf-8", "replace").split("\n"):
@@ -143,7 +144,7 @@ def _format_lines(values: Iterable[object]) -> str:
     return "\n".join([f"{row} {1 if value is True else value}" for row, value in enumerate(values) if value])
 
 
-@lru_cache(maxsize=16)
+@lru_cache(maxsize=32)
 def _text_notes(position: int, text: str) -> list[bytes]:
     return _split_note(position, 0, text.encode())
 

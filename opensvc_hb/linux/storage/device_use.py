@@ -26,7 +26,7 @@ from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage import disk_names
-from opensvc_hb.linux.storage.disk_names import device_number
+from opensvc_hb.linux.storage.disks import device_number
 from opensvc_hb.linux.storage.loop_devices import loop_devices_of
 from opensvc_hb.linux.storage.mount_users import (
     device_user_test,
@@ -120,7 +120,7 @@ class DeviceProbe:
         name = disk_names.disk_name(dev)
         if name is None:
             return self.uses(dev)
-        paths = disk_names.disks_with(run, name, self.sys_path, trusts_udev=True)
+        paths = disk_names.disks_with(run, name, self.sys_path)
         uses: list[str] = []
         for path in paths:
             uses += self.uses(path)

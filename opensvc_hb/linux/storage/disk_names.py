@@ -1,19 +1,19 @@
 """Which disks of this node carry a given name, such as UUID=... or LABEL=...?
 
 A snapshot or clone has all names of its original. Udev's link leads to only one of them, but udev records
-every device that claimed the link. No disk is read for this: a hung disk would delay a takeover.
+every device that claimed the link. If udev knows the name, no disk is read: one of them may hang.
 """
 
 from __future__ import annotations
 
-import os
+import contextlib
 import re
-import stat
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional
+from typing import Callable, Iterable, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in, write_to
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.storage.disks import Disk, disk_at, disk_numbered, through_multipath
 
 FIND_TIMEOUT_S = 10.0
 DEV_DISK = Path("/dev/disk")
@@ -48,25 +48,43 @@ def disk_name(device_spec: str) -> Optional[DiskName]:
     return DiskName(tag_names[0], tag_value) if tag_names else None
 
 
-def disks_with(
-    run: Callable[..., CommandResult], name: DiskName, sys_path: Path, trusts_udev: bool = False
-) -> tuple[str, ...]:
+def disks_with(run: Callable[..., CommandResult], name: DiskName, sys_path: Path) -> tuple[str, ...]:
     """Return one path for each disk with this name; if udev knows none, blkid scans all disks.
 
-    With `trusts_udev`, only a node without udev is scanned: any disk that hangs would block the scan.
+    udev knows nothing of a file system that another node has made. The scan raises if a disk hangs.
     """
-    dev_paths = {major_minor: _dev_path(major_minor, sys_path) for major_minor in _claiming_devices(name)}
-    dev_paths = {major_minor: path for major_minor, path in dev_paths.items() if path}
-    if not dev_paths and not (trusts_udev and names_in(UDEV_CLAIMS)):
-        argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
-        devices = run(argv, FIND_TIMEOUT_S).stdout.splitlines()
-        dev_paths = {device_number(path) or path: path for path in devices}
-    path_by_wwid: dict[str, str] = {}
-    for major_minor, path in sorted(dev_paths.items(), key=lambda pair: pair[1]):
-        sysfs_dir = sys_path / "dev/block" / major_minor
-        if not any((sysfs_dir / "holders").glob("*")):
-            path_by_wwid.setdefault(_wwid(sysfs_dir) or major_minor, path)
-    return tuple(path_by_wwid.values())
+    claiming = [disk_numbered(number, sys_path) for number in _claiming_devices(name)]
+    disks = [disk for disk in claiming if disk is not None]
+    if disks:
+        return tuple(disk.path for disk in _meant_disks(disks))
+    argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
+    return distinct_disks(run(argv, FIND_TIMEOUT_S).stdout.splitlines(), sys_path)
+
+
+def distinct_disks(paths: Iterable[str], sys_path: Path) -> tuple[str, ...]:
+    """Return one path for each disk that may be meant, of devices that show the same content."""
+    by_path = {path: disk_at(path, sys_path) for path in paths}
+    own_paths = {disk: path for path, disk in by_path.items() if disk is not None}
+    meant = [own_paths.get(disk, disk.path) for disk in _meant_disks(own_paths)]
+    return tuple(sorted([*meant, *(path for path, disk in by_path.items() if disk is None)]))
+
+
+def _meant_disks(disks: Iterable[Disk]) -> list[Disk]:
+    """Leave out the paths of a multipath device, the parts of other devices, and a volume's snapshots."""
+    usable = [disk for disk in map(through_multipath, disks) if not names_in(disk.folder / "holders")]
+    originals = [disk for disk in usable if not disk.is_snapshot]
+    by_id: dict[str, Disk] = {}
+    # A path that multipathd has not taken yet has the ID of its device, which has a name of the mapper.
+    for disk in sorted(originals or usable, key=lambda disk: (not disk.mapper_name, disk.path)):
+        by_id.setdefault(disk.lasting_id or disk.name, disk)
+    return sorted(by_id.values(), key=lambda disk: disk.path)
+
+
+def announce_to_udev(disk: Disk) -> None:
+    """Have udev read a disk's names again, so that later searches need no scan."""
+    if names_in(UDEV_CLAIMS):
+        with contextlib.suppress(OSError):  # each search then scans, as it did before
+            write_to(disk.folder / "uevent", b"change")
 
 
 def _claiming_devices(name: DiskName) -> set[str]:
@@ -76,36 +94,6 @@ def _claiming_devices(name: DiskName) -> set[str]:
     for folder in (db_name, rf"\x2f{db_name}"):
         devices += names_in(UDEV_CLAIMS / folder)
     return {dev_id[1:] for dev_id in devices if dev_id[0] == "b"}
-
-
-def _dev_path(major_minor: str, sys_path: Path) -> str:
-    """Return the usual path in /dev of the block device `major:minor`; "" if it is gone."""
-    sysfs_dir = sys_path / "dev/block" / major_minor
-    dm_name = text_of(sysfs_dir / "dm/name")
-    if dm_name:
-        return f"/dev/mapper/{dm_name}"
-    return f"/dev/{sysfs_dir.resolve().name.replace('!', '/')}" if sysfs_dir.exists() else ""
-
-
-def device_number(path: Optional[str]) -> Optional[str]:
-    """Return `major:minor` of a block device; "" for any other file, None if the path is missing."""
-    try:
-        file_stat = os.stat(path or "")  # noqa: PTH116 - its mode and numbers are wanted
-    except OSError:
-        return None
-    return (
-        f"{os.major(file_stat.st_rdev)}:{os.minor(file_stat.st_rdev)}"
-        if stat.S_ISBLK(file_stat.st_mode)
-        else ""
-    )
-
-
-def _wwid(sysfs_dir: Path) -> str:
-    sysfs_dir = sysfs_dir.resolve()
-    partition_number = text_of(sysfs_dir / "partition")
-    disk_dir = sysfs_dir.parent if partition_number else sysfs_dir
-    disk_wwid = text_of(disk_dir / "device/wwid") or text_of(disk_dir / "wwid")
-    return f"{disk_wwid} {partition_number}" if disk_wwid else ""
 
 
 def _escape_char(character: str) -> str:

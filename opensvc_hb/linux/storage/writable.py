@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import Callable, Iterable
 
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
 
 FREE_BYTES_MIN = 1 << 20  # with less free space, a program that writes at its start may fail
@@ -60,19 +60,3 @@ def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:
     except OSError as error:
         return error.errno in (errno.EIO, errno.EROFS)
     return False
-
-
-def is_disk_lost(sysfs_dir: Path) -> bool:
-    """Tell whether the kernel has taken a disk offline, or all disks below it; no request is sent.
-
-    A file system notices that only at its next write. A multipath device may be waiting for its paths, and
-    DRBD works without its local disk.
-    """
-    disk_dir = sysfs_dir / ".." if (sysfs_dir / "partition").exists() else sysfs_dir
-    if text_of(disk_dir / "size") == "0" or text_of(disk_dir / "device/state").endswith("offline"):
-        return True
-    lower_disks = names_in(disk_dir / "slaves")
-    may_work_alone = text_of(disk_dir / "dm/uuid").startswith("mpath-") or not (disk_dir / "dm").exists()
-    if may_work_alone or not lower_disks:
-        return False
-    return all(is_disk_lost(disk_dir / "slaves" / name) for name in lower_disks)

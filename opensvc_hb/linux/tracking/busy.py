@@ -17,6 +17,7 @@ from opensvc_hb.linux.process.programs import (
 from opensvc_hb.linux.process.table import with_ancestors
 from opensvc_hb.linux.process.terminate import ended_within
 from opensvc_hb.linux.storage import mounts
+from opensvc_hb.linux.storage.disks import volume_name
 from opensvc_hb.linux.storage.mounts import Mount, hidden_by, mounts_at, read_mounts, unmount_order
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -30,11 +31,12 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
         return
     all_mounts = read_mounts(top / "proc")
     service_mounts = _mounts_of(holdings, all_mounts)
-    vg_names = [held.name.replace("-", "--") for held in holdings if held.kind is HoldingKind.VOLUME_GROUP]
+    vg_names = [held.name for held in holdings if held.kind is HoldingKind.VOLUME_GROUP]
 
     def is_of_service(path: str) -> bool:
         name = text_of(top / "sys/block" / Path(path).name / "dm/name") or path.removeprefix("/dev/mapper/")
-        is_volume = any(re.match(f"{re.escape(vg_name)}-[^-]", name) for vg_name in vg_names)
+        group, _, volume = volume_name(name).partition("/")
+        is_volume = bool(volume) and group in vg_names
         return is_volume or is_below(path, (mount.mount_point for mount in service_mounts))
 
     yield from _swap_obstacles(top, is_of_service)

@@ -11,13 +11,13 @@ from __future__ import annotations
 import functools
 import ipaddress
 import os
-import re
 from pathlib import Path
 from typing import Callable, Iterable, Optional
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.unit_groups import units_of, units_with_processes
 from opensvc_hb.linux.network.addresses import NetState, all_records, read_network
+from opensvc_hb.linux.storage.disks import group_of
 from opensvc_hb.linux.storage.mounts import unescaped
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind
 
@@ -97,7 +97,7 @@ class NodeHoldings:
         return frozenset(up_ips | advertised | hosts | {address for address, _ in addresses})
 
     def _volume_groups(self) -> Names:
-        return frozenset(volume_group(device) for device in (self._sys_dir / "block").iterdir())
+        return frozenset(group_of(device) for device in (self._sys_dir / "block").iterdir())
 
     def _zfs_pools(self) -> Names:
         """Return the imported ZFS pools; each has a folder in /proc (OpenZFS, spa_stats.c)."""
@@ -142,14 +142,6 @@ def _is_host(holding: Holding) -> bool:
     except ValueError:
         return holding.kind is HoldingKind.ADDRESS
     return False
-
-
-def volume_group(device: Path) -> str:
-    """Return the volume group of a block device, given by its sysfs folder; "" if it is not LVM's."""
-    if not device.name.startswith("dm-") or not text_of(device / "dm/uuid").startswith("LVM-"):
-        return ""
-    vg_match = re.match(r"(?:[^-]|--)+", text_of(device / "dm/name"))
-    return vg_match.group().replace("--", "-") if vg_match is not None else ""
 
 
 def drbd_primaries(sys_path: str, dev_path: str) -> Names:

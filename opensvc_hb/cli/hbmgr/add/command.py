@@ -24,6 +24,7 @@ from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.join import JoinCommand
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
+from opensvc_hb.cli.hbmgr.add.shared_disk import GroupSteps
 from opensvc_hb.cli.hbmgr.add.stack_change import plan_file
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
@@ -289,12 +290,16 @@ class AddCommand:
         rm_steps = [
             Step(f"take the file back on {node}", partial(self._call, node, "remove")) for node in file_nodes
         ]
+        groups = {node: facts.disk.group for node, facts in request.node_facts.items()}
+        group_steps = GroupSteps(groups, self._run_on_nodes)
         return [
+            *group_steps.before_copy(),
             *([mkfs_step] if request.is_disk_blank else []),
             *map(self._stop_step, reversed([node for node in self._clients if node in plan.restarts])),
             *self._trigger_steps([node for node in restarts if node not in plan.restarts]),
             *reversed(rm_steps),
             *copy_steps,
+            *group_steps.after_copy(disk.is_mounted),
             *map(self._write_step, self._clients),
             *self._renames(),
         ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Mapping, Sequence
 
+from opensvc_hb.cli.hbmgr.add.shared_disk import common_disks
 from opensvc_hb.cli.hbmgr.provisioning import questions
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DiskFacts,
@@ -54,10 +55,7 @@ def choose_programs(service: str, programs: Mapping[str, Sequence[str]]) -> tupl
 
 def choose_disk(service: str, node_facts: Mapping[str, NodeFacts], needs_bytes: int, has_data: bool) -> str:
     """Return the disk for the data, "" for none; only an application without data has "none" proposed."""
-    disks = {}
-    for name, disk in next(iter(node_facts.values())).disks.items():
-        if all(facts.disks.get(name) == disk for facts in node_facts.values()):
-            disks[name] = disk
+    disks = common_disks([facts.disks for facts in node_facts.values()])
     print(
         "\nAll nodes see these disks, and nobody uses them:" if disks else "\nThe nodes share no free disk."
     )

@@ -15,6 +15,7 @@ from opensvc_hb.agent.service.change import split_parameter
 from opensvc_hb.cli.hbmgr.add import app_check, dialogue
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, places_text
 from opensvc_hb.cli.hbmgr.add.node_calls import query_node
+from opensvc_hb.cli.hbmgr.add.shared_disk import disk_errors
 from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
@@ -262,15 +263,18 @@ class AddRequest:
             remedy = f"on a terminal, hbmgr add {self._options.service} --dry-run lists the free shared disks"
             erasure = "to erase a disk whose data nobody needs, see docs/disks.md"
             raise SetupRefused("\n".join([*errors, remedy, erasure]))
-        differing_nodes = [node for node, disk in disks.items() if disk != disks[self._own_node]]
-        if differing_nodes:
-            raise SetupRefused(
-                f"{self.disk}: is another disk on {' and '.join(differing_nodes)}: its file system differs"
-            )
+        errors = disk_errors(self.disk, disks, self._stated_values) if disks else []
+        if errors:
+            raise SetupRefused("\n".join(errors))
         if self.is_disk_blank and not may_format:
             problem = f"{self.disk} has no file system"
             if not (self._procedure.is_interactive and dialogue.confirm(f"{problem}. Make an ext4 on it?")):
                 raise SetupRefused(f"{problem}: add --mkfs for an ext4, or make another one yourself")
+
+    @property
+    def _stated_values(self) -> list[str]:
+        """The values of --kw, by which the operator may have written the disk's group or array."""
+        return [line.partition("=")[2] for line in self._options.kw if line.startswith(("vg#", "disk#"))]
 
     @property
     def is_disk_blank(self) -> bool:
@@ -334,6 +338,9 @@ class AddRequest:
             further_units=self._further_programs,
         )
         if self.disk and self.mount:
+            group = facts.disk.group
+            if group is not None and len(self._clients) > 1 and group.name not in self._stated_values:
+                spec = spec._replace(volume_group=group.name)
             kind = facts.disk.type or "ext4"
             spec = spec._replace(disk=self.disk, fs_type=kind, mount=self.mount, extra_dirs=self.extra_dirs)
         text = file_text(spec)

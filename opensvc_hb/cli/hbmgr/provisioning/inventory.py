@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from typing import Collection, Iterator, Optional, Sequence
 
@@ -22,12 +23,24 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DiskFacts,
     FormerService,
 )
+from opensvc_hb.cli.hbmgr.provisioning.volume_groups import group_of_disk, inactive_volume
 from opensvc_hb.errors import HbError
 from opensvc_hb.links.disk.content_check import FOREIGN_SLOT
 from opensvc_hb.links.host_check import STABLE_DIRS, device_facts
 from opensvc_hb.linux.kernel_files import all_pids, text_of
 from opensvc_hb.linux.managers.systemd_unit import parse_properties, timespan_s
 from opensvc_hb.linux.managers.unit_groups import template_of
+from opensvc_hb.linux.storage.disk_names import disk_name, disks_with
+from opensvc_hb.linux.storage.disks import (
+    SYS,
+    activated_layer,
+    disk_at,
+    is_friendly_name,
+    mapper_path,
+    no_path_text,
+    through_multipath,
+    volume_name,
+)
 from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder, link_of, written_files
 from opensvc_hb.linux.tracking.strangers import place_of
 from opensvc_hb.node.paths import Root
@@ -169,19 +182,31 @@ def services_by_mount_point(root: Root, node: str) -> dict[str, str]:
 def device_of(disk: str) -> str:
     """Return the device that a path, or a tag such as UUID=..., stands for."""
     tag, equals_sign, value = disk.partition("=")
-    if equals_sign and "/" not in tag:
-        token = f"{tag.upper()}={value}"
-        output = stdout_of("blkid", "--cache-file", os.devnull, "--output", "device", "--match-token", token)
-        disk = next(iter(output.split()), disk)
+    name = disk_name(f"{tag.upper()}={value}" if equals_sign and "/" not in tag else disk)
+    if name is not None:
+        with contextlib.suppress(HbError):  # the caller finds that the device does not exist
+            disk = next(iter(disks_with(run, name, SYS)), disk)
     return os.path.realpath(disk)
 
 
-def disk_facts(disk: str) -> DiskFacts:
-    """Return a disk's size, its file system's type, label and UUID, and why no service can have it."""
+def identity_of(disk: str) -> str:
+    """Return a text that is equal for all names of a disk, also for those of an inactive volume."""
+    device = device_of(disk)
+    found = disk_at(device)
+    return mapper_path(device) if found is None else through_multipath(found).path
+
+
+def disk_facts(root: Root, node: str, disk: str, service: str) -> DiskFacts:
+    """Return a disk's size, its file system's type, label and UUID, and why `service` cannot have it."""
     dev = device_of(disk)
     facts = device_facts(dev)
     if isinstance(facts, str):
-        return DiskFacts(problem=facts)
+        return inactive_volume(disk, node, _services_by_group(root, node, service)) or DiskFacts(
+            problem=facts
+        )
+    found = disk_at(dev)
+    if found is not None and found.pathless_maps():
+        return DiskFacts(problem=f"does not answer: {no_path_text(found.pathless_maps())}")
     props = parse_properties(stdout_of("blkid", "--probe", "--output", "export", dev))
     fs_type = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else ""
     problem = ""
@@ -190,22 +215,69 @@ def disk_facts(disk: str) -> DiskFacts:
         usage = "a heartbeat's slot" if usage == FOREIGN_SLOT else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"
     label = props.get("LABEL", "").replace("\\", "")
-    return DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"))
+    content = DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"))
+    if found is None:
+        return content
+    if through_multipath(found) != found:
+        return DiskFacts(problem=f"is one path of {through_multipath(found).path}: name that device")
+    has_group = activated_layer(found) is not None
+    return replace(
+        content,
+        lasting_id=found.lasting_id,
+        is_multipath=found.has_multipath,
+        names=tuple(sorted(_persistent_names(dev), key=is_friendly_name)),
+        group=group_of_disk(found, node, _services_by_group(root, node, service)) if has_group else None,
+    )
+
+
+def _persistent_names(device: str) -> list[str]:
+    return [path for path in _persistent_paths() if os.path.realpath(path) == device]
+
+
+def _persistent_paths() -> Iterator[str]:
+    for folder in filter(Path.is_dir, STABLE_DIRS):
+        yield from map(str, sorted(folder.iterdir()))
+
+
+def _services_by_group(root: Root, node: str, new_service: str) -> dict[str, str]:
+    """Return another service for each volume group that one has, or of which it mounts a volume."""
+    services = {}
+    for config in _configs(root, node):
+        if config.svcname == new_service:
+            continue
+        services.update(dict.fromkeys(volume_groups_of(config), config.svcname))
+        for device in map(identity_of, _values_in(config, ["dev"])):
+            group, _, volume = volume_name(device.removeprefix("/dev/mapper/")).partition("/")
+            if volume and device.startswith("/dev/mapper/"):
+                services[group] = config.svcname
+    return services
+
+
+def volume_groups_of(config: ResolvedConfig) -> Iterator[str]:
+    for section in config.file.sections:
+        with contextlib.suppress(HbError):  # a reference that cannot be resolved
+            is_disk = section.startswith("disk#") and value_of(config, section, "type") in ("lvm", "vg")
+            if is_disk or section.startswith("vg#"):
+                yield value_of(config, section, "vgname") or value_of(config, section, "name")
 
 
 def free_disks(root: Root, node: str) -> dict[str, DiskFacts]:
     """Return the disks that nobody uses and no service names, each by one persistent name."""
     used_devices = {device_of(device) for device in _configured_values(root, node, "dev")}
     disks = {}
-    paths: list[str] = []
-    for folder in filter(Path.is_dir, STABLE_DIRS):
-        paths += map(str, sorted(folder.iterdir()))
-    for path in paths:
+    for path in _persistent_paths():
         dev_facts = device_facts(path)
-        if not isinstance(dev_facts, str) and not dev_facts.in_use_by and device_of(path) not in used_devices:
-            used_devices.add(device_of(path))
-            disks[path] = disk_facts(path)
-    return {name: dev_facts for name, dev_facts in disks.items() if not dev_facts.problem}
+        if isinstance(dev_facts, str) or dev_facts.in_use_by or device_of(path) in used_devices:
+            continue
+        used_devices.add(device_of(path))
+        found = disk_at(path)
+        if found is None or not found.is_snapshot:
+            disks[path] = disk_facts(root, node, path, "")
+    return {
+        name: disk
+        for name, disk in disks.items()
+        if not (disk.problem or (disk.group and disk.group.obstacle))
+    }
 
 
 def _configs(root: Root, node: str) -> Iterator[ResolvedConfig]:

@@ -47,6 +47,17 @@ class Request:
 
 
 @dataclass(frozen=True)
+class GroupFacts:
+    """The volume group or the array of a disk, as one node sees it."""
+
+    name: str = ""  # the name of the volume group; "" if `add` cannot move it
+    is_active: bool = False
+    activates_at_boot: bool = False
+    obstacle: str = ""  # why it cannot move between nodes
+    is_array: bool = False
+
+
+@dataclass(frozen=True)
 class DiskFacts:
     """A disk, as one node sees it."""
 
@@ -55,6 +66,11 @@ class DiskFacts:
     type: str = ""  # the type of its file system; "" for none
     label: str = ""
     uuid: Optional[str] = None
+    lasting_id: str = ""
+    is_multipath: bool = False
+    names: tuple[str, ...] = ()  # its persistent names, the best one first
+    group: Optional[GroupFacts] = None
+    is_inactive: bool = False  # True for a logical volume without a device here; its content is unknown
 
 
 @dataclass(frozen=True)

@@ -60,6 +60,7 @@ class ServiceSpec(NamedTuple):
     extra_dirs: Sequence[str] = ()  # further directories to bind-mount from the disk
     stop_limit_s: float = 0.0  # the stop timeout of the application's units; 0 if unknown
     further_units: Sequence[str] = ()  # these start after `program`, in this order
+    volume_group: str = ""  # the group of `disk`, if that is a logical volume
 
 
 def file_text(spec: ServiceSpec) -> str:
@@ -77,6 +78,10 @@ def file_text(spec: ServiceSpec) -> str:
     ]
     for number, (address, nic_by_node) in enumerate(spec.interfaces.items(), 1):
         blocks.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(nic_by_node)}\n{monitor_lines}")
+    if spec.volume_group and spec.dialect in header_by_dialect:
+        blocks.append(f"[disk#1]\ntype = vg\nname = {spec.volume_group}")
+    elif spec.volume_group:
+        blocks.append(f"[vg#1]\nvgname = {spec.volume_group}")
     if spec.disk:
         mount_lines = f"type = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}"
         # No `restart`: a failed file system cannot be mounted again under its application.

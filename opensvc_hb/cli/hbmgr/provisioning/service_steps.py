@@ -58,6 +58,8 @@ from opensvc_hb.linux.managers.libvirt_files import disk_devices, disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_triggers import bound_triggers
+from opensvc_hb.linux.storage.disks import disk_at, is_friendly_name
+from opensvc_hb.linux.storage.last_disks import forget_last_disks
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.linux.tracking.data_paths import is_below
@@ -126,12 +128,12 @@ def _discover_node(root: Root, node: str, request: Request) -> NodeFacts:
     units = (request.program, *request.units) if request.kind == "unit" else ()
     for unit in filter(_ESSENTIAL_UNITS.fullmatch, units):
         raise StepFailed(f"{unit} must run on each node: the cluster would stop it on all but one")
-    disk = inventory.disk_facts(request.disk) if request.disk else DiskFacts()
+    disk = inventory.disk_facts(root, node, request.disk, request.service) if request.disk else DiskFacts()
     former = inventory.former_service(root, node, request.program) or FormerService()
     settings = {} if file_path else inventory.existing_settings(request.kind, request.program)
     if not Path(request.program).exists():  # the compose file is on the unmounted data disk
         settings.update(former.keywords)
-    is_same_disk = inventory.device_of(former.disk) == inventory.device_of(request.disk)
+    is_same_disk = inventory.identity_of(former.disk) == inventory.identity_of(request.disk)
     return NodeFacts(
         addresses=tuple(addresses_here()),
         file=read_text(file_path).text if file_path else "",
@@ -189,6 +191,10 @@ def _missing_devices(service: NewService, definition: str) -> list[str]:
 
 
 def _disk_name_warnings(disk: str) -> list[str]:
+    found = disk_at(disk)
+    if found is not None and is_friendly_name(disk):
+        lasting_name = f"/dev/disk/by-id/dm-uuid-{found.mapper_uuid}"
+        return [f"{disk} may be another disk after a reinstallation: use --disk {lasting_name}"]
     facts = device_facts(disk)
     if isinstance(facts, str) or not facts.stable_name:
         return []
@@ -292,6 +298,10 @@ def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
     for fs_type, device, mount_point in _file_systems(root, node, name):
         mount_flags = ["--bind"] if fs_type in ("bind", "none") else ["-t", fs_type]
         commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
+    if commands:
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        activations = [f"vgchange -a y {group} && " for group in inventory.volume_groups_of(config)]
+        commands[0] = ("".join(activations) + commands[0][0], commands[0][1])
     return commands
 
 
@@ -311,7 +321,8 @@ def _file_systems(root: Root, node: str, name: str) -> Iterator[tuple[str, str, 
 def _disk_sharers(root: Root, node: str, name: str) -> tuple[str, ...]:
     def devices_of(svcname: str) -> set[str]:
         file_systems = _file_systems(root, node, svcname)
-        return {device for fs_type, device, _ in file_systems if fs_type not in ("bind", "none")}
+        devices = [device for fs_type, device, _ in file_systems if fs_type not in ("bind", "none")]
+        return set(map(inventory.identity_of, devices))
 
     devices = devices_of(name)
     return tuple(other for other in list_services(root) if other != name and devices & devices_of(other))
@@ -360,6 +371,8 @@ def _write_service(root: Root, node: str, request: Request) -> Done:
 
     service = NewService(root, node, request)
     file_path = _service_file(root, request.service)
+    if file_path is None:  # somebody may have deleted the file of an earlier service of this name
+        forget_last_disks(str(root.var), request.service)
     if request.definition:  # a virtual machine: libvirt loads this XML at the first start here
         vm_xml_path = f"/etc/libvirt/qemu/{value_of(service.config, 'container#1', 'name')}.xml"
         vm_xml_path = (
@@ -414,6 +427,7 @@ def _remove_service(root: Root, node: str, request: Request) -> Done:
         query_daemon(root, {"request": "reload", "removed": [name]}, COMMAND_LIMIT_S)
     forget_local_data(root, name)
     keep_stacks(root, Request(leaving=tuple(projects)))
+    forget_last_disks(str(root.var), name)
     return Done(removed=tuple(removed_paths))
 
 

@@ -15,12 +15,12 @@ from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.drivers.resource.fs import _device
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking import settings
+from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
 
 DRIVER = """
@@ -262,15 +262,25 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     context = context._replace(service_resources=lambda: [disk] * bool(below))
     monkeypatch.setattr(FsExt, "reservable_disks", lambda _self: () if below == "disk.vg" else ("/dev/x",))
     member = SimpleNamespace(
-        resource=FsExt("fs#1", {"dev": "/dev/x"}, context), disable=False, optional=False
+        resource=FsExt("fs#1", {"dev": "/dev/x"}, context), disable=False, optional=False, standby=True
     )
     monkeypatch.setattr(FsExt, "sys_path", nodes.top / "sys")
-    monkeypatch.setattr(_device, "device_number", lambda _path: "8:0")
-    monkeypatch.setattr(Loader, "service", lambda *_: SimpleNamespace(members=[member]))
+    monkeypatch.setattr("opensvc_hb.linux.storage.disks.device_number", lambda _path: "8:0")
+    monkeypatch.setattr(Loader, "service", lambda *_: SimpleNamespace(members=[member], enabled=[member]))
     nodes.describe()
     files[name].write_text(value)
     assert list(nodes.compare()) == [kind]
     assert text in nodes.compare()[kind]
+
+
+def test_running_node_and_spare_node_both_note_the_disk_that_is_in_use(nodes, monkeypatch):
+    nodes.configure("[fs#1]\ntype = ext4\ndev = /dev/nowhere\nmnt = /srv/nowhere")
+    used = UsedDisk("/dev/nowhere", "3600a", "aaaa", "")
+    noted = []
+    monkeypatch.setattr(FsExt, "used_disk", lambda _self: used)
+    monkeypatch.setattr(FsExt, "note_used_disk", lambda self, disk: noted.append((self.context.node, disk)))
+    nodes.describe()
+    assert noted == [("n1", used), ("n2", used)]
 
 
 def test_config_paths_are_guessed_from_unit_name_and_command_lines(monkeypatch):

@@ -1,10 +1,9 @@
-"""A service's file systems start in a possible order, and the loss of their disk is noticed."""
+"""A service's file systems start in a possible order, and their disks are watched."""
 
 import pytest
 
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.linux.storage.writable import is_disk_lost
 from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.node.paths import Root
 
@@ -37,25 +36,6 @@ def test_disk_without_monitor_is_watched_if_its_application_has_one(
     loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
     watched = monitoring_of(loader.service("db")).resources
     assert [resource.rid for resource in watched if resource.moves_if_given_up] == sections
-
-
-@pytest.mark.parametrize(
-    ("files", "is_lost"),
-    [
-        ({}, False),
-        ({"size": "0"}, True),
-        ({"device/state": "blocked"}, False),
-        ({"dm/uuid": "LVM-1", "slaves/a/device/state": "transport-offline"}, True),
-        ({"dm/uuid": "LVM-1", "slaves/a/size": "0", "slaves/b/size": "8"}, False),
-        ({"dm/uuid": "mpath-1", "slaves/a/device/state": "offline"}, False),
-    ],
-)
-def test_disk_is_lost_only_if_the_kernel_says_so(tmp_path, files, is_lost):
-    """An application that only reads never makes its file system fail."""
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert is_disk_lost(tmp_path) is is_lost
 
 
 def test_busy_directory_does_not_displace_a_rare_write(tmp_path):

@@ -7,6 +7,7 @@ from driver_loader import Recorder, checked, context, converted, driver, module
 
 from opensvc_hb.agent.disk_watch import replica_check
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
+from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
 
 LOOK = "drbdsetup events2 --now --statistics web"
 ADJUST, PRIMARY, SECONDARY = "drbdadm adjust web", "drbdadm primary web", "drbdadm secondary web"
@@ -326,7 +327,7 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
 
     def said(*scanned):
         rows = json.dumps({"report": [{"pv": [{"pv_name": name} for name in scanned]}]})
-        lvm = f"pvs --config {module('disk._lvm').REPORT_SETTINGS} --reportformat json -a -o pv_name"
+        lvm = f"pvs --config {REPORT_SETTINGS} --reportformat json -a -o pv_name"
         disk.recorder.transcript = [
             ("drbdadm dump web", (0, DUMP, "")),
             (" ".join(settings.units_argv("web")), (0, units(), "")),

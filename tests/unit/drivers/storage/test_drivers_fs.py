@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.process.terminate import is_our_cmd
-from opensvc_hb.linux.storage import disk_names, mount_users, mounts
+from opensvc_hb.linux.storage import disk_names, disks, mount_users, mounts
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
 BLKID = "blkid -c /dev/null -o device -t"
@@ -677,7 +677,7 @@ def test_slow_disk_is_not_reported_as_hung(machine):
 )
 def test_mount_of_vanished_logical_volume_is_recognised_by_device_mapper_name(machine, device, expected):
     """A volume that is gone is recognised in the mount table by the name that mount shows."""
-    assert module("fs._device").mapper_name(device) == expected
+    assert disks.mapper_path(device) == expected
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs {expected} rw\n")
     asked = [(f"{BLKID} LABEL=a/b/c/d", (2, "", ""))] if "=" in device else []
     made = machine.resource("fs.ext4", Recorder(asked), type="ext4", dev=device, mnt="/m")

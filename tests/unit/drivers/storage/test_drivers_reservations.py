@@ -81,7 +81,7 @@ class Sysfs:
         (self.top / "class/block" / name).symlink_to(folder)
         for kind, names in (("slaves", slaves), ("holders", holders)):
             for other in names:
-                (folder / kind / other).mkdir()
+                (folder / kind / other).symlink_to(self.top / "devices" / other)
         if bus:
             (folder / "device").mkdir()
             (self.top / "bus" / bus).mkdir(parents=True, exist_ok=True)

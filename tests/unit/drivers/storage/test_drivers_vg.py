@@ -7,11 +7,12 @@ import re
 
 import pytest
 from disk_of_two_nodes import Node, SharedDisk, recording, start, stop, without_settings
-from driver_loader import Recorder, checked, context, converted, driver, module
+from driver_loader import Recorder, checked, context, converted, driver
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, HoldingKind, Status, ToolMissingError
+from opensvc_hb.linux.storage import lvm
 
 GROUP = "vg-data"
 
@@ -126,7 +127,6 @@ LIST = {"event_activation": "1"}
 )
 def test_volume_group_that_boot_would_activate_gives_warning(settings, tags, by_itself):
     """A group that the system would activate at boot is mentioned, unless only this node's tag lets it in."""
-    lvm = module("disk._lvm")
     group = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": "enabled"}, ())
     assert bool(lvm.boot_warning(group, settings, "n1", has_generator=False)) is by_itself
     own = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": ""}, ())
@@ -135,7 +135,6 @@ def test_volume_group_that_boot_would_activate_gives_warning(settings, tags, by_
 
 def test_activation_by_lvm_systemd_generator_at_boot_is_reported():
     """LVM's generator for systemd does at boot what event_activation = 0 leaves undone; some LVM have it."""
-    lvm = module("disk._lvm")
     group = lvm.parse_group({"vg_name": GROUP}, ())
     settings = {"event_activation": "0"}
     assert lvm.boot_warning(group, settings, "n1", has_generator=False) == ""
@@ -156,7 +155,6 @@ def test_activation_by_lvm_systemd_generator_at_boot_is_reported():
 )
 def test_lvm_volume_list_setting_that_forbids_activation_is_reported(listed, is_refused):
     """A takeover would replace the tag, and then find no volume active."""
-    lvm = module("disk._lvm")
     group = lvm.parse_group({"vg_name": GROUP}, ())
     settings = {} if listed is None else {"volume_list": listed}
     assert bool(lvm.volume_list_warning(group, settings, "n1")) is is_refused
@@ -246,9 +244,7 @@ def test_check_reports_volume_group_problems_that_would_fail_takeover(tmp_path, 
 
 def test_recorded_lvmconfig_output_is_parsed():
     """lvmconfig's output gives names and values; the sections' braces do not matter."""
-    settings = module("disk._lvm").parse_settings(
-        recording("settings")["lvmconfig --type full activation global"][1]
-    )
+    settings = lvm.parse_settings(recording("settings")["lvmconfig --type full activation global"][1])
     assert settings["event_activation"] == "0"
     assert settings["udev_sync"] == "1"
     assert "volume_list" not in settings
@@ -258,7 +254,7 @@ def test_recorded_lvmconfig_output_is_parsed():
 def test_any_text_is_parsed_as_lvm_report_or_refused(text):
     """What is no report is refused in one way, whatever it is."""
     with contextlib.suppress(ValueError):
-        assert isinstance(module("disk._lvm").parse_report(text, "vg"), tuple)
+        assert isinstance(lvm.parse_report(text, "vg"), tuple)
 
 
 @pytest.mark.parametrize("text", ["", "-vg", "a/b", "a b", "..", "v" * 128, "vg\n"])

@@ -1,9 +1,9 @@
 """What does LVM report of a volume group: does it exist, which tags has it, is it active, on which disks?
 
 Answers come from LVM's JSON reports, with settings of our own, since lvm.conf changes their format. If LVM
-gives no report, sysfs still shows the active volumes.
+gives no report, `disks.active_volumes` still shows the active volumes.
 
-Source: lvmreport(7), lvm.conf(5); lvm(8) for the names of device-mapper devices.
+Source: lvmreport(7), lvm.conf(5).
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Mapping, Optional, Sequence
+from typing import Any, Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
-from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.tracking.holdings import volume_group as group_with
+from opensvc_hb.errors import ActionError, TimedOutError
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.table import age_s, list_processes
+from opensvc_hb.linux.storage.disks import multipath_devices, no_path_text
 
 # A report reads the labels of all disks; a hung disk must not delay a status for long.
 REPORT_TIMEOUT_S = 10.0
@@ -36,6 +36,7 @@ SCAN_ALL_CONF = "devices { use_devicesfile=0 }"
 LVM_GENERATOR = "system-generators/lvm2-activation-generator"
 
 ReportRow = Mapping[str, str]
+Run = Callable[..., CommandResult]
 
 
 @dataclass(frozen=True)
@@ -45,6 +46,7 @@ class LogicalVolume:
     name: str
     path: str
     is_active: bool
+    is_open: bool = False  # True if it is mounted, or otherwise in use on this node
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,7 @@ class VolumeGroup:
     autoactivates: bool  # True if the group is activated at boot, or when its disks appear
     has_auto_flag: bool  # True if this LVM version has the autoactivation property (since 2.03.12)
     volumes: tuple[LogicalVolume, ...]
+    uuid: str = ""
 
     @property
     def active(self) -> tuple[LogicalVolume, ...]:
@@ -81,17 +84,17 @@ def parse_report(text: str, report_type: str) -> tuple[ReportRow, ...]:
         raise ValueError("not a report of LVM in JSON") from None
 
 
-def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
+def volume_group(run: Run, name: str) -> Optional[VolumeGroup]:
     """Ask LVM for a volume group; raises ActionError if LVM fails or finds two of this name."""
     # Ask for all fields: naming a field that this LVM version does not know would be an error.
-    vg_rows = _run_report(context, "vgs", ["-o", "vg_all", name], "vg")
+    vg_rows = _run_report(run, "vgs", ["-o", "vg_all", name], "vg")
     if not vg_rows:
         return None
     if len(vg_rows) > 1:
         raise ActionError(f"{len(vg_rows)} volume groups have the name {name}: rename all but one (vgrename)")
     if vg_rows[0].get("vg_exported"):
         return parse_group(vg_rows[0], ())  # LVM lists no volumes of an exported group
-    rows = _run_report(context, "lvs", ["-o", "lv_name,lv_path,lv_active,lv_attr", name], "lv")
+    rows = _run_report(run, "lvs", ["-o", "lv_name,lv_path,lv_active,lv_attr", name], "lv")
     return parse_group(vg_rows[0], rows)
 
 
@@ -106,47 +109,39 @@ def parse_group(group_row: ReportRow, volumes: Sequence[ReportRow]) -> VolumeGro
         # old LVM versions lack this property, and activate every group
         autoactivates=group_row.get("vg_autoactivation", "enabled") == "enabled",
         has_auto_flag="vg_autoactivation" in group_row,
-        volumes=tuple(
-            LogicalVolume(row.get("lv_name", ""), row.get("lv_path", ""), _is_active(row)) for row in volumes
-        ),
+        volumes=tuple(map(_parse_volume, volumes)),
+        uuid=group_row.get("vg_uuid", ""),
     )
 
 
-def disks_of_group(context: ResourceContext, name: str, extra_settings: str = "") -> tuple[str, ...]:
+def _parse_volume(row: ReportRow) -> LogicalVolume:
+    is_open = row.get("lv_attr", "")[5:6] == "o"
+    return LogicalVolume(row.get("lv_name", ""), row.get("lv_path", ""), _is_active(row), is_open)
+
+
+def disks_of_group(run: Run, name: str, extra_settings: str = "") -> tuple[str, ...]:
     """Return the disks of a group, active or not, that this node sees; raises ActionError."""
-    rows = _run_report(context, "pvs", ["-o", "pv_name", "-S", f"vg_name={name}"], "pv", extra_settings)
+    rows = _run_report(run, "pvs", ["-o", "pv_name", "-S", f"vg_name={name}"], "pv", extra_settings)
     return tuple(sorted({row.get("pv_name", "") for row in rows} - {"", MISSING_DISK}))
 
 
-def hidden_disks(context: ResourceContext, name: str) -> tuple[str, ...]:
+def hidden_disks(run: Run, name: str) -> tuple[str, ...]:
     """Return the disks of a group that LVM ignores because they are not in its devices file."""
     try:
-        visible_pvs = disks_of_group(context, name)
-        return tuple(disk for disk in disks_of_group(context, name, SCAN_ALL_CONF) if disk not in visible_pvs)
+        visible_pvs = disks_of_group(run, name)
+        return tuple(disk for disk in disks_of_group(run, name, SCAN_ALL_CONF) if disk not in visible_pvs)
     except ActionError:
         return ()  # the result is only a hint, and the caller's own query has reported the error
 
 
-def scanned_disks(context: ResourceContext) -> tuple[str, ...]:
-    return tuple(row.get("pv_name", "") for row in _run_report(context, "pvs", ["-a", "-o", "pv_name"], "pv"))
+def scanned_disks(run: Run) -> tuple[str, ...]:
+    return tuple(row.get("pv_name", "") for row in _run_report(run, "pvs", ["-a", "-o", "pv_name"], "pv"))
 
 
-def lv_name_of(mapper_name: str) -> str:
-    """Return `group/volume` for a device-mapper name, ignoring a suffix as in `data-web-real`."""
-    name_parts = re.findall(r"(?:[^-]|--)+", mapper_name)
-    return "/".join(part.replace("--", "-") for part in name_parts[:2])
-
-
-def active_devices(name: str, sys_path: Path) -> tuple[str, ...]:
-    """Return the device-mapper names of a group's active volumes by sysfs, without LVM or a disk."""
-    devices = sorted((sys_path / "block").glob("dm-*"))
-    return tuple(text_of(device / "dm/name") for device in devices if group_with(device) == name)
-
-
-def lvm_settings(context: ResourceContext) -> dict[str, str]:
+def lvm_settings(run: Run) -> dict[str, str]:
     """Return LVM's settings by name: `event_activation` is "1", a list is `["a", "b"]`."""
     argv = ["lvmconfig", "--config", REPORT_SETTINGS, "--type", "full", "activation", "global"]
-    result = context.run(argv, REPORT_TIMEOUT_S)
+    result = run(argv, REPORT_TIMEOUT_S)
     if result.status != 0:
         raise ActionError(_failure_reason(result))
     return parse_settings(result.stdout)
@@ -198,11 +193,12 @@ def list_setting(settings: Mapping[str, str], name: str) -> Optional[tuple[str, 
 
 
 def _run_report(
-    context: ResourceContext, tool: str, args: Sequence[str], kind: str, extra_settings: str = ""
+    run: Run, tool: str, args: Sequence[str], kind: str, extra_settings: str = ""
 ) -> tuple[ReportRow, ...]:
+    _require_no_hung_report()
     settings = f"{REPORT_SETTINGS} {extra_settings}".rstrip()
     argv = [tool, "--config", settings, "--reportformat", "json", *args]
-    result = context.run(argv, REPORT_TIMEOUT_S)
+    result = run(argv, REPORT_TIMEOUT_S)
     try:
         rows = parse_report(result.stdout, kind)
     except ValueError as error:
@@ -210,6 +206,16 @@ def _run_report(
     if result.status != 0 and not (result.status == ABSENT_STATUS and _reports_not_found(result, rows)):
         raise ActionError(_failure_reason(result))
     return rows
+
+
+def _require_no_hung_report() -> None:
+    """No signal ends a report while any disk queues, so further reports would fill the memory."""
+    pathless_maps = [disk for disk in multipath_devices() if not disk.usable_paths()]
+    if not pathless_maps:
+        return
+    for process in list_processes().values():
+        if process.name in ("vgs", "lvs", "pvs") and process.alive and age_s(process) > REPORT_TIMEOUT_S:
+            raise TimedOutError(f"{process.name} still waits, and {no_path_text(pathless_maps)}")
 
 
 def _reports_not_found(result: CommandResult, rows: Sequence[ReportRow]) -> bool:

@@ -1,0 +1,89 @@
+"""Is the device of a file system known to be another disk than the one on which the service last ran?"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Callable, NamedTuple, Optional
+
+from opensvc_hb.agent.resource import ActionError, ResourceContext, UsedDisk
+from opensvc_hb.linux.storage import last_disks
+from opensvc_hb.linux.storage.disk_names import disk_name
+from opensvc_hb.linux.storage.disks import Disk
+from opensvc_hb.linux.storage.last_disks import LastDisk, OtherDisk
+
+from ._file_system import PROBE_TIMEOUT_S
+
+
+class DiskMemory(NamedTuple):
+    """What this node remembers for one [fs#N]."""
+
+    context: ResourceContext
+    rid: str
+    dev: str
+    sys_path: Path
+    may_span_disks: bool
+
+    @property
+    def _path(self) -> Path:
+        return last_disks.record_path(self.context.var, self.context.svcname, self.rid)
+
+    def describe(self, disk: Disk) -> UsedDisk:
+        return UsedDisk(self.dev, disk.lasting_id, self._read_uuid(disk), last_disks.attachment_of(disk))
+
+    def note(self, used: UsedDisk, find_own_disk: Callable[[], Optional[Disk]]) -> None:
+        """Remember the running node's disk; `find_own_disk` returns what `dev` means here, if it exists."""
+        former = last_disks.read_last_disk(self._path)
+        if former == LastDisk(used, self.dev):
+            return
+        if former is not None and former.disk == used:
+            # Only this node's `dev` has changed. It may name the disk to which the service is about to move.
+            own_disk = find_own_disk()
+            if own_disk is None or self._other_disk(used, own_disk) is not None:
+                return
+        last_disks.write_last_disk(self._path, LastDisk(used, self.dev))
+
+    def last_disk(self) -> Optional[UsedDisk]:
+        """Return the disk that `dev` has to mean; None if that is unknown, or the file itself says so."""
+        name = disk_name(self.dev)
+        if name is not None and name.kind == "UUID":
+            return None
+        last = last_disks.read_last_disk(self._path)
+        return last.disk if last is not None and last.own_dev == self.dev else None
+
+    def refusal(self, last: UsedDisk, disk: Disk) -> str:
+        """Return why a device must not be mounted, and what to do; "" if it may be."""
+        other = self._other_disk(last, disk)
+        if other is None:
+            return ""
+        svcname = self.context.svcname
+        if other.right_path:
+            text = f"that one is {other.right_path} here: correct the name, or dev"
+        else:
+            text = f"that one has the file system {last.fs_uuid}: connect it, or correct dev"
+        if other.fs_uuid:
+            # A copy has the UUID of its original, and so needs a name of its own.
+            new_name = f"UUID={other.fs_uuid}" if other.fs_uuid != last.fs_uuid else self._other_name(disk)
+            command = f"svcmgr -s {svcname} set --param {self.rid}.dev --value {new_name}"
+            sync = f"hbmgr sync {svcname} --from {self.context.node}"
+            text += f". If you have replaced the disk, type {command}, then {sync}"
+        return f"{self.dev} is not the disk on which {svcname} last ran; {text}"
+
+    def _other_name(self, disk: Disk) -> str:
+        names = (
+            f"/dev/disk/by-id/dm-uuid-{disk.mapper_uuid}" if disk.mapper_uuid else "",
+            f"/dev/disk/by-id/scsi-{disk.lasting_id}",
+        )
+        return next((name for name in names if name != self.dev and name and Path(name).exists()), disk.path)
+
+    def _other_disk(self, last: UsedDisk, disk: Disk) -> Optional[OtherDisk]:
+        return last_disks.other_disk(
+            last, disk, lambda: self._read_uuid(disk), self.sys_path, self.may_span_disks
+        )
+
+    def _read_uuid(self, disk: Disk) -> str:
+        """Return the UUID of a device's file system; "" if it is unknown."""
+        try:
+            argv = ["blkid", "-p", "-o", "value", "-s", "UUID", disk.path]
+            return self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip()
+        except ActionError:
+            return ""

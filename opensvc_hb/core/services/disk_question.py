@@ -1,0 +1,67 @@
+"""A disk of a service does not answer here: can another node read it now?
+
+No event tells a spare node that the array has stalled, and its last status may be a minute old. So the
+running node announces a numbered question. Each spare node takes a new status, which reads the disk, and
+announces the number together with what a start would lack. An older release never answers.
+"""
+
+from __future__ import annotations
+
+import math
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import Avail, Cause
+from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers.instance_health import with_disk_question
+
+
+def send(turn: Turn, instance: Instance) -> Instance:
+    """The number of the announcement is the number of the question, so no daemon of this node repeats it."""
+    question = replace(instance.health.disk_question, sent=instance.state_sequence + 1, sent_at=turn.now)
+    return turn.announce(with_disk_question(instance, question))
+
+
+def has_spare_read(state: NodeState, instance: Instance, since: float) -> bool:
+    """Tell whether a node is still ready after a question that was asked at `since` or later."""
+    question = instance.health.disk_question
+    if question.sent_at < since:
+        return False
+    for peer in candidates(state, instance.service):
+        is_ready = peer.readiness is TakeoverReadiness.READY
+        if is_ready and state.peers[peer.node].table[instance.service].disk_answer == question.sent:
+            return True
+    return False
+
+
+def follow_questions(turn: Turn, name: str) -> None:
+    """Take a status for a peer's new question; withdraw a question or an answer that is over."""
+    instance = turn.instances[name]
+    question = instance.health.disk_question
+    if question.sent and all(each.cause is not Cause.DISK_WAITS for each in instance.monitored.resources):
+        question = replace(question, sent=0, sent_at=-math.inf)
+        instance = turn.announce(with_disk_question(instance, question))
+    heard = 0
+    for peer in turn.peers.values():
+        if peer.liveness is Liveness.ALIVE and name in peer.table:
+            heard = max(heard, peer.table[name].disk_question)
+    if heard == question.heard:
+        return
+    changed = with_disk_question(instance, replace(question, heard=heard, answered=0))
+    (turn.announce if question.answered else turn.put_quiet)(changed)
+    if heard:
+        turn.effects.append(fx.ProbeService(name, turn.config.services[name].svcname, discards_running=True))
+
+
+def on_status(turn: Turn, event: ResourcesReported) -> None:
+    """Answer by a status that has looked for what a start would lack."""
+    instance = turn.instances.get(event.service)
+    if instance is None or instance.action is not None or not instance.verified:
+        return
+    question = instance.health.disk_question
+    if question.answered != question.heard and event.avail is Avail.DOWN and event.missing is not None:
+        turn.announce(with_disk_question(instance, replace(question, answered=question.heard)))

@@ -1,0 +1,122 @@
+"""`hbmgr add` on a SAN: a logical volume moves with its group, and a LUN has one name on all nodes."""
+
+import json
+
+import pytest
+from recorded_sysfs import RecordedSysfs
+from test_hbmgr_add import EXT4, NODES
+from test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
+
+from opensvc_hb.cli.hbmgr.add.shared_disk import common_disks
+from opensvc_hb.cli.hbmgr.procedure import StepsFailed
+from opensvc_hb.cli.hbmgr.provisioning import volume_groups
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_messages import DiskFacts, GroupFacts
+from opensvc_hb.linux.process.bounded_io import CommandResult
+
+GROUP = {"name": "data", "is_active": True, "activates_at_boot": True}
+VOLUME = {**EXT4, "lasting_id": "LVM-1/web", "group": GROUP}
+INACTIVE = {"lasting_id": "LVM-1/web", "group": {**GROUP, "is_active": False}, "is_inactive": True}
+
+
+@pytest.fixture
+def with_volume(cluster):  # noqa: F811
+    """The cluster, whose nodes only note the commands of LVM."""
+    cluster.commands = []
+    for name in NODES:
+
+        def note(request, name=name):
+            cluster.commands += [f"{name}# {' '.join(argv)}" for argv in request["commands"]]
+            return {}
+
+        judged = {**cluster.seen[name].get("judged", {}), "errors": []}
+        cluster.seen[name].update({"disk": VOLUME, "service restart": note, "judged": judged})
+    return cluster
+
+
+@pytest.mark.parametrize(("on_n2", "deactivations"), [(VOLUME, ["n2", "n1"]), (INACTIVE, ["n1"])])
+def test_add_writes_the_group_and_leaves_its_activation_to_the_service(with_volume, on_n2, deactivations):
+    with_volume.seen["n2"]["disk"] = on_n2
+    with_volume.add_all()
+    assert "[vg#1]\nvgname = data\n" in (with_volume.roots["n2"].etc / "web.env").read_text()
+    expected = [f"{node}# vgchange --activate n data" for node in deactivations]
+    assert with_volume.commands == ["n1# vgchange --setautoactivation n data", *expected]
+
+
+def test_failed_add_gives_the_group_back(with_volume):
+    with_volume.seen["n2"]["service write"] = True
+    with pytest.raises(StepsFailed, match="all steps were undone"):
+        with_volume.add_all()
+    assert [command for command in with_volume.commands if " y " in command] == [
+        "n1# vgchange --activate y data",
+        "n2# vgchange --activate y data",
+        "n1# vgchange --setautoactivation y data",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("node", "disk", "reason"),
+    [
+        ("n1", INACTIVE, "n1: /d is not active: first type vgchange -a y data"),
+        ("n2", {**VOLUME, "lasting_id": "LVM-2/web"}, "is another disk on n2: its ID there is LVM-2/web"),
+        ("n2", EXT4, "or that node has an older release"),
+        ("n2", {**VOLUME, "group": {"obstacle": "needs the RAID array"}}, "n2: /d needs the RAID array"),
+    ],
+)
+def test_volume_that_cannot_move_is_refused_before_any_change(with_volume, node, disk, reason):
+    with_volume.seen[node]["disk"] = disk
+    with pytest.raises(SetupRefused, match=reason):
+        with_volume.add_all()
+    assert with_volume.is_as_before()
+    assert with_volume.commands == []
+
+
+@pytest.fixture
+def lvm(tmp_path, monkeypatch):
+    """The recorded server; the tests change what its LVM reports."""
+    sysfs = RecordedSysfs(tmp_path, monkeypatch)
+    uuid = "TMp9TC-ml1B-EhyP-9U9N-CpX0-RvOG-1VVTvK"
+    sysfs.rows = {
+        "vg": [{"vg_name": "data", "vg_uuid": uuid, "vg_autoactivation": "enabled"}],
+        "lv": [{"lv_name": "web-root", "lv_path": "/dev/data/web-root", "lv_attr": "-wi-ao----"}],
+    }
+
+    def run(argv, _limit_s):
+        return CommandResult(tuple(argv), 0, json.dumps({"report": [sysfs.rows]}), "")
+
+    monkeypatch.setattr(volume_groups, "run", run)
+    return sysfs
+
+
+def test_volume_has_the_same_id_on_a_node_on_which_it_is_not_active(lvm):
+    disk = lvm.disk("/dev/mapper/data-web--root")
+    assert volume_groups.group_of_disk(disk, "n1", {}) == GroupFacts("data", True, True)
+    for name in ("/dev/data/web-root", disk.path):
+        assert volume_groups.inactive_volume(name, "n2", {}).lasting_id == disk.lasting_id
+    assert volume_groups.inactive_volume("/dev/data/typo", "n2", {}) is None
+
+
+def test_group_that_others_use_cannot_move(lvm):
+    disk = lvm.disk("/dev/mapper/data-web--root")
+    assert "and shop uses it" in volume_groups.group_of_disk(disk, "n1", {"data": "shop"}).obstacle
+    lvm.rows["lv"].append({"lv_name": "root", "lv_path": "/dev/data/root", "lv_attr": "-wi-ao----"})
+    assert "/dev/data/root is in use" in volume_groups.group_of_disk(disk, "n1", {}).obstacle
+
+
+def test_array_and_group_of_an_old_lvm_are_left_to_the_operator(lvm):
+    assert (
+        "needs the RAID array /dev/md127"
+        in volume_groups.group_of_disk(lvm.disk("/dev/md127"), "n1", {}).obstacle
+    )
+    del lvm.rows["vg"][0]["vg_autoactivation"]
+    facts = volume_groups.group_of_disk(lvm.disk("/dev/mapper/data-web--root"), "n1", {})
+    assert "auto_activation_volume_list" in facts.obstacle
+
+
+def test_luns_of_equal_size_are_offered_by_names_that_mean_the_same_on_all_nodes():
+    def lun(wwid, name):
+        return {name: DiskFacts(size_bytes=1, lasting_id=wwid, is_multipath=True, names=(f"id-{wwid}", name))}
+
+    on_n1 = {**lun("a", "mpatha"), **lun("b", "mpathb"), **lun("c", "mpathc")}
+    on_n2 = {**lun("b", "mpatha"), **lun("a", "mpathb"), **lun("d", "mpathc")}
+    assert list(common_disks([on_n1, on_n2])) == ["id-a", "id-b"]
