@@ -88,6 +88,10 @@ class FakeContainer:
         self.networks = {}  # the endpoints, by the network's name
         self.earlier_signal = None  # the number of a signal that the daemon's events show
 
+    def summary(self):
+        networks = {"Networks": self.networks}
+        return {"Id": self.id, "Names": [f"/{self.name}"], "Labels": self.labels, "NetworkSettings": networks}
+
     def inspected(self):
         return {
             "Id": self.id,
@@ -196,8 +200,9 @@ class FakeEngine:
         if path == "/_ping":
             return 200, "OK"
         if path == "/containers/json":
+            listed = [it for it in self.containers if "all=1" in query or it.state == "running"]
             return 200, [
-                {"Id": it.id, "Names": [f"/{it.name}"], "Labels": it.labels} for it in self.containers
+                it.summary() for it in listed if "unhealthy" not in query or it.health == "unhealthy"
             ]
         if path == "/events":
             (wanted_id,) = json.loads(parse_qs(query)["filters"][0])["container"]

@@ -12,10 +12,11 @@ import contextlib
 import functools
 import re
 from pathlib import Path
-from typing import Any, ClassVar, Iterator, Mapping, Optional
+from typing import ClassVar, Iterator, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    Cause,
     Finding,
     FindingKind,
     Holding,
@@ -25,26 +26,28 @@ from opensvc_hb.agent.resource import (
     Named,
     Names,
     Occasion,
-    ResourceContext,
     Severity,
     Status,
     absolute_path,
     scoped,
 )
-from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, ComposeFileError, paths_of
-from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, Containers, service_of
+from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
+from opensvc_hb.linux.containers.deployments import running_deployment
 from opensvc_hb.linux.containers.docker_api import EngineDownError
-from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, restart_warnings
+from opensvc_hb.linux.containers.docker_engine import QUERY_S, Engine, restart_warnings
+from opensvc_hb.linux.containers.docker_networks import Networks
+from opensvc_hb.linux.containers.stack import Stack
+from opensvc_hb.linux.hangs.record import read_hangs
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.package_manager import busy_packager
 
-from .._commands import require_ok, run_logged
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
 from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter, required_path, word_list
 from .._path_mounts import file_error, locate, unmounted_points
 from ._checks import ENGINE_DOWN
+from ._project import Project
 
 _ARG_KEYS = ("file", "directory", "overrides", "env_files", "profiles")  # the keywords that `Compose` takes
 _NON_NAME_CHAR = re.compile(r"[^a-z0-9_-]+")
@@ -53,62 +56,8 @@ parse_project_name = regex_converter(
 )
 
 
-class Project(Containers):
-    """The containers of a project."""
-
-    def __init__(self, compose: Compose, context: ResourceContext) -> None:
-        project = Holding(HoldingKind.PROJECT, compose.project)
-        super().__init__([project], context.run, compose.socket, context.var)
-        self.name = compose.project
-        self.compose = compose
-        self.services: Optional[Mapping[str, Any]] = None  # the services to start; None until read
-        self.ready_limit_s = 0.0  # how long a start restarts the containers that exit
-        self._context = context
-
-    def _affects_state(self, container: Container) -> bool:
-        is_listed = self.services is None or service_of(container) in self.services
-        return is_listed and super()._affects_state(container)
-
-    def read_services(self) -> None:
-        self.services = self.compose.config()["services"]
-
-    def order_start(self, limit_s: float) -> None:
-        """Create the missing containers, then start all containers. No option here replaces a volume."""
-        is_resumed = self.can_resume
-        if self.existing():
-            self.read_services()
-            self._remove_orphans()
-        for up_option in ("--no-start", "--detach"):
-            result = run_logged(self._context, self.compose.command("up", up_option), limit_s)
-            self.clear_restart_policies()
-            require_ok(result._replace(argv=("compose",)))
-        for container in self.existing():  # an older release has removed policies without a record
-            policy = (self.services or {}).get(service_of(container), {}).get("restart")
-            if policy:
-                self._policies.record(container, policy)
-        self.restart_until_stable(0.0, self.ready_limit_s, self._context.info, is_resumed)
-
-    def _remove_orphans(self) -> None:
-        """Remove containers whose service has left the files: a renamed one needs their name or port.
-
-        Their volumes are kept. So are the containers of other profiles, and those that another file made.
-        """
-        wanted_services = self.services or ()
-        orphans = [container for container in self.existing() if service_of(container) not in wanted_services]
-        all_services = self.compose.config(all_profiles=True)["services"] if orphans else {}
-        project_files = {Path(path).resolve() for path in self.compose.files}
-        for container in orphans:
-            container_files = {Path(path).resolve() for path in paths_of(container) if Path(path).exists()}
-            if service_of(container) not in all_services and container_files <= project_files:
-                reason = f"{self.compose.file} no longer has its service"
-                self._context.info(f"docker rm {container.name}: {reason}")
-                if container.is_alive:
-                    self._docker.stop(container, declared.DEFAULT_GRACE_S)
-                self._docker.remove(container.id)
-
-
 class ComposeProject(ExternallyManagedResource):
-    """The containers of a compose file: up while one runs and none has failed.
+    """The containers of a compose file: up while all of them run that should.
 
     They are stopped and kept, with their volumes. The cluster restarts them, instead of the restart policies.
     """
@@ -170,29 +119,49 @@ class ComposeProject(ExternallyManagedResource):
 
     def ask_before_start(self) -> Optional[Status]:
         with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
-            is_unread = self.managed.services is None
+            is_unread = self.managed.config is None and not self.is_resumed
             if is_unread and any(container.is_alive for container in self.managed.existing()):
-                self.managed.read_services()
+                self.managed.read_config()
         return super().ask_before_start()
 
     def status(self) -> Status:
-        """Return the status; containers that a package upgrade has stopped do not count as failed."""
-        self.managed.services = None
+        """Return the status; a container that a deployment or an upgrade has stopped has not failed."""
+        project = self.managed
+        project.config = None
         status = super().status()
-        if status is Status.DOWN and self.managed.has_failed and self.messages:
-            # Some container has failed. Read the compose files only now, to see whether the failed container
-            # still belongs to the project.
-            with contextlib.suppress(ActionError):
-                self.managed.read_services()
-                self.messages.clear()
-                status = super().status()
-        if self.was_just_started and self.managed.awaits_restart:
+        if status is Status.DOWN and self.messages and self._read_files_for_failure():
+            self.messages.clear()
+            status = super().status()
+        if self.was_just_started and project.awaits_restart:
             return Status.UP  # the monitor restarts that container
-        was_stopped = status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
-        package_manager = busy_packager() if was_stopped else ""
-        if package_manager:
-            self.say_stopped(package_manager)
+        if status is Status.DOWN and not self.is_elsewhere:
+            self._explain_stop()
         return status
+
+    def _read_files_for_failure(self) -> bool:
+        """Read the files if a failed container may have left the project; tell whether they were read."""
+        if not self.managed.has_failed or self.managed.is_failure_described():
+            return False
+        try:
+            self.managed.read_config()
+        except ActionError:  # if the compose files are unreadable, all containers count
+            return False
+        return True
+
+    def _explain_stop(self) -> None:
+        project = self.managed
+        manager = self._deployer() or (busy_packager() if project.was_stopped else "")
+        if manager:
+            self.say_stopped(manager)
+        elif (
+            project.can_resume and not project.missing and not any(each.has_failed for each in project.failed)
+        ):
+            self.cause = Cause.STOPPED  # as with docker alone, a clean exit may recur without a limit
+
+    def _deployer(self) -> str:
+        """Return the call of compose that is changing the project; "" if there is none."""
+        verb = running_deployment(self.managed.compose, has_crashed=not self.managed.was_stopped)
+        return "" if verb is None else f"docker compose {verb}"
 
     def prepare(self) -> None:
         compose = self.managed.compose
@@ -213,27 +182,69 @@ class ComposeProject(ExternallyManagedResource):
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
-        if self.is_resumed and self.managed.awaits_restart:
-            # The engine restarts a container at once, while compose would take seconds.
-            self.managed.restart_until_stable(0.0, self.ready_limit_s, self.context.info)
+        project = self.managed
+        project.ready_limit_s = self.ready_limit_s
+        if self.is_resumed:
+            self._resume()
             return
-        self.managed.ready_limit_s = self.ready_limit_s
-        super().start()
-        self.protect()
+        neighbours = [each for each in self.context.service_resources() if each.group in ("app", "container")]
+        project.is_patient = self.has_stated_ready_limit or len(neighbours) != 1
+        try:
+            super().start()
+        finally:
+            project.has_started = False
+        project.follow_deployment()
+
+    def _resume(self) -> None:
+        """Restart the failed containers through the engine, which is seconds faster than compose."""
+        deployer = self._deployer()
+        if deployer:
+            self.context.info(f"{deployer} is at work on {self.managed.name}: nothing is started")
+            return
+        try:
+            self.managed.repair(self._timeout_s("start"), self.ends_hangs)
+        except OSError as error:
+            raise ActionError(f"{error.filename}: {error.strerror}") from error
 
     def can_resume(self) -> bool:
-        with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
-            self.managed.read_services()
-        self.managed.query()
+        project = self.managed
+        status = self.status()
+        if self.cause is Cause.UPGRADING and self._deployer():
+            return True
+        if status is Status.UP:  # somebody has repaired it since the monitor's check, or it hangs
+            is_unhealthy = self.ends_hangs and bool(project.unhealthy())
+            return is_unhealthy or not read_hangs(self.context.runtime, self.context.svcname)
         # If several services have all ended, only compose knows the order of their start.
-        has_one_service = len(self.managed.services or ()) == 1
-        return self.managed.can_resume or (has_one_service and self.managed.awaits_restart)
+        has_one_service = project.kept is not None and len(project.kept.services) == 1
+        return project.can_resume or (has_one_service and project.awaits_restart)
 
     def protect(self) -> None:
-        """Remove the restart policies, which a new deployment brings back."""
+        self.managed.config = None
+        self.managed.follow_deployment()
+
+    def stop(self) -> None:
+        self.managed.is_stopping = True
+        try:
+            super().stop()
+        finally:
+            self.managed.is_stopping = False
+
+    def before_stop(self) -> None:
         self.managed.clear_restart_policies()
 
-    before_stop = protect
+    def announce(self) -> None:
+        self.managed.announce()
+
+    def remind(self) -> None:
+        self.managed.announce(is_reminder=True)
+
+    def stack(self) -> Optional[Stack]:
+        project = self.managed
+        is_running = any(container.is_alive for container in project.existing())
+        if (is_running or project.kept is None) and self._has_its_files():
+            with contextlib.suppress(ComposeFileError):  # `findings` reports it
+                return project.describe()
+        return project.kept
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.PROJECT, self.managed.name),)
@@ -256,8 +267,9 @@ class ComposeProject(ExternallyManagedResource):
         try:
             yield from findings_of(Severity.ADVICE, self._rival_projects())
             yield from findings_of(Severity.ADVICE, self._long_grace_periods())
+            yield from findings_of(Severity.ADVICE, self._missing_networks())
             if self._has_its_files():
-                self.managed.read_services()
+                self.managed.read_config()
         except EngineDownError:
             yield ENGINE_DOWN
         except ActionError as error:
@@ -278,15 +290,24 @@ class ComposeProject(ExternallyManagedResource):
         return all(Path(path).exists() and not locate(self.context, path).unmounted for path in paths)
 
     def _rival_projects(self) -> Iterator[str]:
+        if self.options["project"]:
+            Engine(self.socket).ping()  # `findings` reports a daemon that is down
+            return
         path = Path(self.options["file"])
         containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
-        if self.options["project"]:
-            return
         of_this_file = [container for container in containers if str(path) in paths_of(container)]
         project_names = {container.labels[PROJECT] for container in of_this_file}
         for rival in sorted(project_names - {self.managed.name}):
             text = f"the project {rival} was also made from {path}, and the service has other volumes"
             yield f"{text}: write project = {rival} or project = {self.managed.name}"
+
+    def _missing_networks(self) -> Iterator[str]:
+        networks = () if self.managed.kept is None else self.managed.kept.networks
+        external = [network.name for network in networks if network.is_external and network.settings]
+        present = Networks(self.socket).by_name() if external else {}
+        for name in external:
+            if name not in present:
+                yield f"this node does not have the external network {name}: a start here creates it"
 
     def _long_grace_periods(self) -> Iterator[str]:
         limit_s = self._timeout_s("stop")

@@ -35,6 +35,7 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
+from opensvc_hb.linux.containers.docker_engine import restart_warning
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
@@ -374,9 +375,7 @@ def _restart_warning(inspect_json: Mapping[str, Any]) -> str:
     restart_policy = inspect_json.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
     if restart_policy == "no":
         return ""
-    name = inspect_json.get("Name")
-    remedy = f"podman update --restart=no {name}, or before podman 5.1: podman rm --force {name}"
-    return f"podman itself starts {name} again (--restart={restart_policy}): {remedy}"
+    return restart_warning("podman", str(inspect_json.get("Name")), restart_policy)
 
 
 class _Inspection(NamedTuple):

@@ -93,11 +93,20 @@ def dad_solicitation(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes) -
     """Return a frame for duplicate address detection; `nonce` lets us recognise our own."""
     group = ipaddress.IPv6Address(solicited_group(address)).packed
     message = _ND_HEADER.pack(_SOLICITATION, 0, 0, 0, address.packed) + _mac_option(_OPTION_NONCE, nonce)
-    address_pair = bytes(16) + group
-    checksum = _checksum(address_pair + struct.pack("!II", len(message), _ICMPV6) + message)
+    return _multicast_frame(mac, bytes(16), group, message)
+
+
+def advertisement_frame(mac: bytes, address: ipaddress.IPv6Address) -> bytes:
+    """Return a whole frame with a neighbour advertisement, for an address that the sender does not have."""
+    all_nodes = ipaddress.IPv6Address("ff02::1").packed
+    return _multicast_frame(mac, address.packed, all_nodes, neighbour_advertisement(mac, address))
+
+
+def _multicast_frame(mac: bytes, source: bytes, group: bytes, message: bytes) -> bytes:
+    checksum = _checksum(source + group + struct.pack("!II", len(message), _ICMPV6) + message)
     message = message[:2] + struct.pack("!H", checksum) + message[4:]
     header = b"\x33\x33" + group[-4:] + mac + ETHERTYPE_IPV6.to_bytes(2, "big")
-    return header + _IPV6.pack(_IPV6_VERSION, len(message), _ICMPV6, ON_LINK_HOPS, bytes(16), group) + message
+    return header + _IPV6.pack(_IPV6_VERSION, len(message), _ICMPV6, ON_LINK_HOPS, source, group) + message
 
 
 def is_dad_probe(packet: bytes, address: ipaddress.IPv6Address, nonce: bytes) -> bool:

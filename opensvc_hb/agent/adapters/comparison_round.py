@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Callable, Iterable, Mapping, Sequence, TypeVar
 
-from opensvc_hb.agent.adapters.comparison import NodeComparison
+from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy

@@ -11,7 +11,8 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Iterable, Iterator, Optional
 
-from opensvc_hb.agent.adapters.comparison import probe, unit_prerequisites
+from opensvc_hb.agent.adapters.comparison.probes import probe
+from opensvc_hb.agent.adapters.comparison.sources import unit_prerequisites
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings

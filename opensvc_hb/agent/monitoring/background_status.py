@@ -11,7 +11,7 @@ from typing import Any
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
-from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources
+from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources, mark_unhealthy_containers
 from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
 from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Status
@@ -22,6 +22,7 @@ from opensvc_hb.agent.service.prerequisites import Prerequisites
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.status_record import DaemonKeys
 from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.tracking.started_flag import is_started
@@ -34,7 +35,7 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     root = loader.root
     service = (loader.running if is_started(root, svcname) else loader.service)(svcname)
     is_locked = is_svc_busy(root, svcname)
-    if not is_locked and is_started(root, svcname):
+    if not is_locked and _runs_here(loader, svcname):
         protect(service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
     is_locked = is_locked or is_svc_busy(root, svcname)
@@ -50,11 +51,20 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     return document
 
 
+def _runs_here(loader: Loader, svcname: str) -> bool:
+    """Only the daemon knows of a service that it has adopted: no start has set its flag."""
+    if is_started(loader.root, svcname):
+        return True
+    return loader.ask_daemon({"request": "instance", "service": svcname}).get("state") == State.STARTED.name
+
+
 def complete_status(document: dict[str, Any], loader: Loader, service: Service, is_idle: bool) -> None:
     """Add what no agent's own status has: what a start would lack, the hangs, and the checks."""
     if is_idle:
         document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
     mark_hung_resources(document, loader.root, service)
+    if not is_idle:
+        mark_unhealthy_containers(document, service)
     if service.checks:
         document.update(DaemonKeys(checks=status_checks(loader, service.name, service.checks)))
 

@@ -1,6 +1,7 @@
 """Which resource runs a server that hangs? If its section asks for a restart, its status becomes down.
 
-The daemon finds the hang (`linux/hangs/record`), and its resource monitor does the rest.
+The daemon finds the hang (`linux/hangs/record`), or docker calls a container unhealthy. The daemon's resource
+monitor does the rest.
 Runs in: a worker of the daemon's runner.
 """
 
@@ -12,8 +13,10 @@ from typing import Any, Mapping, Sequence
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.model import Service
+from opensvc_hb.core.model.edge import ALARM_PREFIX
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers, includes, is_one_off
+from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.hangs.record import RESTART_TAG, read_hangs
 from opensvc_hb.linux.managers.unit_groups import processes_of, units_of
 from opensvc_hb.linux.process.table import Process
@@ -30,13 +33,50 @@ def mark_hung_resources(document: Mapping[str, Any], root: Root, service: Servic
         except HbError:
             continue  # the status reports a bad file or a silent manager, and the hang stays an alarm
         for rid in rids:
-            resource = document["resources"].get(rid, {})
-            is_watched = resource.get("monitor") or rid in document.get("restarted", ())
-            if is_watched:
-                problem = f"it hangs: process {hang.server.pid} accepts no client on port {hang.port}"
-                resource.update(status=Status.DOWN.text, log=f"warn: {problem}\n{resource.get('log', '')}")
-                with contextlib.suppress(ValueError):  # a check that asks the server hangs with it
-                    document.get("unknown", []).remove(rid)
+            problem = f"it hangs: process {hang.server.pid} accepts no client on port {hang.port}"
+            _mark_down(document, rid, problem)
+
+
+def mark_unhealthy_containers(document: Mapping[str, Any], service: Service) -> None:
+    """Add an alarm for each container of a running service that fails its own health check."""
+    try:
+        holdings = {member.rid: _container_holdings(member.resource) for member in service.enabled}
+        unhealthy = Engine(SYSTEM_SOCKET).unhealthy() if any(holdings.values()) else []
+    except HbError:
+        return  # the status reports a silent manager
+    for member in service.enabled:
+        for container in unhealthy:
+            is_own = any(
+                includes(held, "docker", container.name, container.labels) for held in holdings[member.rid]
+            )
+            if not is_own or is_one_off(container) or member.rid not in document["resources"]:
+                continue
+            problem = f"the container {container.name} is unhealthy"
+            if RESTART_TAG not in member.tags or not _mark_down(document, member.rid, problem):
+                look = f"docker inspect --format '{{{{json .State.Health}}}}' {container.name}"
+                resource = document["resources"][member.rid]
+                resource["log"] = f"warn: {ALARM_PREFIX}{problem}: {look}\n{resource.get('log', '')}"
+
+
+def _mark_down(document: Mapping[str, Any], rid: str, problem: str) -> bool:
+    """Make a resource down if the monitor watches it, and tell whether it does."""
+    resource = document["resources"].get(rid, {})
+    if not resource.get("monitor") and rid not in document.get("restarted", ()):
+        return False
+    resource.update(status=Status.DOWN.text, log=f"warn: {problem}\n{resource.get('log', '')}")
+    with contextlib.suppress(ValueError):  # a check that asks the server hangs with it
+        document.get("unknown", []).remove(rid)
+    return True
+
+
+def _holdings(resource: Resource) -> tuple[Holding, ...]:
+    declared = resource.belongings.holdings if resource.belongings is not None else ()
+    return (*resource.holds(), *declared)
+
+
+def _container_holdings(resource: Resource) -> list[Holding]:
+    holdings = _holdings(resource) if resource.group in ("app", "container") else ()
+    return [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
 
 
 def _rids_to_restart(service: Service, server: Process) -> list[str]:
@@ -48,8 +88,7 @@ def _is_run_by(server: Process, resource: Resource) -> bool:
     context = resource.context
     if resource.group == "app" and server in started_by(context.runtime, context.svcname, resource.rid):
         return True
-    declared = resource.belongings.holdings if resource.belongings is not None else ()
-    return _is_part_of(server, (*resource.holds(), *declared)) or server in resource.private_processes()
+    return _is_part_of(server, _holdings(resource)) or server in resource.private_processes()
 
 
 def _is_part_of(server: Process, holdings: Sequence[Holding]) -> bool:

@@ -32,6 +32,7 @@ from opensvc_hb.core.model.states import NODE_FAULTS, Avail, ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
 from opensvc_hb.node.paths import Root
 
@@ -112,6 +113,8 @@ def restart_resource(
     if member is None:
         log.error(f"no resource {rid} in this service")
         return 1
+
+    member.resource.ends_hangs = RESTART_TAG in member.tags
 
     def run_verb(verb: str) -> int:
         if verb == "stop" and member.resource.can_resume():  # a stop would end the database that is awaited

@@ -229,6 +229,7 @@ class ServiceBuilder:
         context = self.make_context(name, self.nodes, self.drpnodes, self.default)
         options = {name: key_values[name] for name in keywords.options}
         resource = drivers.call_site_driver(driver.__module__, lambda: driver(section, options, context))
+        resource.has_stated_ready_limit = "ready_timeout" in self.file.keywords
         return ServiceResource(
             resource=resource,
             set_name=f"{driver.type_name}:{subset_name}" if subset_name else driver.type_name,

@@ -20,6 +20,11 @@ _VALUELESS_OPTIONS = re.compile(
 )
 _COMPOSE_LONG_OPTIONS = {"-f": "--file", "-p": "--project-name"}
 _REMOTE_OPTIONS = {"-H", "--host", "-c", "--context", "--connection", "--remote", "--url", "--root"}
+# The options of `compose run` that take the next word as their value.
+_JOB_OPTIONS = re.compile(
+    r"-[dTitPq]*[elpuvw]|--(cap-add|cap-drop|entrypoint|env|env-from-file|label|name|publish|pull|user|volume"
+    r"|workdir)"
+)
 _ENV_ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
 _CONTAINER_NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
 
@@ -33,6 +38,25 @@ class ComposeCall(NamedTuple):
     files: tuple[str, ...]
     directory: str
     env_files: tuple[str, ...]
+
+
+class ComposeLine(NamedTuple):
+    """A whole command line of compose."""
+
+    call: ComposeCall
+    verb: str
+    arguments: tuple[str, ...]  # the words after the verb
+
+
+class ComposeJob(NamedTuple):
+    """A `compose run`. Its container outlives the command if that is killed."""
+
+    call: ComposeCall
+    service: str
+
+    @property
+    def literal_project(self) -> str:
+        return self.call.project if _CONTAINER_NAME.fullmatch(self.call.project) else ""
 
 
 class ContainerCommand(NamedTuple):
@@ -99,17 +123,52 @@ def _parse_compose(engine: str, program: Sequence[str], args: Sequence[str]) -> 
     command = ContainerCommand(engine, declares=verb == "up", is_detached=True)
     if engine != "docker" or verb.startswith("$") or _REMOTE_OPTIONS & options.keys():
         return command
+    call = _compose_line(program, args).call
+    if _CONTAINER_NAME.fullmatch(call.project):
+        return command._replace(started=(Holding(HoldingKind.PROJECT, call.project),))
+    return command._replace(compose=call)
+
+
+def compose_line(argv: Sequence[str]) -> Optional[ComposeLine]:
+    """Parse the command line of compose's process, as a plugin, a program or a script; None for others."""
+    for index, word in enumerate(argv[:2]):
+        if word.rpartition("/")[2] == "docker-compose":
+            args = argv[index + 1 :]
+            _docker_options, plugin_args = _split_options(args)
+            args = plugin_args[1:] if plugin_args[:1] == ["compose"] else args
+            return _compose_line(argv[: len(argv) - len(args)], args)
+    return None
+
+
+def compose_job(argv: Sequence[str], env_vars: Mapping[str, str]) -> Optional[ComposeJob]:
+    """Parse a `docker compose run` with a literal service in the node's engine; None for other commands."""
+    program = argv[0].rpartition("/")[2]
+    docker_options, args = _split_options(argv[1:])
+    if program in ("docker", "docker.io") and args[:1] == ["compose"]:
+        line = _compose_line(argv[: len(argv) - len(args) + 1], args[1:])
+    elif program == "docker-compose":
+        line = _compose_line(argv[:1], argv[1:])
+    else:
+        return None
+    if line.verb != "run" or _REMOTE_OPTIONS & docker_options.keys() or "DOCKER_HOST" in env_vars:
+        return None
+    words = list(line.arguments)
+    while words and words[0].startswith("-"):
+        del words[: 2 if _JOB_OPTIONS.fullmatch(words[0]) else 1]
+    return ComposeJob(line.call, words[0]) if words and _CONTAINER_NAME.fullmatch(words[0]) else None
+
+
+def _compose_line(program: Sequence[str], args: Sequence[str]) -> ComposeLine:
+    options, operands = _split_options(args, short=True)
     call = ComposeCall(
         program=tuple(program),
-        options=tuple(args[: -len(operands)]),
+        options=tuple(args[: len(args) - len(operands)]),
         project=options.get("--project-name", [""])[-1],
         files=tuple(options.get("--file", ())),
         directory=options.get("--project-directory", [""])[-1],
         env_files=tuple(options.get("--env-file", ())),
     )
-    if _CONTAINER_NAME.fullmatch(call.project):
-        return command._replace(started=(Holding(HoldingKind.PROJECT, call.project),))
-    return command._replace(compose=call)
+    return ComposeLine(call, "".join(operands[:1]), tuple(operands[1:]))
 
 
 def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, list[str]], list[str]]:

@@ -20,30 +20,47 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, QUERY_S, Container, Engine, parse_entry
-from opensvc_hb.linux.containers.restart_policies import RestartPolicies
+from opensvc_hb.linux.containers.restart_policies import STABLE_S, RestartPolicies
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, LogLine, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run
-from opensvc_hb.linux.process.table import Process, list_processes, signal_process
+from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, ticks_now
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 SYSTEM_SOCKET = "/var/run/docker.sock"
 _RUNC_STATE = "/run/docker/runtime-runc/moby"  # has a folder for each container that the system's docker runs
 _DAEMON_JSON = "/etc/docker/daemon.json"
 PROJECT = "com.docker.compose.project"  # the label with a container's compose project; also a label prefix
+_SERVICE = "com.docker.compose.service"
+_ONE_OFF = "com.docker.compose.oneoff"
+_JOB_OF = "@"  # stands between a job's service and its project; no container has it in its name
 DEFAULT_GRACE_S = 10  # docker's and podman's stop timeout for a container that sets none
 FIRST_WATCH_S = 1.0  # how long a start watches containers with a restart policy, if none exits
-STABLE_S = 10.0  # after a restart, a container is up once it has run for so long; docker has the same rule
+# How long a start restarts a failing container if no container that it may wait for is starting.
+ALONE_LIMIT_S = 3.0
 _WATCH_PAUSE_S = 0.2
 _RESTART_PAUSE_MAX_S = 3.0
 _CTR_ID = re.compile(r"[0-9a-f]{64}")
 
 
+def job_holding(service: str, project: str) -> Holding:
+    """Return the holding of the containers that `compose run` makes for one service of a project."""
+    return Holding(HoldingKind.CONTAINER, f"docker:{service}{_JOB_OF}{project}")
+
+
 def includes(holding: Holding, engine: str, name: str, labels: Mapping[str, str]) -> bool:
-    """Tell whether a declared container or project includes a container."""
-    if holding.kind is HoldingKind.CONTAINER:
-        return holding.name in (name, f"{engine}:{name}")
-    project, _, path = holding.name.partition(" from ")
+    """Tell whether a declared container, job or project includes a container."""
+    if holding.kind is HoldingKind.PROJECT:
+        return _is_of_project(holding.name, labels)
+    service, is_job, project = holding.name.removeprefix("docker:").partition(_JOB_OF)
+    if is_job:
+        is_run = labels.get(_ONE_OFF, "").lower() == "true" and labels.get(_SERVICE) == service
+        return is_run and _is_of_project(project, labels)
+    return holding.name in (name, f"{engine}:{name}")
+
+
+def _is_of_project(holding_name: str, labels: Mapping[str, str]) -> bool:
+    project, _, path = holding_name.partition(" from ")
     if PROJECT not in labels or project not in (labels[PROJECT], "?"):
         return False
     project_dir = labels.get(f"{PROJECT}.working_dir", "")
@@ -53,12 +70,12 @@ def includes(holding: Holding, engine: str, name: str, labels: Mapping[str, str]
 
 
 def service_of(container: Container) -> str:
-    return container.labels.get("com.docker.compose.service", "")
+    return container.labels.get(_SERVICE, "")
 
 
 def is_one_off(container: Container) -> bool:
     """Tell whether `compose run` made a container."""
-    return container.labels.get("com.docker.compose.oneoff", "").lower() == "true"
+    return container.labels.get(_ONE_OFF, "").lower() == "true"
 
 
 def _depends_on(container: Container, dependency: Container) -> bool:
@@ -90,6 +107,12 @@ def total_grace_s(containers: Sequence[Container]) -> float:
     return max([DEFAULT_GRACE_S, *map(end_s, containers)])
 
 
+def running_for_s(container: Container) -> float:
+    """Return the age of a container's first process; infinite if it has none."""
+    process = read_pid(container.pid) if container.pid else None
+    return math.inf if process is None else (ticks_now() - process.started_ticks) / os.sysconf("SC_CLK_TCK")
+
+
 def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
     """Return the processes whose control group has one of these ids; in user.slice anybody could forge it."""
 
@@ -119,7 +142,12 @@ class Containers(ExternallyManaged):
         self._policies = RestartPolicies(var_dir)
         self.was_stopped = False  # True if the last query found no crashed container, or no docker daemon
         self._docker_error = ""  # why the docker daemon could not be queried
-        self.has_failed = False  # True if the last query found a failed container
+        self.is_stopping = False  # set for a stop: then the containers are up while any of them runs
+        self.failed: list[
+            Container
+        ] = []  # the containers that the last query found down, and that should run
+        self.missing: list[str] = []  # the services that it found with too few containers
+        self.has_failed = False  # True if one of these lists is not empty
         self.awaits_restart = False  # True if, in addition, each failed container had a restart policy
         self.can_resume = False  # True if, in addition, another container runs
         self.begin_stop(0.0)
@@ -131,6 +159,16 @@ class Containers(ExternallyManaged):
     def _affects_state(self, container: Container) -> bool:
         """Tell whether a container has a part in the state."""
         return not is_one_off(container)
+
+    def _missing_among(self, containers: Sequence[Container]) -> list[str]:
+        """Return the services that should have more containers than these."""
+        return []
+
+    def _is_down(self, container: Container) -> bool:
+        """Tell whether a container has failed, or has exited cleanly and its policy would start it now."""
+        if container.has_failed:
+            return True
+        return self._policies.would_restart(container) and not self._policies.is_paused(container)
 
     def _is_declared(self, engine: str, name: str, labels: Mapping[str, str]) -> bool:
         return any(includes(holding, engine, name, labels) for holding in self._declarations)
@@ -175,33 +213,37 @@ class Containers(ExternallyManaged):
         self.awaits_restart = False
         self.can_resume = False
         try:
-            containers = list(filter(self._affects_state, self.existing()))
+            existing = self.existing()
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
+        if self.is_stopping and not self._docker_error and any(container.is_alive for container in existing):
+            return ManagerReply(ReportedState.UP)
+        containers = list(filter(self._affects_state, existing))
         ended = [container for container in containers if not container.is_alive]
         self.was_stopped = all(container.may_have_been_stopped for container in ended)
-        failed_containers = [
-            container for container in containers if container.has_failed and container.finished_at >= since
-        ]
-        self.has_failed = bool(failed_containers)
-        self.awaits_restart = self.has_failed and all(map(self._policies.would_restart, failed_containers))
-        self.can_resume = self.awaits_restart and any(container.is_alive for container in containers)
-        reason = ", ".join(
-            f"{container.name} is {container.state} ({container.exit_code})"
-            for container in failed_containers
-        )
-        if not any(container.is_alive for container in containers):
+        self.failed = [each for each in containers if each.finished_at >= since and self._is_down(each)]
+        is_running = any(container.is_alive for container in containers)
+        # Without its daemon, only the running containers are known.
+        self.missing = self._missing_among(containers) if is_running and not self._docker_error else []
+        self.has_failed = bool(self.failed or self.missing)
+        self.awaits_restart = self.has_failed and all(map(self._policies.would_restart, self.failed))
+        self.can_resume = self.awaits_restart and is_running
+        problems = [f"{each.name} is {each.state} ({each.exit_code})" for each in self.failed]
+        problems += [f"a container of {service} has been removed" for service in self.missing]
+        reason = ", ".join(problems)
+        if not is_running:
             return ManagerReply(ReportedState.DOWN, self._docker_error)
         if self._docker_error:
             return ManagerReply(ReportedState.UNKNOWN, reason or self._docker_error)
-        return ManagerReply(ReportedState.DOWN if failed_containers else ReportedState.UP, reason)
+        return ManagerReply(ReportedState.DOWN if self.has_failed else ReportedState.UP, reason)
 
     def processes(self) -> tuple[Process, ...]:
         return processes_of({container.id for container in self.existing()})
 
-    def clear_restart_policies(self) -> None:
-        """Remove the restart policies: the engine would start the containers whoever has the service."""
-        for container in self.existing():
+    def clear_restart_policies(self) -> list[Container]:
+        """Remove the policies, and return the containers. The engine would start them on any node."""
+        containers = self.existing()
+        for container in containers:
             if container.restart_policy != "no":
                 self._policies.record(container, container.restart_policy)
             if container.engine == "docker":
@@ -209,39 +251,73 @@ class Containers(ExternallyManaged):
                     self._docker.clear_restart_policy(container)
             elif container.restart_policy != "no":  # podman before 5.1 rejects this, so the alarm stays
                 self._run(["podman", "update", "--restart=no", container.id], QUERY_S)
+        return containers
+
+    def restart_failed(self, limit_s: float, log: LogLine) -> None:
+        """Restart the failed containers of the last query. A clean exit needs no watch: it may be a job."""
+        if any(container.has_failed for container in self.failed):
+            self.restart_until_stable(0.0, limit_s, log)
+            return
+        for container in self.failed:
+            self._restart(container, log)
 
     def restart_until_stable(
-        self, since: float, limit_s: float, log: LogLine, was_restarted: bool = False
+        self, since: float, limit_s: float, log: LogLine, was_restarted: bool = False, is_patient: bool = True
     ) -> None:
         """Restart the containers that exit, as their removed policies would, until all stay up.
 
         An application may exit until its database answers. Exits before the wall time `since` do not count.
-        Raises ActionError if a container still fails after `limit_s`.
+        Raises ActionError if a container still fails after `limit_s`; unless `is_patient`, already when no
+        other container is starting.
         """
-        deadline = boottime() + limit_s
+        began_at = boottime()
+        restarted_ids: set[str] = set()
         stable_at = boottime() + (STABLE_S if was_restarted else FIRST_WATCH_S)
         restart_pause_s = _WATCH_PAUSE_S
         while True:
             watched = self._with_restart_policy()
             exited = [container for container in watched if self._needs_restart(container, since)]
-            is_late = boottime() >= deadline
+            waited_s = boottime() - began_at
+            is_late = waited_s >= limit_s
             if is_late:  # a container that always exits with 0 is a job, and has done its work
                 exited = [container for container in exited if container.has_failed]
             if not watched or (not exited and boottime() >= stable_at):
                 return
             for container in exited:
-                text = f"{container.name} has exited with {container.exit_code}"
-                if is_late:
+                may_give_up = not is_patient and waited_s >= ALONE_LIMIT_S and container.id in restarted_ids
+                if is_late or (may_give_up and self._fails_alone(container, restarted_ids, limit_s)):
+                    problem = f"{container.name} has exited with {container.exit_code}"
                     remedy = f"see {container.engine} logs {container.name}, or raise ready_timeout"
-                    raise ActionError(f"{text}, after restarts for {limit_s:g} s: {remedy}")
-                log(f"{text}: started again, as its restart policy asks")
-                self._start(container)
+                    raise ActionError(
+                        f"{problem}, after restarts for {min(waited_s, limit_s):.0f} s: {remedy}"
+                    )
+                restarted_ids.add(container.id)
+                self._restart(container, log)
             if exited:
                 stable_at = boottime() + STABLE_S
                 restart_pause_s = min(2 * restart_pause_s, _RESTART_PAUSE_MAX_S)
                 time.sleep(restart_pause_s)
             else:
                 time.sleep(_WATCH_PAUSE_S)
+
+    def _fails_alone(self, container: Container, restarted_ids: Collection[str], limit_s: float) -> bool:
+        """Tell whether a container has failed, and none in its project or networks may be starting."""
+        if not container.has_failed:
+            return False
+        networks = {attachment.network for attachment in container.attachments}
+        for other in self._docker.select(lambda _name, _labels: True):
+            is_own = self._is_declared("docker", other.name, other.labels)
+            is_neighbour = is_own or any(attachment.network in networks for attachment in other.attachments)
+            is_young = other.is_alive and running_for_s(other) < limit_s
+            if is_neighbour and is_young and other.health != "healthy" and other.id not in restarted_ids:
+                return False
+        return True
+
+    def _restart(self, container: Container, log: LogLine) -> None:
+        ending = f"{container.name} has exited with {container.exit_code}"
+        log(f"{ending}: started again, as its restart policy asks")
+        self._policies.note_restart(container)
+        self._start(container)
 
     def _with_restart_policy(self) -> list[Container]:
         containers = filter(self._affects_state, self.existing())

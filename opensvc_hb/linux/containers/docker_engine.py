@@ -70,6 +70,7 @@ class Container:
     ports: tuple[PublishedPort, ...] = ()  # empty unless it runs
     volume_paths: Mapping[str, str] = field(default_factory=dict)  # all volumes: {container path: node path}
     attachments: tuple[Attachment, ...] = ()
+    pid: int = 0  # its first process; 0 unless it runs
     health: str = ""  # starting, healthy or unhealthy; "" without a health check, or unless it runs
 
     @property
@@ -163,6 +164,24 @@ class Engine:
             ]
             return [parse_entry(entry) for entry in inspect_json if entry is not None]
 
+    def unhealthy(self) -> list[Container]:
+        """Return the running containers that fail their health checks."""
+        session = self._connect(self._query_limit_s)
+        filters = quote(json.dumps({"health": ["unhealthy"], "status": ["running"]}))
+        with parsing_docker_reply():
+            ids = [row["Id"] for row in session.request("GET", f"/containers/json?filters={filters}") or ()]
+        return [
+            container for container in map(self.inspect, ids) if container and container.health == "unhealthy"
+        ]
+
+    def networks_in_use(self) -> set[str]:
+        """Return the names of the networks in which a container runs."""
+        names: set[str] = set()
+        with parsing_docker_reply():
+            for row in self._connect(self._query_limit_s).request("GET", "/containers/json") or ():
+                names.update((row.get("NetworkSettings") or {}).get("Networks") or ())
+        return names
+
     def inspect(self, container_id: str) -> Optional[Container]:
         session = self._connect(self._query_limit_s)
         inspect_json = session.request("GET", f"/containers/{container_id}/json")
@@ -251,8 +270,14 @@ def restart_warnings(container: Container) -> tuple[str, ...]:
     """Return why the node's daemon would start a container at a boot, with the remedy."""
     if container.restart_policy == "no":
         return ()
-    cause = f"{container.engine} itself starts {container.name} again (--restart={container.restart_policy})"
-    return (f"{cause}: {container.engine} update --restart=no {container.name}",)
+    return (restart_warning(container.engine, container.name, container.restart_policy),)
+
+
+def restart_warning(engine: str, name: str, policy: str) -> str:
+    remedy = f"{engine} update --restart=no {name}"
+    if engine == "podman":
+        remedy += f", or before podman 5.1: podman rm --force {name}"
+    return f"{engine} itself starts {name} again (--restart={policy}): {remedy}"
 
 
 def parse_entry(container: Mapping[str, Any]) -> Container:
@@ -295,6 +320,7 @@ def parse_entry(container: Mapping[str, Any]) -> Container:
         mounts=mounts,
         ports=_parse_ports(network_json) if state_json.get("Running") else (),
         volume_paths=volume_paths,
+        pid=int(state_json.get("Pid") or 0),
         attachments=tuple(
             _parse_attachment(*entry) for entry in (network_json.get("Networks") or {}).items()
         ),

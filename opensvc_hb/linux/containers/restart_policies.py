@@ -10,8 +10,14 @@ from __future__ import annotations
 import contextlib
 
 from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.kernel_files import text_of
+
+# Docker's rules: after each short run of a container, the pause before its next start doubles.
+STABLE_S = 10.0
+_PAUSE_MIN_S = 0.1
+_PAUSE_MAX_S = 60.0
 
 
 def restarts_after(policy: str, exit_code: int) -> bool:
@@ -43,3 +49,27 @@ class RestartPolicies:
     def would_restart(self, container: Container) -> bool:
         """Tell whether a container has exited, and its engine would have started it again."""
         return container.state == "exited" and restarts_after(self.of(container), container.exit_code)
+
+    def note_restart(self, container: Container) -> None:
+        """Record that a container is being started again, for `is_paused`."""
+        _restarted_at, former_pause_s = self._last_restart(container)
+        was_short = container.finished_at - container.started_at < STABLE_S
+        pause_s = min(max(2 * former_pause_s if was_short else 0.0, _PAUSE_MIN_S), _PAUSE_MAX_S)
+        if self._var_dir:
+            with contextlib.suppress(OSError):
+                run_file.put(f"{self._path(container)}:pause", f"{boottime()} {pause_s}".encode())
+
+    def is_paused(self, container: Container) -> bool:
+        """Tell whether the engine would still wait before it starts a container that keeps exiting."""
+        restarted_at, pause_s = self._last_restart(container)
+        run_s = container.finished_at - container.started_at
+        return run_s < STABLE_S and restarted_at <= boottime() < restarted_at + run_s + pause_s
+
+    def _last_restart(self, container: Container) -> tuple[float, float]:
+        """Return the time of a container's last restart, and the pause that follows if it exits soon."""
+        text = text_of(f"{self._path(container)}:pause") if self._var_dir else ""
+        try:
+            restarted_at, pause_s = map(float, text.split())
+        except ValueError:
+            return 0.0, 0.0
+        return restarted_at, pause_s

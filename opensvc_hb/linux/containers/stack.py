@@ -7,6 +7,7 @@ has no variable, command or option of a volume, because these may hold passwords
 
 from __future__ import annotations
 
+import contextlib
 import json
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +17,7 @@ from opensvc_hb.linux.containers.docker_engine import is_anonymous
 from opensvc_hb.linux.containers.docker_networks import Network
 from opensvc_hb.linux.json_records import read_record, to_json_value
 from opensvc_hb.linux.kernel_files import names_in, text_of
-from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 
 @dataclass(frozen=True)
@@ -118,6 +119,11 @@ class KeptStacks:
         if stack != self.get(stack.project):
             self._folder.mkdir(parents=True, exist_ok=True)
             replace_file(self._path(stack.project), encode_stack(stack).encode())
+
+    def keep_if_possible(self, stack: Stack) -> None:
+        """For a start, which a full disk must not prevent."""
+        with contextlib.suppress(OSError, WriteError):
+            self.keep(stack)
 
     def forget(self, project: str) -> None:
         self._path(project).unlink(missing_ok=True)

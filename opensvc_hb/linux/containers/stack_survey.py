@@ -32,18 +32,22 @@ def describe_stack(
         return _Survey(compose.socket, compose.project or config["name"], config, former).stack()
 
 
-def deployment_of(containers: Sequence[Container]) -> str:
+def deployment_of(containers: Sequence[Container], services: Sequence[StackService]) -> str:
     """Return a digest that changes if a container is made or removed, or finishes its work."""
-    states = sorted((each.id, _has_exited_cleanly(each)) for each in containers if not is_one_off(each))
-    return hashlib.sha256(repr(states).encode()).hexdigest()[:16]
+    policies = {service.name: service.restart for service in services}
+    states = []
+    for container in containers:
+        if not is_one_off(container):
+            states.append((container.id, _has_finished(container, policies.get(service_of(container), "no"))))
+    return hashlib.sha256(repr(sorted(states)).encode()).hexdigest()[:16]
 
 
 def replicas_of(service_config: _Config) -> int:
     return int(service_config.get("scale", (service_config.get("deploy") or {}).get("replicas", 1)))
 
 
-def _has_exited_cleanly(container: Container) -> bool:
-    return container.state == "exited" and container.exit_code == 0
+def _has_finished(container: Container, policy: str) -> bool:
+    return container.state == "exited" and container.exit_code == 0 and not restarts_after(policy, 0)
 
 
 class _Survey:
@@ -60,15 +64,15 @@ class _Survey:
 
     def stack(self) -> Stack:
         services = [self._service(name, config) for name, config in sorted(self._config["services"].items())]
-        return Stack(self._project, tuple(services), self._networks(), deployment_of(self._containers))
+        deployment = deployment_of(self._containers, services)
+        return Stack(self._project, tuple(services), self._networks(), deployment)
 
     def _service(self, name: str, config: _Config) -> StackService:
         containers = [container for container in self._containers if service_of(container) == name]
         former = self._former.service(name) or StackService(name)
         restart = str(config.get("restart") or "no")
         replicas = replicas_of(config)
-        lasting = [each for each in containers if restarts_after(restart, 0) or not _has_exited_cleanly(each)]
-        lasting_count = len(lasting)
+        lasting_count = sum(not _has_finished(container, restart) for container in containers)
         if len(containers) < former.lasting_count:  # a container that somebody has removed is still expected
             lasting_count = former.lasting_count
         return StackService(

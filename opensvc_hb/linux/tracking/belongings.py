@@ -323,4 +323,5 @@ class Belongings(DeclaredHoldings):
         if live_containers or containers.processes():
             log(f"stop {containers.name}, which the application's own stop has left")
             grace_s = total_grace_s(live_containers)
+            containers.is_stopping = True
             external_manager.stop(containers, min(deadline, boottime() + grace_s), log)

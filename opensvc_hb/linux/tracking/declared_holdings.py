@@ -16,10 +16,12 @@ from typing import Iterable, Iterator, Optional, Sequence
 from opensvc_hb.linux.containers.commands import (
     ComposeCall,
     ContainerCommand,
+    compose_job,
     container_command,
     is_engine_client,
     parse_variables,
 )
+from opensvc_hb.linux.containers.declared import job_holding
 from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_groups
@@ -124,10 +126,25 @@ class DeclaredHoldings:
                 if command.engine != "podman" or settings.user in ("", "root"):
                     yield command
 
+    def _jobs_of(self, unit: str) -> Iterator[Holding]:
+        """Yield the jobs of `compose run` in a unit's `ExecStart`, without the rest of their projects."""
+        if not any(map(is_engine_client, self.graph.programs_of(unit, "ExecStart"))):
+            return
+        settings = self.graph.settings_of(unit)
+        for line in settings.commands if settings.are_words_exact else ():
+            job = compose_job(line.argv, guessed_variables(settings)) if line.key == "ExecStart" else None
+            if job is None:
+                continue
+            project = job.literal_project or self.project_of(unit, job.call).name
+            if project:
+                yield job_holding(job.service, project)
+
     def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
         containers: list[Holding] = []
         for command in self._container_commands(units):
             containers += command.started
+        for unit in units:
+            containers += self._jobs_of(unit)
         containers += self._recorded_of(units, CONTAINER_KINDS)
         return tuple(dict.fromkeys(containers))
 

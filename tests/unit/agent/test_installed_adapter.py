@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
 from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_commands
-from opensvc_hb.agent.adapters.comparison import NodeComparison
+from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.installed import AgentGone, InstalledAdapter
 from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
 from opensvc_hb.agent.adapters.installed_loader import IP_PROBE_S

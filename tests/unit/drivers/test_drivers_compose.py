@@ -379,10 +379,12 @@ def test_monitor_restarts_a_crashed_container_through_the_engine(shop, monkeypat
     """Each call of compose would add to the outage."""
     monkeypatch.setattr(declared, "STABLE_S", 0.0)
     engine, make, file = shop
-    make().protect()
+    engine.containers.remove(engine.named("db"))
+    engine.named("web").state = "running"
+    make([PLUGIN, config(file, "web")]).protect()
     engine.named("web").state = "exited"
     engine.named("web").exit_code = 137
-    resource = make([PLUGIN, config(file, "web")])
+    resource = make()
     resource.is_resumed = resource.can_resume()
     resource.ready_limit_s = 60.0
     resource.start()
@@ -394,10 +396,10 @@ def test_container_with_a_restart_policy_is_restarted_without_a_stop_of_the_othe
     """Its exit just after the start is the monitor's matter, and does not fail that start."""
     engine, make, file = shop
     engine.named("web").state = engine.named("db").state = "running"
-    make().protect()
+    make([PLUGIN, config(file, "web", "db")]).protect()
     engine.named(name).state = "exited"
     engine.named(name).exit_code = 1
-    resource = make([PLUGIN, *[config(file, "web", "db")] * 3])
+    resource = make()
     assert resource.status() is Status.DOWN
     assert resource.can_resume() is has_policy
     resource.was_just_started = True

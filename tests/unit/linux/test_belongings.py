@@ -370,6 +370,36 @@ def test_stop_covers_only_containers_of_own_compose_file(node):
     assert node.containers() == {**before, "shop": ("exited", "no")}
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "docker compose run --rm backup",
+        "docker compose -p shop run -T -e A=b --user 7 --name=nightly backup sh -c dump",
+        "docker-compose run -de A=b backup",
+    ],
+)
+def test_job_of_compose_run_stops_with_the_service_whose_timer_has_started_it(node, command):
+    """The rest of its project is not the service's."""
+
+    def labels(service, is_job):
+        compose = {"project": "shop", "service": service, "oneoff": str(is_job)}
+        return {f"com.docker.compose.{key}": value for key, value in compose.items()}
+
+    (node.top / "compose.yaml").touch()
+    job = runs(f"/usr/bin/{command}", f"WorkingDirectory={node.top}")
+    node.has(
+        {"backup.timer": {"Triggers": "backup.service"}, "backup.service": job},
+        FakeContainer("job", 1, labels=labels("backup", is_job=True)),
+        FakeContainer("server", 2, policy="always", labels=labels("backup", is_job=False)),
+        FakeContainer("shell", 3, labels=labels("web", is_job=True)),
+    )
+    node.compose_reports("shop")
+    before = node.containers()
+    assert alarms_of(node.app("backup.timer")) == ()
+    node.app("backup.timer").stop()
+    assert node.containers() == {**before, "job": ("exited", "no")}
+
+
 def test_declared_container_is_stopped_by_name_even_after_replacement(node):
     """It was replaced since the start. A query changes nothing, and neither does a start elsewhere."""
     node.has({"app.service": runs("/usr/bin/docker run --name ${NAME} work")}, FakeContainer("shop", 1))

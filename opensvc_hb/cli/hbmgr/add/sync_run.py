@@ -188,7 +188,7 @@ class SyncRun:
         for delivery in self.deliveries:
             for change in delivery.changes:
                 if change.image is not None:
-                    send = partial(self._send_image, delivery, change.image)
+                    send = partial(self._send_image, delivery, change.image, change.image_content)
                     steps.append(self._step(f"send the image {change.name} to {delivery.node}", send))
             files = tuple(change for change in delivery.changes if change.image is None)
             if files or delivery.is_unfinished:
@@ -213,8 +213,8 @@ class SyncRun:
         if backup:
             self._procedure.report(f"  {delivery.node} keeps its old files in {backup}")
 
-    def _send_image(self, delivery: Delivery, image: Image) -> None:
-        request = SyncRequest(delivery.service, image=image)
+    def _send_image(self, delivery: Delivery, image: Image, content: str) -> None:
+        request = SyncRequest(delivery.service, image=image, image_content=content)
         if self.query(delivery.node, "image", request, Outcome).text == image.id:
             return
         save = self._argv(delivery.source, (image.engine, "save", "--", image.name))

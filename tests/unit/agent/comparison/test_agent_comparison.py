@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from fake_systemd import FakeSystemd
 
-from opensvc_hb.agent.adapters import comparison
+from opensvc_hb.agent.adapters.comparison import differences, facts, probes, sources, stacks
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
@@ -18,6 +18,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackMount, StackService
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking import settings
 from opensvc_hb.node.ownership import UsedDisk
@@ -36,6 +37,14 @@ class Licence(Resource):
 """
 
 
+def patch_comparison(monkeypatch, name, value):
+    """Replace a name in each module of the comparison that has it."""
+    modules = [module for module in (differences, facts, probes, sources) if hasattr(module, name)]
+    assert modules
+    for module in modules:
+        monkeypatch.setattr(module, name, value)
+
+
 class Nodes:
     """The service `db` on n1 and n2, which share this machine's files."""
 
@@ -44,9 +53,7 @@ class Nodes:
         self.root.run.mkdir(parents=True)
         self.configure("")
         real = systemd_unit.paths_of_unit
-        monkeypatch.setattr(
-            comparison, "paths_of_unit", lambda it, **more: real(it, [f"{top}/units"], **more)
-        )
+        patch_comparison(monkeypatch, "paths_of_unit", lambda it, **more: real(it, [f"{top}/units"], **more))
 
     def write(self, name, text=""):
         path = self.top / name
@@ -72,7 +79,7 @@ class Nodes:
         )
 
     def _round(self, node, tasks, key):
-        comparison._package.cache_clear(), comparison._listeners.cache_clear()
+        probes.package_of.cache_clear(), facts._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
         result = run_comparisons(Loader(self.root, node), lambda _svcname: {}, lambda _name: [])
         return json.loads(json.dumps(result))
@@ -122,7 +129,7 @@ def test_data_sent_for_config_comparison_between_nodes_does_not_reveal_password_
 
 def test_directory_too_large_to_compare_gives_warning(nodes, monkeypatch):
     """The description stays small."""
-    monkeypatch.setattr(comparison, "FILES_MAX", 2)
+    patch_comparison(monkeypatch, "FILES_MAX", 2)
     nodes.write("conf/a"), nodes.write("conf/b"), nodes.write("conf/c")
     nodes.configure(f"config_paths = {nodes.top}/conf")
     nodes.rows = nodes._round("n1", {"running": ["db"]}, "01")["running"]["db"]
@@ -152,7 +159,7 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
     """Optional commands, files on the service's disk and our own drop-ins are left out."""
     program, shared, optional = map(nodes.write, ("bin/shop", "disk/prepare", "bin/optional"))
     lines = f"User=root\nExecStartPre={shared}\nExecStartPre=-{optional}\nExecStart={program} --password=x"
-    monkeypatch.setattr(comparison, "run", nodes.has_unit(f"[Service]\n{lines}\n"))
+    patch_comparison(monkeypatch, "run", nodes.has_unit(f"[Service]\n{lines}\n"))
     nodes.held = [("unit", "shop.service"), ("mount point", str(shared.parent))]
     nodes.describe()
     shared.unlink(), optional.unlink(), nodes.write("units/shop.service.d/zz-opensvc-hb.conf", "[Unit]\n")
@@ -188,10 +195,8 @@ def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, mo
         )
         return CommandResult(argv, 0, text, "")
 
-    monkeypatch.setattr(comparison, "run", dpkg)
-    monkeypatch.setattr(
-        comparison, "paths_of_unit", lambda *_, **__: ["/usr/lib/systemd/system/shop.service"]
-    )
+    patch_comparison(monkeypatch, "run", dpkg)
+    patch_comparison(monkeypatch, "paths_of_unit", lambda *_, **__: ["/usr/lib/systemd/system/shop.service"])
     nodes.held = [("unit", "shop.service")]
     assert "/old" not in str(nodes.describe())
     version[0] = "1.1"
@@ -214,10 +219,53 @@ def test_compose_project_images_are_compared_between_nodes_without_compose_file(
     """The containers on the running node name them. An engine that does not answer is no equal node."""
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
     monkeypatch.setattr(Containers, "existing", lambda _self: [running])
-    monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
+    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
     nodes.describe()
-    monkeypatch.setattr(comparison, "run", lambda argv: CommandResult(argv, status, image, ""))
+    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, status, image, ""))
     assert text in nodes.compare()[kind]
+
+
+def docker_with(image_id, layers, **settings):
+    """Return a function that answers as docker's client does for one image."""
+    image = {"RootFS": {"Layers": layers}, "Architecture": "amd64", "Config": {"Cmd": ["shop"], **settings}}
+    return lambda argv: CommandResult(argv, 0, json.dumps([image]) if "inspect" in argv else image_id, "")
+
+
+@pytest.mark.parametrize(
+    ("layers", "settings", "is_equal"),
+    [(["1"], {"Hostname": "", "Labels": None}, True), (["2"], {}, False), (["1"], {"Env": ["V=2"]}, False)],
+)
+def test_image_with_another_id_is_equal_if_its_layers_and_settings_are(
+    nodes, monkeypatch, layers, settings, is_equal
+):
+    """Docker's two image stores name an image by different digests."""
+    running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
+    monkeypatch.setattr(Containers, "existing", lambda _self: [running])
+    patch_comparison(monkeypatch, "run", docker_with("abc", ["1"]))
+    nodes.describe()
+    patch_comparison(monkeypatch, "run", docker_with("def", layers, **settings))
+    assert (nodes.compare() == {}) is is_equal
+
+
+def test_spare_node_keeps_the_description_of_a_stack_and_compares_what_it_names(nodes, monkeypatch):
+    """No container shows the image of a job. The description of another service's project is not taken."""
+    settings = nodes.write("proxy.yaml", "1")
+    job = StackService("job", "migrations", mounts=(StackMount("/p", str(settings), is_read_only=True),))
+    shop = Stack("shop", (job,))
+    monkeypatch.setattr(facts.ServiceFacts, "stacks", [shop, Stack("other")])
+    monkeypatch.setattr(Containers, "existing", lambda _self: [])
+    monkeypatch.setattr(stacks, "SYSTEM_SOCKET", str(nodes.top / "no.sock"))
+    monkeypatch.setattr(stacks, "may_be_data", bool)  # the test's own directory is temporary
+    monkeypatch.setattr(stacks.DataFinder, "is_on_local_disk", lambda *_: True)
+    nodes.held = [("compose project", "shop")]
+    patch_comparison(monkeypatch, "run", docker_with("abc", ["1"]))
+    nodes.describe()
+    assert KeptStacks(str(nodes.root.var)).all() == [shop]
+    settings.write_text("2")
+    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, 0, "", ""))
+    differences_here = nodes.compare()
+    assert "docker image migrations is missing" in differences_here["errors"]
+    assert f"file {settings} differs" in differences_here["warnings"]
 
 
 def test_custom_driver_can_add_values_to_config_comparison_between_nodes(nodes):
@@ -306,7 +354,7 @@ def test_permissions_of_a_file_or_its_directory_are_compared(nodes, changed):
 
 def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
     """No keyword may accept that."""
-    monkeypatch.setattr(comparison, "run", nodes.has_unit(""))
+    patch_comparison(monkeypatch, "run", nodes.has_unit(""))
     unit = nodes.write("units/shop.service", "[Service]\n")
     nodes.held = [("unit", "shop.service")]
     nodes.describe()
@@ -315,8 +363,8 @@ def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
 
 
 def test_directory_of_an_open_log_is_compared(monkeypatch):
-    monkeypatch.setattr(comparison, "open_files", lambda _pid: [("", "/var/log/nginx/old/access.log")])
-    assert ("directory", "/var/log/nginx") in [fact[:2] for fact in comparison._process_facts([os.getpid()])]
+    patch_comparison(monkeypatch, "open_files", lambda _pid: [("", "/var/log/nginx/old/access.log")])
+    assert ("directory", "/var/log/nginx") in [fact[:2] for fact in sources.process_facts([os.getpid()])]
 
 
 def test_log_directory_of_the_services_user_is_compared_even_if_no_log_is_open(tmp_path):
@@ -324,8 +372,8 @@ def test_log_directory_of_the_services_user_is_compared_even_if_no_log_is_open(t
     uid = os.getuid() or 801
     (tmp_path / "redis").mkdir()
     os.chown(tmp_path / "redis", uid, -1)
-    assert [fact.name for fact in comparison._log_facts([0, uid], tmp_path)] == [str(tmp_path / "redis")]
-    assert list(comparison._log_facts([0, uid + 1], tmp_path)) == []
+    assert [fact.name for fact in sources.log_facts([0, uid], tmp_path)] == [str(tmp_path / "redis")]
+    assert list(sources.log_facts([0, uid + 1], tmp_path)) == []
 
 
 def test_directory_on_a_command_line_is_guessed_as_settings(monkeypatch):

@@ -7,10 +7,9 @@ import socket
 from types import SimpleNamespace
 
 import pytest
-from test_agent_comparison import Nodes
+from test_agent_comparison import Nodes, patch_comparison
 
-from opensvc_hb.agent.adapters import comparison
-from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
 from opensvc_hb.drivers.resource.fs._space import space_findings
 from opensvc_hb.linux.containers.docker_engine import parse_entry
@@ -28,8 +27,8 @@ def nodes(tmp_path, monkeypatch):
     """Two equal nodes. Of their `listeners`, the service has those whose names begin with "own"."""
     nodes = Nodes(tmp_path, monkeypatch)
     nodes.listeners = {}
-    monkeypatch.setattr(comparison, "read_listeners", lambda: nodes.listeners)
-    monkeypatch.setattr(comparison, "read_mounts", tuple)
+    patch_comparison(monkeypatch, "read_listeners", lambda: nodes.listeners)
+    patch_comparison(monkeypatch, "read_mounts", tuple)
     monkeypatch.setattr(ports, "service_pids", lambda *_: [7])
     monkeypatch.setattr(ports, "open_files", lambda _pid: [("", name) for name in ("own", "own2", "own3")])
     monkeypatch.setattr(used_files, "_CHANGING", re.compile(re.escape(f"{tmp_path}/var/")))
@@ -84,9 +83,9 @@ def test_mapped_library_counts_by_its_lasting_name_and_a_written_map_does_not(no
 
 
 def test_log_directory_that_systemd_creates_is_not_compared(nodes, monkeypatch):
-    folders = [comparison.Fact("directory", f"/var/log/{name}") for name in ("shop", "other")]
-    monkeypatch.setattr(comparison, "_log_facts", lambda _uids: folders)
-    monkeypatch.setattr(comparison, "run", nodes.has_unit("[Service]\nLogsDirectory=shop/web\n"))
+    folders = [Fact("directory", f"/var/log/{name}") for name in ("shop", "other")]
+    patch_comparison(monkeypatch, "log_facts", lambda _uids: folders)
+    patch_comparison(monkeypatch, "run", nodes.has_unit("[Service]\nLogsDirectory=shop/web\n"))
     nodes.held = [("unit", "shop.service")]
     assert {row[2] for row in nodes.describe() if row[2].startswith("/var/log/")} == {"/var/log/other"}
 
@@ -123,7 +122,7 @@ def test_drill_gets_only_the_ports_of_its_processes_sockets_and_containers(nodes
     container = parse_entry({"Id": "1", "State": {"Running": True}, "NetworkSettings": {"Ports": published}})
     monkeypatch.setattr(ports.Containers, "existing", lambda _self: [container])
     shown = "ActiveState=active\nListen=[::]:631 (Stream)\nListen=/run/shop (Stream)\n"
-    monkeypatch.setattr(comparison, "run", lambda argv, *_: CommandResult(argv, 0, shown, ""))
+    patch_comparison(monkeypatch, "run", lambda argv, *_: CommandResult(argv, 0, shown, ""))
     nodes.held = [("address", f"{ADDRESS} on eth0"), ("unit", "shop.socket")]
     nodes.listeners = {
         "own": Listener("tcp", 80, "::"),

@@ -12,7 +12,7 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
 from agent_site import BASE, Site
 from agents.trees import make_tree
 
-from opensvc_hb.agent.adapters import comparison
+from opensvc_hb.agent.adapters.comparison import probes
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import boot_findings, round_document, round_findings
 from opensvc_hb.agent.config.keywords import names_of
@@ -247,8 +247,8 @@ def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):
     def docker(argv):
         return CommandResult(argv, 0, "sha256:0123456789abcdef\n" if "inspect" in argv else "", "")
 
-    monkeypatch.setattr(comparison, "run", docker)
-    assert comparison.probe(Fact("docker image", "docker.io/library/nginx:1")) == "0123456789ab"
+    monkeypatch.setattr(probes, "run", docker)
+    assert probes.probe(Fact("docker image", "docker.io/library/nginx:1")) == "0123456789ab"
 
 
 @pytest.mark.parametrize(

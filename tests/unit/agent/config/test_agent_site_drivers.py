@@ -173,3 +173,12 @@ def test_ip_addresses_of_running_service_are_announced_on_network_at_each_status
     assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 0
     background_status(loader, "site")
     assert told.exists()
+
+
+@pytest.mark.parametrize(("state", "is_protected"), [("STARTED", True), ("STOPPED", False)])
+def test_adopted_service_is_protected_at_each_status_check(site, tmp_path, state, is_protected):
+    """No start has run, and an update brings the restart policies of its containers back."""
+    mark = tmp_path / "mark"
+    loader = site(f"from pathlib import Path\nFsFlag.protect = lambda self: Path({str(mark)!r}).touch()\n")
+    background_status(loader.with_sender(lambda _request: {"ok": True, "state": state}), "site")
+    assert mark.exists() is is_protected

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import Iterator, Optional
 
-from opensvc_hb.agent.adapters.comparison import image_id, probe
+from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id, probe
 from opensvc_hb.agent.adapters.repairs import REQUIREMENT_KINDS, requirement_command
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.resource import ActionError, Fact
@@ -149,10 +149,10 @@ class _ChangeFinder:
             except ActionError as error:
                 self.manual.append(f"image {image.name} cannot be sent: {error}")
                 continue
-            if own_id != image.id:
-                yield Change(
-                    Action.REPLACE if own_id else Action.CREATE, image.name, image=image, former=own_id
-                )
+            content = self._offer.image_contents.get(image.name, "") if image.engine == "docker" else ""
+            if own_id != image.id and not has_image_content(image.engine, image.name, content):
+                action = Action.REPLACE if own_id else Action.CREATE
+                yield Change(action, image.name, image=image, former=own_id, image_content=content)
 
 
 def _followed(path: Path) -> Path:

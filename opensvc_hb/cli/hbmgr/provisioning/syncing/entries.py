@@ -11,7 +11,7 @@ import stat
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.agent.adapters.comparison import IGNORED_FILE
+from opensvc_hb.agent.adapters.comparison.sources import IGNORED_FILE
 from opensvc_hb.agent.service.exclusions import is_accepted, is_node_identity
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Entry, FileType
 from opensvc_hb.linux.tracking.data_paths import is_below

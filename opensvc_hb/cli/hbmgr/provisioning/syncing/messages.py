@@ -60,6 +60,7 @@ class Offer:
     absent: tuple[str, ...] = ()  # the compared files that the source lacks
     system_files: tuple[str, ...] = ()  # libraries and their like, which only have to exist
     images: tuple[Image, ...] = ()
+    image_contents: Mapping[str, str] = field(default_factory=dict)  # a digest of each of docker's, by name
     requirements: tuple[DescribedFact, ...] = ()  # the packages and accounts
     skipped: tuple[str, ...] = ()  # mount points, `node_paths` and their like
     accepted: tuple[str, ...] = ()
@@ -87,6 +88,7 @@ class Change:
     is_newer: bool = False  # True if the receiving node's version may be the later one
     services: tuple[str, ...] = ()  # the other services that use it there
     programs: tuple[str, ...] = ()  # the programs that use it there now
+    image_content: str = ""  # the digest of the image's content; "" if only its ID is known
 
     @property
     def needs_content(self) -> bool:
@@ -144,4 +146,5 @@ class SyncRequest:
     offer: Offer = field(default_factory=Offer)
     changes: tuple[Change, ...] = ()
     image: Optional[Image] = None
+    image_content: str = ""
     limit_s: float = COMMAND_LIMIT_S

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, Sequence
 
-from opensvc_hb.agent.adapters.comparison import NodeComparison
+from opensvc_hb.agent.adapters.comparison.facts import ServiceFacts
 from opensvc_hb.agent.adapters.node import select_agent
 from opensvc_hb.agent.config.named import Named, named_in
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, KEYWORD_BY_NAME
@@ -78,7 +78,7 @@ class Services:
         only_here = _names(here, named_here) - _names(there, named_there)
         accepted = self.accepted(svcname, node)
         left_out = only_here | {fact.name for fact in named_here if is_accepted(fact.origin, accepted)}
-        described = NodeComparison(self.loader, svcname, holdings, b"").describe().facts
+        described = ServiceFacts(self.loader, svcname, holdings, b"").describe().facts
         return [
             fact
             for fact in (*described, *sorted(named_here))

@@ -8,7 +8,8 @@ import pwd
 from dataclasses import replace
 from pathlib import Path
 
-from opensvc_hb.agent.adapters.comparison import image_id, package_version
+from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN
+from opensvc_hb.agent.adapters.comparison.probes import image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
@@ -59,6 +60,7 @@ class _Collector:
         self._system_files: list[str] = []
         self._absent: list[str] = []
         self._images: dict[tuple[str, str], Image] = {}
+        self._image_contents: dict[str, str] = {}
         self._requirements: list[DescribedFact] = []
 
     def offer(self) -> Offer:
@@ -69,6 +71,7 @@ class _Collector:
             system_files=tuple(self._system_files),
             absent=tuple(self._absent),
             images=tuple(image for image in self._images.values() if image.id),
+            image_contents=self._image_contents,
             requirements=(*self._requirements, *self._owner_facts()),
         )
 
@@ -84,7 +87,9 @@ class _Collector:
         return replace(entry, is_partial=True)
 
     def add_fact(self, fact: DescribedFact) -> None:
-        if fact.kind in ENGINE_BY_KIND:
+        if fact.origin == CONTENT_ORIGIN:
+            self._image_contents[fact.name] = fact.value
+        elif fact.kind in ENGINE_BY_KIND:
             engine = ENGINE_BY_KIND[fact.kind]
             self._images[engine, fact.name] = Image(engine, fact.name, image_id(engine, fact.name))
         elif fact.kind in REQUIREMENT_KINDS:

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 from typing import Callable, Mapping
 
-from opensvc_hb.agent.adapters.comparison import image_id
+from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
@@ -131,8 +131,13 @@ def _reload(root: Root, node: str, svcname: str) -> None:
 
 
 def _spare_image_id(root: Root, node: str, request: SyncRequest) -> Outcome:
+    """Return this node's ID of an image; the source's if the content is equal, as in another image store."""
     _require_spare(root, node, request)
-    return Outcome("" if request.image is None else image_id(request.image.engine, request.image.name))
+    image = request.image
+    if image is None:
+        return Outcome()
+    is_equal = has_image_content(image.engine, image.name, request.image_content)
+    return Outcome(image.id if is_equal else image_id(image.engine, image.name))
 
 
 def _recheck(root: Root, _node: str, request: SyncRequest) -> Outcome:

@@ -1,0 +1,245 @@
+"""Which facts describe a service that runs here? Most follow from its holdings, whatever its agent is."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Iterator, Sequence
+
+from opensvc_hb.agent.adapters.comparison.probes import image_content, probe
+from opensvc_hb.agent.adapters.comparison.sources import (
+    FILES_MAX,
+    files_in,
+    is_installed,
+    log_facts,
+    owner_facts,
+    permission_facts,
+    process_facts,
+    unit_facts,
+)
+from opensvc_hb.agent.adapters.comparison.stacks import (
+    holds_settings,
+    image_facts,
+    read_only_paths,
+    stack_fact,
+)
+from opensvc_hb.agent.adapters.installed_names import Unchecked
+from opensvc_hb.agent.resource import Fact
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.exclusions import is_accepted, is_node_identity
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
+from opensvc_hb.agent.service.ports import ServicePorts
+from opensvc_hb.linux.containers.declared import is_one_off
+from opensvc_hb.linux.containers.stack import Stack
+from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.managers.packages import Packages
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.network.listeners import TCP, Listener, read_listeners
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.linux.tracking.data_paths import is_below, written_files
+from opensvc_hb.linux.tracking.settings import guess_config_paths, login_users, server_packages
+from opensvc_hb.linux.tracking.used_files import UsedFiles
+from opensvc_hb.node.comparison_records import (
+    DescribedFact,
+    Description,
+)
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+# Older releases do not know these origins, and so skip their facts.
+SYSTEM_ORIGIN = "system"
+ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
+CONTENT_ORIGIN = "image content"  # its facts have a digest of the image, and only excuse a different ID
+
+
+@cache
+def _listeners() -> dict[str, Listener]:
+    return read_listeners()
+
+
+class ServiceFacts:
+    """One service on this node; `key` keeps others from guessing a file's content by its digest."""
+
+    def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], key: bytes) -> None:
+        self._loader = loader
+        self._held = uses
+        self._digest_key = key
+        self._graph = UnitGraph(run)
+        self.config = loader.read_config(name)
+        self.section = loader.settings_section
+        needed = [
+            member for member in loader.service(name).members if not (member.disable or member.optional)
+        ]
+        self._resources = [member.resource for member in needed if not isinstance(member.resource, Unchecked)]
+        self._scripts: list[str] = []
+        self._driver_facts: dict[tuple[str, str, str], Fact] = {}  # by origin, kind and name
+        for resource in self._resources:
+            self._scripts += [path for _, path in resource.programs() if path.startswith("/")]
+            for fact in resource.facts():
+                self._driver_facts[resource.rid, fact.kind, fact.name] = fact
+        self._accepted = read_paths(self.config, self.section, "accept_differences")
+        self._mounts = [holding.name for holding in uses if holding.kind is HoldingKind.MOUNT_POINT]
+        self._skipped_paths = [*self._mounts, *excluded_paths(self.config), str(loader.root.etc)]
+
+    @cached_property
+    def _ports(self) -> ServicePorts:
+        return ServicePorts(self._loader.root, self.config.svcname, self._held, _listeners(), run)
+
+    @cached_property
+    def stacks(self) -> list[Stack]:
+        """The descriptions of the service's compose projects."""
+        return [stack for stack in (resource.stack() for resource in self._resources) if stack is not None]
+
+    def _is_compared(self, name: str) -> bool:
+        return not name.startswith("/") or not is_below(os.path.realpath(name), self._skipped_paths)
+
+    def _is_accepted(self, name: str) -> bool:
+        return is_accepted(name, self._accepted)
+
+    def _is_followed(self, path: str) -> bool:
+        return self._is_compared(path) and not self._is_accepted(path) and not is_node_identity(path)
+
+    def _fact_value(self, fact: Fact) -> str:
+        fact_value = probe(fact)
+        if fact_value and isinstance(fact_value, bytes):
+            return f"#{hashlib.blake2b(fact_value, key=self._digest_key, digest_size=8).hexdigest()}"
+        return "present" if fact_value is True else str(fact_value or "")[:200]
+
+    def _config_facts(self, units: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
+        paths = read_paths(self.config, self.section, "config_paths")
+        if not paths:
+            servers = server_packages(Packages(run), units, pids) if units else []
+            paths = tuple(guess_config_paths(units, pids, servers))
+        for user in login_users(list(filter(self._is_compared, paths))):
+            yield Fact("uid of", user)
+            yield Fact("groups of", user)
+        for stack in self.stacks:
+            for path in read_only_paths(stack, self._is_followed):
+                if holds_settings(path):
+                    paths += (path,)
+                else:
+                    yield Fact("directory" if Path(path).is_dir() else "system file", path)
+        for path in filter(self._is_compared, (file.rstrip("/") for file in paths)):
+            files = files_in(path)
+            yield from (Fact("file", file) for file in files or [path])
+            yield Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, "")
+
+    def _general_facts(self) -> list[Fact]:
+        """Return the facts that follow from the service's data, containers and processes."""
+        containers = self._ports.containers
+        pids = []
+        uids: list[int] = []
+        for pid in service_pids(self._loader.root, self.config.svcname, self._held):
+            status = text_of(f"/proc/{pid}/status")
+            is_in_container = re.search(r"\nNSpid:\s+\d+\t", status)
+            if not is_in_container:
+                pids.append(pid)
+                uids += map(int, re.findall(r"\nUid:\s+(\d+)", status))
+        facts: list[Fact] = []
+        for mount_point in self._mounts:
+            facts += owner_facts(Path(mount_point), uids, bool(containers))
+        for container in containers:
+            if container.is_alive and not is_one_off(container):
+                facts.append(Fact(f"{container.engine} image", container.image, must_exist=True))
+        for stack in self.stacks:
+            facts += image_facts(stack)
+        config_facts = list(self._config_facts(units_of(self._held), pids))
+        facts += config_facts
+        facts += self._used_file_facts([fact.name for fact in config_facts if fact.kind == "file"], pids)
+        facts += process_facts(pids)
+        facts += log_facts(uids)
+        return [
+            fact for fact in facts if not (fact.kind == "directory" and self._is_made_at_start(fact.name))
+        ]
+
+    def _is_made_at_start(self, folder: str) -> bool:
+        for unit in units_of(self._held):
+            if any(is_below(made, [folder]) for made in self._graph.settings_of(unit).log_folders):
+                return True
+        return False
+
+    def _used_file_facts(self, config_files: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
+        """Yield the files that the settings and the units name, and those that the processes have mapped."""
+        sources = [path for path in config_files if "-available/" not in path]  # these count by their links
+        for unit in units_of(self._held):
+            sources += paths_of_unit(unit, with_ours=False)
+            sources += [file.path for file in self._graph.settings_of(unit).environment_files]
+        written = {write.path for write in recent_writes.read(self._loader.root, self.config.svcname)}
+        for pid in pids:
+            written.update(path for path, _ in written_files(pid))
+        finder = UsedFiles(read_mounts(), self._is_followed)
+        paths = finder.named_in(sources)
+        paths += finder.mapped_by(pid for pid in pids if not is_our_cmd(command_line(pid)))
+        read_count = 0
+        for path in dict.fromkeys(paths):
+            if path in written or path in config_files:
+                continue
+            if is_installed(path) or read_count == FILES_MAX:
+                yield Fact("system file", path)
+            else:
+                read_count += 1
+                yield Fact("file", path)
+
+    def _facts_by_origin(self) -> dict[str, list[Fact]]:
+        general_facts = self._general_facts()
+        programs = [fact.name for fact in general_facts if fact.kind == "program"]
+        by_origin = {
+            "": [fact for fact in general_facts if fact.kind != "system file"],
+            SYSTEM_ORIGIN: [fact for fact in general_facts if fact.kind == "system file"],
+        }
+        for unit in units_of(self._held):
+            by_origin[unit] = unit_facts(unit, self._graph.settings_of(unit), programs)
+        for script in self._scripts:
+            by_origin[script] = [Fact("file", script)]
+        return by_origin
+
+    def _holding_facts(self) -> list[DescribedFact]:
+        """Return the facts that no driver gives; of two facts about one object, the stricter one counts."""
+        strictest: dict[tuple[str, str], tuple[str, Fact]] = {}
+        for origin, facts in self._facts_by_origin().items():
+            compared = [fact for fact in facts if self._is_compared(fact.name)]
+            for fact in (*compared, *permission_facts(compared)):
+                _, rival = strictest.get((fact.kind, fact.name), (origin, fact))
+                if (fact.must_exist, fact.must_match) >= (rival.must_exist, rival.must_match):
+                    strictest[fact.kind, fact.name] = (origin, fact)
+        return [self._described(origin, fact) for origin, fact in strictest.values()]
+
+    def _synced_script_facts(self) -> Iterator[DescribedFact]:
+        """Yield the scripts beside the service's file, as in SVC.d. Their next sync may be a day away."""
+        etc = os.path.realpath(self._loader.root.etc)
+        for script in dict.fromkeys(self._scripts):
+            if not self._is_compared(script) and is_below(os.path.realpath(script), [etc]):
+                yield self._described(script, Fact("file", script))
+
+    def _described(self, origin: str, fact: Fact) -> DescribedFact:
+        value = self._fact_value(fact)
+        return DescribedFact(origin, fact.kind, fact.name, value, fact.fix, fact.must_exist, fact.must_match)
+
+    def _port_facts(self) -> Iterator[DescribedFact]:
+        # Docker's driver checks the ports that its section publishes.
+        has_own_check = any(resource.type_name == "container.docker" for resource in self._resources)
+        for listener in self._ports.needed(with_published=not has_own_check):
+            yield DescribedFact(
+                ADDRESS_ORIGIN + listener.address, "port", listener.name, "free", must_match=True
+            )
+            if listener.protocol == TCP:  # the form that older releases compare
+                yield DescribedFact("", "port", listener.name, "free")
+
+    def describe(self) -> Description:
+        facts = self._holding_facts()
+        facts += self._synced_script_facts()
+        for (origin, _, _), fact in self._driver_facts.items():
+            facts.append(self._described(origin, fact))
+        facts += set(self._port_facts())
+        facts += map(stack_fact, self.stacks)
+        for name in {fact.name for fact in facts if fact.kind == "docker image" and fact.value}:
+            facts.append(DescribedFact(CONTENT_ORIGIN, "image content", name, image_content("docker", name)))
+        endpoints = [endpoint for endpoint in self._ports.endpoints() if not self._is_accepted(endpoint.port)]
+        return Description(sorted(facts), endpoints)

@@ -1,0 +1,128 @@
+"""What value has one fact on this node: a file, an account, a package, an image?"""
+
+from __future__ import annotations
+
+import contextlib
+import grp
+import hashlib
+import json
+import os
+import pwd
+import re
+import shutil
+from functools import cache, partial
+from pathlib import Path
+from typing import Callable, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+
+_IMAGE_SETTINGS = (
+    *("Cmd", "Entrypoint", "Env", "User", "WorkingDir", "Volumes"),
+    *("ExposedPorts", "Healthcheck", "Labels", "StopSignal"),
+)
+
+
+def _file_head(*paths: str) -> bytes:
+    """Return the size and the first megabyte of each regular file."""
+    file_bytes = b""
+    for path in (Path(name) for name in paths if Path(name).is_file()):
+        with path.open("rb") as file:
+            file_bytes += b"%d " % path.stat().st_size + file.read(1 << 20)
+    return file_bytes
+
+
+class Package(NamedTuple):
+    """An installed package."""
+
+    version: str  # the name and the version; "" for a file of no package
+    config_files: Sequence[str]
+
+
+@cache
+def package_of(path: str) -> Package:
+    """Return the package that has installed a file."""
+    real = os.path.realpath(path)
+    package_text = ""
+    if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
+        for name in re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]:
+            package_text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
+    elif shutil.which("rpm"):
+        result = run(("rpm", "-qf", "--qf", "%{NVR}\n", real))
+        if result.status == 0:
+            package_text = result.stdout + run(("rpm", "-qcf", "--noghost", real)).stdout
+    return Package(package_text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", package_text))
+
+
+def package_version(path: str) -> str:
+    return package_of(path).version
+
+
+def image_id(engine: str, name: str) -> str:
+    result = run((engine, "images", "--quiet", "--", name))
+    if result.status != 0:
+        raise ActionError(f"{engine} does not answer: start it")
+    if not result.stdout.strip():  # docker lists nothing for an ID, or a name that begins with docker.io/
+        result = run((engine, "image", "inspect", "--format={{.Id}}", "--", name))
+    return result.stdout.strip().removeprefix("sha256:")[:12]
+
+
+def image_content(engine: str, name: str) -> str:
+    """Return a digest of an image's layers and settings; "" if it is unknown.
+
+    Docker's two image stores give one image different IDs. Only older versions list empty settings.
+    """
+    result = run((engine, "image", "inspect", "--", name))
+    try:
+        (image,) = json.loads(result.stdout)
+        settings = {key: value for key, value in image["Config"].items() if key in _IMAGE_SETTINGS and value}
+        content = json.dumps([image["RootFS"]["Layers"], image["Architecture"], settings], sort_keys=True)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return ""
+    return hashlib.sha256(content.encode()).hexdigest()[:16]
+
+
+def has_image_content(engine: str, name: str, content: str) -> bool:
+    return bool(content) and image_content(engine, name) == content
+
+
+def _permissions_text(path: str) -> str:
+    """Return a file's owner, group and mode, as in "postgres:adm 640"; "" if the file is missing."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        file_stat = Path(path).stat()
+        try:
+            owners = f"{pwd.getpwuid(file_stat.st_uid).pw_name}:{grp.getgrgid(file_stat.st_gid).gr_name}"
+        except KeyError:
+            owners = f"{file_stat.st_uid}:{file_stat.st_gid}"
+        return f"{owners} {file_stat.st_mode & 0o7777:o}"
+    return ""
+
+
+def _groups_of(user: str) -> str:
+    return " ".join(sorted(group.gr_name for group in grp.getgrall() if user in group.gr_mem)) or "none"
+
+
+# How each kind of fact is probed. For a missing object a probe returns a false value, or raises KeyError.
+KINDS: Mapping[str, Callable[[str], object]] = {
+    "file": _file_head,
+    "directory": os.path.isdir,
+    "unit": lambda name: _file_head(*paths_of_unit(name, with_ours=False)),
+    "program": lambda name: Path(name).is_file() and os.access(name, os.X_OK),
+    "permissions of": _permissions_text,
+    "groups of": _groups_of,
+    "system file": os.path.isfile,
+    "user": lambda name: bool(pwd.getpwnam(name)),
+    "group": lambda name: bool(grp.getgrnam(name)),
+    "uid of": lambda name: str(pwd.getpwnam(name).pw_uid),
+    "gid of": lambda name: str(grp.getgrnam(name).gr_gid),
+    "package of": package_version,
+    "docker image": partial(image_id, "docker"),
+    "podman image": partial(image_id, "podman"),
+}
+
+
+def probe(fact: Fact) -> object:
+    with contextlib.suppress(KeyError):
+        return KINDS[fact.kind](fact.name) if fact.value is None else fact.value
+    return ""

@@ -1,0 +1,113 @@
+"""What do the nodes compare of a compose project?
+
+Its description (`linux/containers/stack`) travels as one fact. A missing network is no difference, because a
+start makes it.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.agent.adapters.comparison.sources import FILES_MAX, files_in
+from opensvc_hb.agent.resource import Fact
+from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
+from opensvc_hb.linux.containers.docker_api import EngineDownError
+from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.containers.docker_networks import Network, Networks
+from opensvc_hb.linux.containers.stack import KeptStacks, Stack, decode_stack, encode_stack
+from opensvc_hb.linux.containers.stack_networks import SubnetConflict, subnet_conflicts
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.data_paths import DataFinder, is_below, is_node_folder, may_be_data
+from opensvc_hb.node.comparison_records import DescribedFact, Description
+
+_STACK_ORIGIN = "stack"  # older releases do not know this origin, and so skip its facts
+_SETTINGS_BYTES_MAX = 16 << 20
+_INTERFACES = Path("/sys/class/net")
+
+
+class Obstacle(NamedTuple):
+    """Something that a stack needs, and that a start on this node would not make."""
+
+    theirs: DescribedFact
+    own_value: str
+
+
+def stack_fact(stack: Stack) -> DescribedFact:
+    return DescribedFact(_STACK_ORIGIN, "stack", stack.project, encode_stack(stack))
+
+
+def described_stacks(description: Description) -> list[Stack]:
+    stacks = (decode_stack(fact.value) for fact in description.facts if fact.origin == _STACK_ORIGIN)
+    return [stack for stack in stacks if stack is not None]
+
+
+def image_facts(stack: Stack) -> list[Fact]:
+    return [Fact("docker image", image, must_exist=True) for image in stack.images]
+
+
+def read_only_paths(stack: Stack, is_followed: Callable[[str], bool]) -> Iterator[str]:
+    """Yield the paths on the node's own disks that the containers only read."""
+    finder = DataFinder(read_mounts(), ())
+    for path in sorted({mount.path for mount in stack.mounts() if mount.is_read_only and not mount.volume}):
+        is_own = is_followed(path) and not is_node_folder(path) and may_be_data(path)
+        if is_own and finder.is_on_local_disk(os.path.realpath(path)):
+            yield path
+
+
+def holds_settings(path: str) -> bool:
+    """Tell whether a path is small enough to be compared and sent file by file, unlike a library of films."""
+    files = [Path(name) for name in files_in(path) or [path]]
+    size_bytes = sum(file.stat().st_size for file in files if file.is_file())
+    return len(files) < FILES_MAX and size_bytes <= _SETTINGS_BYTES_MAX
+
+
+def stack_obstacles(
+    stacks: Sequence[Stack], kept_stacks: KeptStacks, mount_points: Sequence[str]
+) -> Iterator[Obstacle]:
+    """Yield the obstacles on this node; raises ActionError. A daemon that is down has its own finding."""
+    if not stacks:
+        return
+    engine = Engine(SYSTEM_SOCKET)
+    try:
+        present = Networks(SYSTEM_SOCKET).by_name()
+        in_use = engine.networks_in_use()
+    except EngineDownError:
+        return
+    others = kept_stacks.all()
+    for stack in stacks:
+        yield from map(_subnet_obstacle, subnet_conflicts(stack, others, present, in_use))
+        yield from _lan_obstacles(stack, present)
+        for mount in stack.mounts():
+            is_made_at_start = not mount.is_external or is_below(mount.path, mount_points)
+            if not is_made_at_start and not engine.volume_path(mount.volume):
+                advice = "compose does not create an external volume; create it, or move its data to the disk"
+                theirs = DescribedFact("", "docker volume", mount.volume, "present", advice, must_exist=True)
+                yield Obstacle(theirs, "")
+
+
+def _subnet_obstacle(conflict: SubnetConflict) -> Obstacle:
+    needed, obstacle = conflict
+    own_subnets = _subnets_text(obstacle) or "unset"
+    own_value = own_subnets if obstacle.name == needed.name else f"taken by {obstacle.name}, {own_subnets}"
+    advice = f"docker network rm {obstacle.name}"
+    theirs = DescribedFact("", "subnet of", needed.name, _subnets_text(needed), advice, must_match=True)
+    return Obstacle(theirs, own_value)
+
+
+def _subnets_text(network: Network) -> str:
+    return " and ".join(sorted(network.prefixes))
+
+
+def _lan_obstacles(stack: Stack, present: Mapping[str, Network]) -> Iterator[Obstacle]:
+    """Yield the missing parents of macvlans. This node's compose files may name another interface."""
+    for network in stack.networks:
+        if network.settings is None or network.name in present:
+            continue
+        interface = network.settings.parent.partition(".")[0]  # docker makes a VLAN's interface by itself
+        if interface and not (_INTERFACES / interface).exists():
+            advice = f"the network {network.name} needs it; give the interface this name"
+            yield Obstacle(
+                DescribedFact("", "interface", interface, "present", advice, network.is_external), ""
+            )

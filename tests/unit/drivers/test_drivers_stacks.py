@@ -1,0 +1,422 @@
+"""What the driver of compose does with the kept description, against fakes of docker and compose."""
+
+from __future__ import annotations
+
+import copy
+import json
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import MagicMock
+
+import pytest
+from driver_loader import Recorder, context, converted, driver, module
+from fake_engine import FakeContainer, FakeEngine, InstantTime, short_directory, volume_mount, volume_path
+from waiting import wait_for
+
+from opensvc_hb.agent.adapters.comparison import stacks
+from opensvc_hb.agent.monitoring import hung_resources
+from opensvc_hb.agent.resource import ActionError, Cause, CommandResult, Holding, HoldingKind, Status
+from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.linux.containers import declared, restart_policies
+from opensvc_hb.linux.containers.docker_networks import Network, Subnet
+from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork
+from opensvc_hb.linux.kernel_files import command_line
+
+UNNAMED = "a" * 64
+CONFIG = {
+    "services": {
+        "db": {"image": "sql", "restart": "always", "networks": {"own": None}},
+        "web": {"image": "blog", "restart": "always", "networks": {"edge": None}},
+    },
+    "networks": {
+        "own": {"name": "blog_own", "ipam": {"config": [{"subnet": "10.77.1.0/24"}]}},
+        "edge": {"name": "edge", "external": True},
+    },
+}
+
+
+class Node:
+    """A node on which the user has started the project `blog`; the image of `web` declares a volume."""
+
+    def __init__(self, top):
+        self.top = top
+        self.file = top / "compose.yaml"
+        self.file.write_text("services: {}\n")
+        self.engine = FakeEngine(top / "docker.sock")
+        self.engine.add_network("blog_own", "10.77.1.0/24", Labels={declared.PROJECT: "blog"})
+        self.engine.add_network("edge", "172.18.0.0/16")
+        self.config = copy.deepcopy(CONFIG)
+        self.calls = []  # the arguments of each `up`
+        self.inherits_volumes = True
+        self.further_resources = []
+        self.kept = KeptStacks(str(top / "var/lib/opensvc"))
+        self._made_count = 0
+        self._create("db", None, is_overridden=False)
+        self._create("web", UNNAMED, is_overridden=False)
+        for container in self.engine.containers:
+            container.state = "running"
+        self.resource().protect()
+
+    def resource(self):
+        kind = driver("container.compose")
+        resource_context = context(self.top, Recorder(()), run=self._run, default=lambda _: None)
+        resource_context = resource_context._replace(
+            service_resources=lambda: [resource, *self.further_resources]
+        )
+        resource = kind(
+            "container#1",
+            converted(kind, type="compose", file=str(self.file), project="blog"),
+            resource_context,
+        )
+        resource.socket = str(self.engine.path)
+        resource.ready_limit_s = 60.0
+        return resource
+
+    def restart(self, ends_hangs=False):
+        """Do what the resource monitor does, and tell whether that needed no stop."""
+        resource = self.resource()
+        resource.ends_hangs = ends_hangs
+        resource.is_resumed = resource.can_resume()
+        if resource.is_resumed:
+            resource.start()
+        return resource.is_resumed
+
+    def prune(self):
+        self.engine.containers.clear()
+        self.engine.networks.clear()
+
+    def volume_of_web(self):
+        return self.engine.named("web").mounts[0]["Name"]
+
+    def _run(self, argv, *_limit, **_options):
+        if "up" in argv:
+            files = [word.partition("=")[2] for word in argv if word.startswith("--file=")]
+            self._up(list(argv[argv.index("up") + 1 :]), files[1:])
+        return CommandResult(argv, 0, json.dumps(self.config), "")
+
+    def _up(self, arguments, further_files):
+        self.calls.append(arguments)
+        further = json.loads(Path(further_files[0]).read_text())["services"] if further_files else {}
+        for name in [word for word in arguments if not word.startswith("-")] or self.config["services"]:
+            old = next((each for each in self.engine.containers if each.name == name), None)
+            if old is None or old.is_overridden != (name in further) or "--force-recreate" in arguments:
+                volume = old.mounts[0]["Name"] if old and old.mounts and self.inherits_volumes else "f" * 64
+                volume = further[name]["volumes"][0]["source"] if name in further else volume
+                self.engine.containers = [each for each in self.engine.containers if each is not old]
+                self._create(name, volume if name == "web" else None, name in further)
+            if "--detach" in arguments:
+                self.engine.named(name).state = "running"
+
+    def _create(self, name, volume, is_overridden):
+        self._made_count += 1
+        labels = {declared.PROJECT: "blog", "com.docker.compose.service": name}
+        mounts = [volume_mount(volume, "/var/www")] if volume else []
+        container = FakeContainer(name, self._made_count, state="created", policy="always", labels=labels)
+        container.mounts = mounts
+        container.is_overridden = is_overridden
+        self.engine.containers.append(container)
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    return InstantTime(monkeypatch, declared)
+
+
+@pytest.fixture
+def node(clock):
+    with short_directory() as top:
+        node = Node(top)
+        yield node
+        node.engine.close()
+
+
+def end(container, exit_code):
+    container.state = "exited"
+    container.exit_code = exit_code
+
+
+# -- what is up --------------------------------------------------------------------------------------
+
+
+def test_container_that_exits_cleanly_is_restarted_as_its_policy_would_and_uses_up_no_restart(node):
+    end(node.engine.named("db"), 0)
+    resource = node.resource()
+    assert (resource.status(), resource.cause) == (Status.DOWN, Cause.STOPPED)
+    assert node.restart()
+    assert (node.engine.named("db").state, node.calls) == ("running", [])
+
+
+def test_container_that_keeps_exiting_cleanly_gets_growing_pauses(node, monkeypatch):
+    now = 1000.0
+    monkeypatch.setattr(restart_policies, "boottime", lambda: now)
+    waits = []
+    for _ in range(12):
+        end(node.engine.named("db"), 0)
+        ended_at = now
+        while node.resource().status() is Status.UP:
+            now += 20.0
+        waits.append(now - ended_at)
+        node.restart()
+    assert waits[0] == 0
+    assert waits[-3:] == [40.0, 60.0, 60.0]
+
+
+def test_removed_container_is_made_again_with_its_volume_while_the_others_run(node):
+    database = node.engine.named("db")
+    node.engine.containers.remove(node.engine.named("web"))
+    node.resource().protect()
+    resource = node.resource()
+    assert (resource.status(), resource.messages) == (Status.DOWN, ["a container of web has been removed"])
+    assert node.restart()
+    assert (node.engine.named("web").state, node.volume_of_web()) == ("running", UNNAMED)
+    assert (node.engine.named("db"), database.signals) == (database, [])
+    assert all(call[-2:] == ["--no-deps", "web"] for call in node.calls)
+
+
+def test_service_that_is_removed_from_the_file_is_not_missed(node):
+    node.engine.containers.remove(node.engine.named("web"))
+    del node.config["services"]["web"]
+    assert node.resource().status() is Status.UP
+
+
+def test_service_that_is_added_to_the_file_is_not_missed_before_its_deployment(node):
+    node.config["services"]["cache"] = {"image": "kv", "restart": "always"}
+    node.kept.keep(node.resource().stack())
+    assert node.resource().status() is Status.UP
+
+
+def test_finished_job_that_a_prune_removes_is_not_missed(node):
+    node.config["services"]["job"] = {"image": "job"}
+    labels = {declared.PROJECT: "blog", "com.docker.compose.service": "job"}
+    node.engine.containers.append(FakeContainer("job", 9, labels=labels))
+    node.resource().protect()
+    end(node.engine.named("job"), 0)
+    node.resource().protect()
+    node.engine.containers.pop()
+    assert node.resource().status() is Status.UP
+
+
+def unhealthy_status(node, monkeypatch, tags):
+    monkeypatch.setattr(hung_resources, "SYSTEM_SOCKET", str(node.engine.path))
+    node.engine.containers.append(FakeContainer("bystander", 9))
+    node.engine.named("web").health = node.engine.named("bystander").health = "unhealthy"
+    document = {"resources": {"container#1": {"status": "up", "log": ""}}, "restarted": ["container#1"]}
+    service = SimpleNamespace(enabled=[ServiceResource(node.resource(), "container.compose", tags=tags)])
+    hung_resources.mark_unhealthy_containers(document, service)
+    return document["resources"]["container#1"]
+
+
+def test_unhealthy_container_is_an_alarm(node, monkeypatch):
+    status = unhealthy_status(node, monkeypatch, ())
+    (line,) = status["log"].splitlines()
+    assert status["status"] == "up"
+    assert line.startswith("warn: alarm: the container web is unhealthy: docker inspect")
+
+
+def test_unhealthy_container_is_restarted_alone_if_the_section_asks_for_that(node, monkeypatch):
+    assert unhealthy_status(node, monkeypatch, ("restart_on_hang",))["status"] == "down"
+    node.engine.requests.clear()
+    assert node.restart(ends_hangs=True)
+    web_id = node.engine.named("web").id
+    orders = [request for request in node.engine.requests if request.startswith("POST")]
+    assert orders == [f"POST /containers/{web_id}/stop", f"POST /containers/{web_id}/start"]
+
+
+def test_stop_ends_a_job_of_compose_run(node):
+    labels = {declared.PROJECT: "blog", "com.docker.compose.oneoff": "True"}
+    node.engine.containers.append(FakeContainer("job", 9, labels=labels))
+    node.resource().stop()
+    assert node.engine.named("job").state == "exited"
+
+
+# -- a deployment ------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def type_compose(node):
+    """Return a function that starts a process with the command line of compose's plugin."""
+    processes = []
+    (node.top / "docker-compose").write_text("import sys; sys.stdin.read()")
+
+    def start(words, folder=node.top):
+        argv = [sys.executable, str(node.top / "docker-compose"), "compose", *words.split()]
+        processes.append(subprocess.Popen(argv, cwd=folder, stdin=subprocess.PIPE))
+        wait_for(lambda: "compose" in command_line(processes[-1].pid), "the process")
+
+    yield start
+    for process in processes:
+        process.communicate()
+
+
+@pytest.mark.parametrize("words", ["up -d", "-f compose.yaml down", "--project-name=blog restart web"])
+def test_monitor_leaves_the_containers_to_a_running_deployment(node, type_compose, words):
+    end(node.engine.named("web"), 137)
+    type_compose(words)
+    resource = node.resource()
+    assert (resource.status(), resource.cause) == (Status.DOWN, Cause.UPGRADING)
+    assert node.restart()
+    assert node.engine.named("web").state == "exited"
+
+
+@pytest.mark.parametrize("words", ["logs -f", "pull", "-p other up -d", "run --rm web up"])
+def test_other_call_of_compose_does_not_delay_the_restart_after_a_crash(node, type_compose, words):
+    end(node.engine.named("web"), 137)
+    type_compose(words)
+    assert node.restart()
+    assert node.engine.named("web").state == "running"
+
+
+def test_deployment_of_a_project_in_a_subdirectory_is_not_ours(node, type_compose):
+    (node.top / "inner").mkdir()
+    (node.top / "inner/compose.yaml").touch()
+    end(node.engine.named("web"), 137)
+    type_compose("up -d", node.top / "inner")
+    assert node.restart()
+    assert node.engine.named("web").state == "running"
+
+
+def test_project_that_is_up_again_before_its_restart_is_not_stopped(node):
+    assert node.restart()
+    assert node.calls == []
+
+
+def test_deployment_renews_the_description(node):
+    node.config["services"]["web"]["image"] = "blog:2"
+    node.resource().protect()
+    assert node.kept.get("blog").images == ["blog", "sql"]
+    node.engine.named("web").id = "e" * 64
+    node.resource().protect()
+    assert node.kept.get("blog").images == ["blog:2", "sql"]
+
+
+# -- a start on a spare node -------------------------------------------------------------------------
+
+
+def test_start_after_a_prune_has_the_networks_and_the_volume_without_a_name(node):
+    node.prune()
+    node.resource().start()
+    assert node.engine.subnets() == {"blog_own": "10.77.1.0/24", "edge": "172.18.0.0/16"}
+    assert (node.volume_of_web(), node.engine.named("web").is_overridden) == (UNNAMED, False)
+
+
+def test_start_fails_before_a_container_runs_with_another_volume(node):
+    node.prune()
+    node.inherits_volumes = False
+    with pytest.raises(ActionError, match=f"its data are in {volume_path(UNNAMED)}"):
+        node.resource().start()
+    assert node.engine.named("web").state == "created"
+
+
+@pytest.mark.parametrize(("is_on_disk", "volume"), [(True, UNNAMED), (False, "b" * 64)])
+def test_container_gives_up_its_own_volume_only_for_one_on_the_disk(node, monkeypatch, is_on_disk, volume):
+    node.resource().stop()
+    node.engine.named("web").mounts = [volume_mount("b" * 64, "/var/www")]
+    mount_points = [volume_path(UNNAMED)] if is_on_disk else []
+    holdings = [Holding(HoldingKind.MOUNT_POINT, path) for path in mount_points]
+    node.further_resources.append(SimpleNamespace(group="fs", holds=lambda: holdings))
+    mounts = [SimpleNamespace(mount_point=path) for path in mount_points]
+    monkeypatch.setattr(sys.modules[type(node.resource().managed).__module__], "read_mounts", lambda: mounts)
+    node.resource().start()
+    assert node.volume_of_web() == volume
+
+
+def test_stopped_container_of_a_pruned_network_is_replaced(node):
+    node.resource().stop()
+    node.engine.named("web").networks = {"edge": {"NetworkID": "id-edge"}}
+    node.engine.networks.clear()
+    node.resource().start()
+    assert node.calls[0] == ["--no-start", "--force-recreate", "--no-deps", "web"]
+    assert node.volume_of_web() == UNNAMED
+
+
+def other_stack(node, name, subnet, is_fixed):
+    settings = Network(name, subnets=(Subnet(subnet),), labels={declared.PROJECT: "shop"})
+    node.kept.keep(Stack("shop", networks=(StackNetwork(name, is_fixed=is_fixed, settings=settings),)))
+
+
+def test_start_reserves_the_fixed_subnet_of_another_stack_first(node):
+    """An external network then takes another subnet than it has on the running node."""
+    node.prune()
+    other_stack(node, "shop_back", "172.18.5.0/24", is_fixed=True)
+    node.resource().start()
+    assert node.engine.subnets()["shop_back"] == "172.18.5.0/24"
+    assert node.engine.subnets()["edge"] == "172.19.0.0/16"
+
+
+def obstacles(node, monkeypatch):
+    monkeypatch.setattr(stacks, "SYSTEM_SOCKET", str(node.engine.path))
+    return list(stacks.stack_obstacles([node.kept.get("blog")], node.kept, ()))
+
+
+def test_idle_network_of_another_stack_yields_its_subnet(node, monkeypatch):
+    node.prune()
+    other_stack(node, "shop_default", "172.30.0.0/16", is_fixed=False)
+    node.engine.add_network("shop_default", "10.77.0.0/16", Labels={declared.PROJECT: "shop"})
+    assert not obstacles(node, monkeypatch)
+    node.resource().start()
+    assert node.engine.subnets() == {"blog_own": "10.77.1.0/24", "edge": "172.18.0.0/16"}
+
+
+@pytest.mark.parametrize("is_of_running_stack", [False, True])
+def test_network_that_is_not_ours_to_remove_is_named_before_and_at_the_start(
+    node, monkeypatch, is_of_running_stack
+):
+    node.prune()
+    node.engine.add_network("other", "10.77.0.0/16", Labels={declared.PROJECT: "shop"})
+    if is_of_running_stack:
+        other_stack(node, "other", "10.77.0.0/16", is_fixed=False)
+        node.engine.containers.append(FakeContainer("shop", 9))
+        node.engine.named("shop").networks = {"other": {"NetworkID": "id-other"}}
+    (obstacle,) = obstacles(node, monkeypatch)
+    assert (obstacle.own_value, obstacle.theirs.fix) == (
+        "taken by other, 10.77.0.0/16",
+        "docker network rm other",
+    )
+    with pytest.raises(ActionError, match="blog_own cannot be made: the network other has its subnet"):
+        node.resource().start()
+    assert node.engine.subnets() == {"other": "10.77.0.0/16"}
+
+
+def test_own_address_of_a_container_is_announced_with_its_mac_address(node, monkeypatch):
+    node.engine.networks[1].update(Driver="macvlan", Options={"parent": "eth7"})
+    endpoint = {"MacAddress": "02:00:00:00:53:01", "IPAddress": "192.0.2.53", "GlobalIPv6Address": "fd00::53"}
+    node.engine.named("web").networks = {"edge": endpoint}
+    node.engine.named("db").networks = {"blog_own": {**endpoint, "IPAddress": "10.77.1.2"}}
+    node.kept.keep(node.resource().stack())
+    sender = MagicMock()
+    lan_addresses = sys.modules[f"{module('container.compose').__package__}._lan_addresses"]
+    monkeypatch.setattr(lan_addresses, "socket", sender)
+    node.resource().announce()
+    sent = {call.args for call in sender.socket().__enter__().sendto.call_args_list}
+    assert sorted(destination for _, destination in sent) == [
+        ("eth7", 0x806),
+        ("eth7", 0x806),
+        ("eth7", 0x86DD),
+    ]
+    assert {frame[6:12].hex() for frame, _ in sent} == {"020000005301"}
+
+
+# -- a start that fails ------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("situation", "limit_s"), [("healthy", 5), ("starting", 60), ("stated limit", 60), ("further app", 60)]
+)
+def test_failing_container_is_awaited_only_if_something_may_still_help_it(
+    node, clock, monkeypatch, situation, limit_s
+):
+    node.resource().stop()
+    database = node.engine.named("db")
+    database.health = "starting" if situation == "starting" else "healthy"
+    monkeypatch.setattr(declared, "running_for_s", lambda _container: 1.0)
+    clock.on_sleep = lambda: end(node.engine.named("web"), 1)
+    if situation == "further app":
+        node.further_resources.append(SimpleNamespace(group="app"))
+    resource = node.resource()
+    resource.has_stated_ready_limit = situation == "stated limit"
+    began_at = clock.now
+    with pytest.raises(ActionError, match="web has exited with 1, after restarts for"):
+        resource.start()
+    assert limit_s - 3 <= clock.now - began_at <= limit_s + 3
