@@ -6,9 +6,10 @@ import functools
 import gc
 
 import pytest
-import released
 from evidence import Evidence
 from hypothesis import settings
+
+from tests import released
 
 GC_THRESHOLD = 20_000
 """New objects between two collections. With Python's 700, the simulator causes many that find nothing."""

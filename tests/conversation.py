@@ -26,8 +26,6 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from core_builders import make_config, rule_ids
-
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import (
     HealPolicy,
@@ -44,6 +42,7 @@ from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.script import ScriptRunner
+from tests.core_builders import make_config, rule_ids
 
 SEPARATOR = "----"
 

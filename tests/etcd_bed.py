@@ -15,10 +15,9 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from debian_tools import folders_of
-from free_ports import free_port
-
 from opensvc_hb.links.etcd import carrier
+from tests.debian_tools import folders_of
+from tests.free_ports import free_port
 
 STARTS_WITHIN_S = 60.0
 SUITES = {"Debian 12": "", "Debian 13": "trixie"}

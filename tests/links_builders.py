@@ -7,8 +7,6 @@ import random
 import threading
 import time
 
-from waiting import LIMIT_S
-
 from opensvc_hb.core.model.config import Config, Link, LinkType
 from opensvc_hb.core.model.events import LinkWorks
 from opensvc_hb.core.model.messages import (
@@ -27,6 +25,7 @@ from opensvc_hb.links.wire.codec import Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot, encode_slot
+from tests.waiting import LIMIT_S
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
 KEYRING = Keyring(b"c" * 16, (ClusterKey(1, b"k" * 32),))

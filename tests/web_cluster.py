@@ -4,8 +4,6 @@ import time
 from datetime import datetime, timezone
 from pathlib import Path
 
-from verdict_builders import evidence_of
-
 from opensvc_hb.cli.hbmgr.web.page import status_page
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
@@ -17,6 +15,7 @@ from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.sim.cluster.world import World
+from tests.verdict_builders import evidence_of
 
 TEN = ("db", "dns", "files", "git", "ldap", "mail", "queue", "shop", "web", "wiki")
 

@@ -22,22 +22,19 @@ import time
 from pathlib import Path
 from typing import Callable, Collection, Sequence
 
+from tests.bench import figures, product
+from tests.bench.benchmarks import BENCHMARKS
+from tests.bench.clusters import Opensvc
+from tests.bench.faults.applications import APPLICATIONS
+from tests.bench.faults.samples import FAULTS
+from tests.bench.figures import Results, processor_time
+from tests.bench.goals import with_goals
+from tests.bench.keepalived import Keepalived
+from tests.bench.pacemaker import Pacemaker
+from tests.bench.plan import AT_ONCE, Plan, column_of, say
+from tests.lab.machine import LabError
+
 TREE = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(TREE / "tests/lab"), str(TREE / "tests")]
-
-import figures  # noqa: E402  # needs the path
-import product  # noqa: E402
-from benchmarks import BENCHMARKS  # noqa: E402
-from clusters import Opensvc  # noqa: E402
-from faults.applications import APPLICATIONS  # noqa: E402
-from faults.samples import FAULTS  # noqa: E402
-from figures import Results, processor_time  # noqa: E402
-from goals import with_goals  # noqa: E402
-from keepalived import Keepalived  # noqa: E402
-from machine import LabError  # noqa: E402
-from pacemaker import Pacemaker  # noqa: E402
-from plan import AT_ONCE, Plan, column_of, say  # noqa: E402
-
 RESULTS = TREE / "build/bench"
 SOFTWARE = (Opensvc, Pacemaker, Keepalived)
 REFERENCES = {"none": figures.NO_CLUSTER, "release": figures.RELEASE, "manager": figures.MANAGER}

@@ -12,27 +12,24 @@ import statistics
 import time
 from typing import Callable, Iterator
 
-import container
-import goals
-import idle
-import outage
-from clusters import READY_LIMIT_S, Cluster, Opensvc, OpensvcWithDisk, now_s
-from commands import kept_results, time_command
-from control_socket import longest_gap_while_asked_s
-from database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
-from false_takeovers import watch_under_load
-from faults.table import measure_faults
-from figures import NO_CLUSTER, OURS, Target
-from growth.computation import SimulatedCluster, allocated_kib, processor_s
-from growth.real_nodes import SizedCluster
-from growth.sizes import SIZES, ClusterSize
-from guarded import OpensvcWithBoth, OpensvcWithDevice, OpensvcWithEtcd, PacemakerWithDevice
-from keepalived import Keepalived
-from pacemaker import Pacemaker
-from plan import Plan, column_of
-from references.earlier_release import EarlierRelease
-from references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
-from takeover import PowerCut, cold_start, cut_power, halt, planned_switch
+from tests.bench import container, goals, idle, outage
+from tests.bench.clusters import READY_LIMIT_S, Cluster, Opensvc, OpensvcWithDisk, now_s
+from tests.bench.commands import kept_results, time_command
+from tests.bench.control_socket import longest_gap_while_asked_s
+from tests.bench.database import OpensvcDatabase, PacemakerDatabase, PlainDatabase
+from tests.bench.false_takeovers import watch_under_load
+from tests.bench.faults.table import measure_faults
+from tests.bench.figures import NO_CLUSTER, OURS, Target
+from tests.bench.growth.computation import SimulatedCluster, allocated_kib, processor_s
+from tests.bench.growth.real_nodes import SizedCluster
+from tests.bench.growth.sizes import SIZES, ClusterSize
+from tests.bench.guarded import OpensvcWithBoth, OpensvcWithDevice, OpensvcWithEtcd, PacemakerWithDevice
+from tests.bench.keepalived import Keepalived
+from tests.bench.pacemaker import Pacemaker
+from tests.bench.plan import Plan, column_of
+from tests.bench.references.earlier_release import EarlierRelease
+from tests.bench.references.no_cluster import LargePlainPage, PlainDocker, PlainPage, PlainScripts
+from tests.bench.takeover import PowerCut, cold_start, cut_power, halt, planned_switch
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
 SAMPLES = 5

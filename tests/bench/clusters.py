@@ -14,14 +14,13 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Sequence
 
-from bench_service import BenchService, service_names
-from lab import Lab, Node
-from machine import LabError
-from readiness import is_ready
-from stamps import Stamps
-from wire import Wire
-
 from opensvc_hb.core.model.config import beat_interval_for
+from tests.bench.bench_service import BenchService, service_names
+from tests.bench.readiness import is_ready
+from tests.bench.stamps import Stamps
+from tests.bench.wire import Wire
+from tests.lab.lab import Lab, Node
+from tests.lab.machine import LabError
 
 READY_LIMIT_S = 300.0
 """A thousand services on a slow machine are waited for."""

@@ -10,12 +10,11 @@ import sys
 from pathlib import Path
 from typing import Sequence
 
-from clusters import READY_LIMIT_S
-from lab import Node
-from machine import LabError
-from programs import command_timer
-
 from opensvc_hb.client import request
+from tests.bench.clusters import READY_LIMIT_S
+from tests.bench.programs import command_timer
+from tests.lab.lab import Node
+from tests.lab.machine import LabError
 
 
 def time_command(node: Node, argv: Sequence[str], repetitions: int) -> list[float]:

@@ -10,10 +10,10 @@ import shlex
 import sys
 from pathlib import Path
 
-from docker_node import DockerNodes, write_image
-from lab import Node
-from outage import OpensvcForUsers, PacemakerForUsers
-from programs import page_client, plain_engine
+from tests.bench.outage import OpensvcForUsers, PacemakerForUsers
+from tests.bench.programs import page_client, plain_engine
+from tests.lab.docker_node import DockerNodes, write_image
+from tests.lab.lab import Node
 
 NAME = "a container with its own docker engine"
 IMAGE = "bench/web:1"

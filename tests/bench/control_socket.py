@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import sys
 
-from clusters import Cluster
-from false_takeovers import longest_gap_s
-from machine import LabError
-from programs import asker
-from wire import Wire
+from tests.bench.clusters import Cluster
+from tests.bench.false_takeovers import longest_gap_s
+from tests.bench.programs import asker
+from tests.bench.wire import Wire
+from tests.lab.machine import LabError
 
 
 def longest_gap_while_asked_s(cluster: Cluster, clients: int, for_s: float) -> float:

@@ -19,15 +19,15 @@ from pathlib import Path
 from typing import IO, Callable, Iterator
 from xml.etree import ElementTree
 
-from clusters import now_s
-from figures import NO_CLUSTER
-from installed_lab import PATH, SUITE, CleanSystem, stock_system
-from machine import LabError
-from outage import DataDisk
-from pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
-from shared_disk import SharedDisk
-from systemd_node import SystemdNode
-from wire import Wire
+from tests.bench.clusters import now_s
+from tests.bench.figures import NO_CLUSTER
+from tests.bench.outage import DataDisk
+from tests.bench.pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
+from tests.bench.wire import Wire
+from tests.lab.installed_lab import PATH, SUITE, CleanSystem, stock_system
+from tests.lab.machine import LabError
+from tests.lab.shared_disk import SharedDisk
+from tests.lab.systemd_node import SystemdNode
 
 BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"
 ADDRESS = "10.9.0.50"

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Iterator, Sequence
 
-import load
-from clusters import Cluster, Opensvc, now_s
-from wire import Wire
+from tests.bench import load
+from tests.bench.clusters import Cluster, Opensvc, now_s
+from tests.bench.wire import Wire
 
 LEAVE_MIB = 4096
 PAGES_MIB = 2048

@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Optional, Sequence
 
-import figures
-from figures import MANAGER, NO_CLUSTER, OUR_SHARE, OURS, PACEMAKER, Figure, Target
+from tests.bench import figures
+from tests.bench.figures import MANAGER, NO_CLUSTER, OUR_SHARE, OURS, PACEMAKER, Figure, Target
 
 CUT_OF_MANY = "power cut, from the timeout to the last start"
 MOVE_OF_ONE = "moved, from the stop to the start"

@@ -10,15 +10,14 @@ from __future__ import annotations
 
 from typing import Mapping
 
-from clusters import BenchLab, Opensvc, OpensvcWithDisk
-from lab import Node
-from machine import LabError
-from pacemaker import Pacemaker
-from power_strip import WITHIN_S, PowerStrip
-from vote_lab import VoteLab
-from wire import Wire
-
 from opensvc_hb.core.queries.fence_turns import MARGIN_S
+from tests.bench.clusters import BenchLab, Opensvc, OpensvcWithDisk
+from tests.bench.pacemaker import Pacemaker
+from tests.bench.wire import Wire
+from tests.lab.lab import Node
+from tests.lab.machine import LabError
+from tests.lab.power_strip import WITHIN_S, PowerStrip
+from tests.lab.vote_lab import VoteLab
 
 LEAD_S = 1.0
 

@@ -6,9 +6,9 @@ import os
 import time
 from typing import Sequence
 
-from clusters import Cluster, now_s
-from machine import Machine
-from programs import node_init
+from tests.bench.clusters import Cluster, now_s
+from tests.lab.machine import Machine
+from tests.lab.programs import node_init
 
 SETTLE_S = 65.0
 """What a cluster does once, as it begins, is no part of it: a minute later ours reads its files again."""

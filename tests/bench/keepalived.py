@@ -13,9 +13,9 @@ import shutil
 import signal
 import subprocess
 
-from bench_service import notify_text
-from clusters import READY_LIMIT_S, Cluster
-from lab import Node
+from tests.bench.bench_service import notify_text
+from tests.bench.clusters import READY_LIMIT_S, Cluster
+from tests.lab.lab import Node
 
 PRIORITY = 254
 ROUTERS_PER_CABLE = 250

@@ -18,13 +18,13 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk, now_s
-from lab import TREE, Node
-from machine import Machine
-from pacemaker import Pacemaker
-from programs import page_client
-from shared_disk import set_connected
-from wire import Wire
+from tests.bench.clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk, now_s
+from tests.bench.pacemaker import Pacemaker
+from tests.bench.programs import page_client
+from tests.bench.wire import Wire
+from tests.lab.lab import TREE, Node
+from tests.lab.machine import Machine
+from tests.lab.shared_disk import set_connected
 
 CLIENT = 9
 """Its number on the cable."""

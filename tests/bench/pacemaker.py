@@ -13,9 +13,9 @@ import subprocess
 from typing import Mapping
 from xml.etree import ElementTree
 
-from bench_service import ocf_text
-from clusters import READY_LIMIT_S, Cluster
-from lab import Node
+from tests.bench.bench_service import ocf_text
+from tests.bench.clusters import READY_LIMIT_S, Cluster
+from tests.lab.lab import Node
 
 CONSENSUS_SHARE = 0.2
 CONSENSUS_MIN_MS = 50

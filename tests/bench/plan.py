@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Iterator, Optional, Sequence, TypeVar
 
-import figures
-from figures import Figure, Target
+from tests.bench import figures
+from tests.bench.figures import Figure, Target
 
 FULL_FACTOR = 3
 AT_ONCE = 4

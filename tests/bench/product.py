@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import NoReturn, Sequence
 
-from machine import LabError
+from tests.lab.machine import LabError
 
 _HERE = Path(__file__).resolve().parent
 ENVIRONMENT = _HERE.parent.parent / "build/bench/environment"

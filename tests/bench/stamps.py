@@ -10,8 +10,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from machine import LabError
-from programs import stamper
+from tests.bench.programs import stamper
+from tests.lab.machine import LabError
 
 
 @dataclass(frozen=True)

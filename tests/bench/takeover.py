@@ -11,8 +11,8 @@ import random
 import time
 from dataclasses import dataclass
 
-from clusters import READY_LIMIT_S, Cluster, now_s
-from wire import Wire
+from tests.bench.clusters import READY_LIMIT_S, Cluster, now_s
+from tests.bench.wire import Wire
 
 HALT_LIMIT_S = 120.0
 

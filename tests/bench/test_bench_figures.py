@@ -7,12 +7,12 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-import figures
-import goals
 import pytest
-from figures import Figure, Results, Target
-from plan import Plan
-from programs.redis_client import first_outage
+
+from tests.bench import figures, goals
+from tests.bench.figures import Figure, Results, Target
+from tests.bench.plan import Plan
+from tests.bench.programs.redis_client import first_outage
 
 OURS = Figure(
     "takeover", "1 service, 1 s", "first start, last beat + timeout", "ms", "opensvc_hb", (9.0, 3.0, 6.0)

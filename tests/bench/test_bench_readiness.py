@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from readiness import is_ready
+
+from tests.bench.readiness import is_ready
 
 
 def seen_by_owner(standby_state="STOPPED", owner_state="STARTED", liveness="alive", hears_us=True):

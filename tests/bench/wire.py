@@ -8,9 +8,9 @@ import tempfile
 from dataclasses import dataclass
 from typing import IO, Optional, Union
 
-from machine import LabError, Machine
-from programs import sniffer
-from systemd_node import SystemdNode
+from tests.bench.programs import sniffer
+from tests.lab.machine import LabError, Machine
+from tests.lab.systemd_node import SystemdNode
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,6 @@ import re
 from pathlib import Path
 
 import pytest
-import tree_reader
 
 from opensvc_hb.agent.status import render_1_8
 from opensvc_hb.agent.status.document import (
@@ -17,6 +16,7 @@ from opensvc_hb.agent.status.document import (
     status_document,
 )
 from opensvc_hb.agent.status.render import TABLE_WIDTHS, render_table, render_tree
+from tests.golden import tree_reader
 
 GOLDEN = Path(__file__).parent / "agent"
 JOINED_MESSAGES = re.compile(r"(?m)^[| ]{35}\S.* #( |$)")

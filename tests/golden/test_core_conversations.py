@@ -6,10 +6,10 @@ import functools
 from pathlib import Path
 
 import pytest
-from conversation import perform
 
 from opensvc_hb.core.rules.monitor_table import MONITOR_RULES
 from opensvc_hb.core.rules.table import RULES
+from tests.conversation import perform
 
 PLAYS = sorted(
     path for path in (Path(__file__).parent / "core").glob("*.txt") if not path.stem.endswith("rules")

@@ -6,7 +6,6 @@ from datetime import timedelta, timezone
 from pathlib import Path
 
 import pytest
-from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
@@ -30,6 +29,7 @@ from opensvc_hb.links.wire.codec import RejectReason
 from opensvc_hb.node.finding.edge import finding_of_error_line
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.sim.cluster.world import World
+from tests.verdict_builders import evidence_of
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")

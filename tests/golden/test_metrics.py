@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from test_story import Cluster
-
 from opensvc_hb import __version__
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
@@ -13,6 +11,7 @@ from opensvc_hb.daemon.notifications.metrics import daemon_down_metrics, metrics
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.codec import RejectReason
+from tests.golden.test_story import Cluster
 
 GOLDEN = Path(__file__).parent / "hbmgr/metrics.txt"
 NOW_S = 1_403_000_000.25

@@ -8,11 +8,11 @@ from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
-from two_journals import BEGAN, ZONE, Cluster, config
 
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.states import ActionVerb, Verb
+from tests.golden.two_journals import BEGAN, ZONE, Cluster, config
 
 pytestmark = pytest.mark.xdist_group("report")  # one process makes the night
 

@@ -9,7 +9,6 @@ from io import StringIO
 from pathlib import Path
 
 import pytest
-from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.check.report import CheckReport, Level, rate_lines, rate_own, with_daemon_findings
 from opensvc_hb.cli.hbmgr.commands.check import _show_check
@@ -30,6 +29,7 @@ from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import ERROR, WARNING
 from opensvc_hb.node.findings import entries_of
 from opensvc_hb.sim.cluster.world import World
+from tests.verdict_builders import evidence_of
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 NODES = ("n1", "n2")

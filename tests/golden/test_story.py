@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from two_journals import ZONE, Cluster
 
 from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, read_journals, story_text
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
@@ -14,6 +13,7 @@ from opensvc_hb.core.reporting.history import histories
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.notifications.events import EventFilter
 from opensvc_hb.sim.scenarios.script import ScriptRunner
+from tests.golden.two_journals import ZONE, Cluster
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 

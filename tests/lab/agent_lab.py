@@ -16,13 +16,12 @@ import uuid
 from pathlib import Path
 from typing import Sequence
 
-from lab import Lab, Node
-from lab_config import ProbeService
-from machine import Result
-from programs import node_devices
-from shared_disk import SharedDisk
-
 from opensvc_hb.node.installed_agent import Family, find_agent
+from tests.lab.lab import Lab, Node
+from tests.lab.lab_config import ProbeService
+from tests.lab.machine import Result
+from tests.lab.programs import node_devices
+from tests.lab.shared_disk import SharedDisk
 
 OWN_PLACES = ("etc", "opt", "usr", "var/lib", "var/log")
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import shutil
 
-from lab import Lab, Node
-from switch import run_ip
+from tests.lab.lab import Lab, Node
+from tests.lab.switch import run_ip
 
 NUMBER = 9
 """Its place on the switch; no other machine of a lab has it."""

@@ -9,11 +9,12 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from agent_lab import RealAgentLab
-from agents.trees import REAL
 from evidence import copy_files, on_failure
-from installed_lab import SUITE
-from lab import BaseLab, Lab
+
+from tests.lab.agent_lab import RealAgentLab
+from tests.lab.agents.trees import REAL
+from tests.lab.installed_lab import SUITE
+from tests.lab.lab import BaseLab, Lab
 
 LABS = pytest.StashKey()
 NODE_ROOTS = ("*", "*/changed", "cluster*/*")

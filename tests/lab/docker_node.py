@@ -24,8 +24,8 @@ import time
 from pathlib import Path
 from typing import Mapping
 
-from lab import BaseLab, Node
-from machine import LabError
+from tests.lab.lab import BaseLab, Node
+from tests.lab.machine import LabError
 
 BUSYBOX = Path("/bin/busybox")
 """Of Debian's package busybox-static: it runs in a tree without libraries."""

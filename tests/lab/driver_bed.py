@@ -12,17 +12,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from opensvc_hb.agent.resource import CommandResult, ToolMissingError
+from opensvc_hb.linux.kernel_files import text_of
+from tests.unit.driver_loader import Recorder, context, converted, driver
+from tests.waiting import wait_for
+
 ROOT = Path(__file__).resolve().parents[2]
-for folder in (ROOT, ROOT / "tests", ROOT / "tests/unit"):
-    if str(folder) not in sys.path:
-        sys.path.insert(0, str(folder))
-
-from driver_loader import Recorder, context, converted, driver  # noqa: E402
-from waiting import wait_for  # noqa: E402
-
-from opensvc_hb.agent.resource import CommandResult, ToolMissingError  # noqa: E402
-from opensvc_hb.linux.kernel_files import text_of  # noqa: E402
-
 DEADLINE_S = 60.0
 
 
@@ -147,7 +142,7 @@ def run_scenario(scenario, work, tools=""):
         env={
             **os.environ,
             "PATH": f"{os.environ['PATH']}:{tools}",
-            "PYTHONPATH": os.pathsep.join(str(ROOT / place) for place in (".", "tests", "tests/unit")),
+            "PYTHONPATH": str(ROOT),
         },
     )
     assert done.returncode == 0, f"{scenario.__doc__}\n{done.stdout}{done.stderr}"

@@ -24,7 +24,7 @@ import time
 from pathlib import Path
 from typing import Iterator
 
-from machine import LabError
+from tests.lab.machine import LabError
 
 MOUNT_LIMIT_S = 60.0
 END_LIMIT_S = 60.0

@@ -18,8 +18,8 @@ import tempfile
 from pathlib import Path
 from typing import Mapping, Sequence
 
-from lab import Lab
-from machine import LabError, Machine, Process
+from tests.lab.lab import Lab
+from tests.lab.machine import LabError, Machine, Process
 
 STOCK = Path("/var/tmp/opensvc-hb-stock")
 DEBIAN_RELEASES = {"12": "bookworm", "13": "trixie"}

@@ -28,19 +28,18 @@ import time
 from pathlib import Path
 from typing import Callable, Iterable, Optional, Sequence, TypeVar
 
-from lab_config import FIRST_PORT, ProbeService, monitor_text
-from machine import LabError, Machine, Process, Result
-from probe_log import Overlap, Span, goes_on, overlaps, spans
-from programs import probe_service
-from shared_disk import SharedDisk
-from switch import Switch
-
 import opensvc_hb
 from opensvc_hb.agent.config.names import service_file
 from opensvc_hb.client import DaemonError, request
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
+from tests.lab.lab_config import FIRST_PORT, ProbeService, monitor_text
+from tests.lab.machine import LabError, Machine, Process, Result
+from tests.lab.probe_log import Overlap, Span, goes_on, overlaps, spans
+from tests.lab.programs import probe_service
+from tests.lab.shared_disk import SharedDisk
+from tests.lab.switch import Switch
 
 TREE = Path(opensvc_hb.__file__).parent.parent
 POLL_S = 0.1

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Sequence
 
-from programs import probe_service
+from tests.lab.programs import probe_service
 
 FIRST_PORT = 5010
 

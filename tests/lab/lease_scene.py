@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import time
 
-from lab import LATE_S, BaseLab, Node
-from lab_config import ProbeService
-from probe_log import Span
+from tests.lab.lab import LATE_S, BaseLab, Node
+from tests.lab.lab_config import ProbeService
+from tests.lab.probe_log import Span
 
 RELEASED_SHARE = 0.9
 """What runs on a node has ended when its lease is this share of T old."""

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
-from programs import node_init
+from tests.lab.programs import node_init
 
 # A command prints this line if it takes ten seconds. That depends on the host's load, so no result has it.
 PROGRESS_LINE = re.compile(r"(?m)^waiting: .*\n")

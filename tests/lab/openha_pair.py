@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
-from lab import TREE, BaseLab, Lab, Node
-from lab_config import FIRST_PORT, ProbeService
-from machine import LabError, Process, Result
-from programs import openha_program
+from tests.lab.lab import TREE, BaseLab, Lab, Node
+from tests.lab.lab_config import FIRST_PORT, ProbeService
+from tests.lab.machine import LabError, Process, Result
+from tests.lab.programs import openha_program
 
 CLUSTER = "usr/local/cluster"
 OUR_TREE = "srv/openha"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Optional
 
-from programs.probe_service import lock_holder, lock_path
+from tests.lab.programs.probe_service import lock_holder, lock_path
 
 
 @dataclass(frozen=True)

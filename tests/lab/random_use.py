@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Optional, Protocol, Sequence
 
-from lab import POLL_S, Lab, Node
-from lab_config import ProbeService
-from machine import NO_POWER, LabError, Process, Result
-from programs.probe_service import lock_holder, lock_path
-from random_plan import Deed
+from tests.lab.lab import POLL_S, Lab, Node
+from tests.lab.lab_config import ProbeService
+from tests.lab.machine import NO_POWER, LabError, Process, Result
+from tests.lab.programs.probe_service import lock_holder, lock_path
+from tests.lab.random_plan import Deed
 
 ENDS_WITHIN_S = 150.0
 """No command takes as long, whatever it waits for."""

@@ -19,7 +19,7 @@ import subprocess
 from pathlib import Path
 from typing import Collection
 
-from hung_disk import Passthrough
+from tests.lab.hung_disk import Passthrough
 
 DISK_BYTES = 1 << 20
 LOOP_SET_STATUS64 = 0x4C04

@@ -16,10 +16,10 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import BaseLab, Node
+from tests.lab.lab import BaseLab, Node
 
 if TYPE_CHECKING:
-    from machine import Process
+    from tests.lab.machine import Process
 
 CABLE_NETWORK = "10.101.0"
 """The network of the first cable, on which node number N has the address N."""

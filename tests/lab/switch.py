@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import subprocess
 
-from machine import LabError, Machine
+from tests.lab.machine import LabError, Machine
 
 ALREADY_GONE = ("Cannot find device", "No such device")
 """What `ip` says of an interface that the kernel removed before it, or meanwhile."""

@@ -16,9 +16,9 @@ import time
 from pathlib import Path
 from typing import Iterator, Sequence
 
-from installed_lab import PATH, CleanSystem
-from machine import LabError
-from programs.node_init import parents
+from tests.lab.installed_lab import PATH, CleanSystem
+from tests.lab.machine import LabError
+from tests.lab.programs.node_init import parents
 
 GROUPS = "mount -t cgroup2 cgroup2 /mnt\n"
 """Where control groups are made, in a mount namespace of its own."""

@@ -17,11 +17,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-from docker_node import DockerNodes
-from lab import Lab
-from programs import lab_lvm, node_devices
-from ssh_node import SshNodes
-from tutorial_replay import DISK, NODES
+from tests.lab.docker_node import DockerNodes
+from tests.lab.lab import Lab
+from tests.lab.programs import lab_lvm, node_devices
+from tests.lab.ssh_node import SshNodes
+from tests.lab.tutorial_replay import DISK, NODES
 
 ROOT = "/mnt"
 VOLUME_GROUPS = {

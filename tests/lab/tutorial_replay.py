@@ -17,10 +17,8 @@ import time
 from dataclasses import dataclass
 from typing import Sequence
 
-from lab import POLL_S, TREE, BaseLab, Node
-
-sys.path.insert(0, str(TREE / "tests"))
-from openha_transcript import Entry, states_in
+from tests.lab.lab import POLL_S, BaseLab, Node
+from tests.openha_transcript import Entry, states_in
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
 SERVICES = ("registry", "busybox")

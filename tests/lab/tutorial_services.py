@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import re
 
-from docker_node import FOREVER
-from lab import TREE, BaseLab
-from tutorial_replay import SERVICES, Replay
+from tests.lab.docker_node import FOREVER
+from tests.lab.lab import TREE, BaseLab
+from tests.lab.tutorial_replay import SERVICES, Replay
 
 TEXT = TREE / "tests/data/tutorial"
 """What the tutorial prints, and the files that it shows."""

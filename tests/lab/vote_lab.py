@@ -6,11 +6,11 @@ import os
 import shutil
 import signal
 
-from etcd_bed import Etcd, folder_in_memory
-from lab import BaseLab, Lab
-from machine import Machine
-from shared_disk import SharedDisk
-from switch import Switch
+from tests.etcd_bed import Etcd, folder_in_memory
+from tests.lab.lab import BaseLab, Lab
+from tests.lab.machine import Machine
+from tests.lab.shared_disk import SharedDisk
+from tests.lab.switch import Switch
 
 WAY = "eth3"
 """The cable of each machine that leads to the third one, and carries no beats of its own."""

@@ -10,7 +10,8 @@ import os
 import subprocess
 
 import pytest
-import released
+
+from tests import released
 
 pytestmark = pytest.mark.nightly
 

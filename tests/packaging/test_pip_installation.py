@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 
 import pytest
-import released
 
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
+from tests import released
 
 UNITS = "etc/systemd/system"
 DAEMON_UNIT = f"{UNITS}/opensvc-hb.service"

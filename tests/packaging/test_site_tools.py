@@ -7,10 +7,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from debian_tools import folders_of
-from test_alert_rules import promtool
 
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import PORT
+from tests.debian_tools import folders_of
+from tests.packaging.test_alert_rules import promtool
 
 TOP = Path(__file__).resolve().parents[2]
 EXAMPLES = TOP / "conf.d/examples"

@@ -11,7 +11,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import NODES, make_config
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -19,6 +18,7 @@ from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.core.model.states import State
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.scenarios.script import ScriptRunner
+from tests.core_builders import NODES, make_config
 
 TIMEOUT_S = 5.0
 CALM_S = 60.0

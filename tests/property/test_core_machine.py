@@ -13,7 +13,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from core_builders import NODES, TIMEOUT_S, make_config
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -24,6 +23,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.sim.cluster.transport import LINK_DELAY_S
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.checker import Checker
+from tests.core_builders import NODES, TIMEOUT_S, make_config
 
 SERVICES = ("svc1", "svc2")
 SILENCE_MAX_S = 2.0

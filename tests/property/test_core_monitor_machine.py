@@ -4,16 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core_builders import (
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    settled,
-)
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -30,6 +20,16 @@ from opensvc_hb.core.model.events import (
 from opensvc_hb.core.model.instance import Purpose
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.step import step
+from tests.core_builders import (
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    settled,
+)
 
 BEGIN = 1000.0
 PEER_STATES = (State.STOPPED, State.STOPPED, State.FROZEN_STOP, State.START_FAILED, State.UNKNOWN)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +12,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
 from opensvc_hb.core.turn import Turn
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 SERVICES = ("svc1", "svc2", "svc3", "svc4")
 CONFIG = make_config(services=SERVICES)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
-from links_builders import KEYRING, NODES, make_beat, make_link
 
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
 from opensvc_hb.core.model.events import OpenHaBeatReceived
@@ -14,6 +13,7 @@ from opensvc_hb.links.openha.codec import OpenHaReader
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
 from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
 from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, Sealer
+from tests.links_builders import KEYRING, NODES, make_beat, make_link
 
 LINK = make_link()
 PLAIN = encode(OpenHaPacket(NODES[0], (("web", State.STARTED), ("db", State.STOPPED)), 1795348080, 111))

@@ -16,12 +16,11 @@ import sys
 from functools import lru_cache
 from operator import attrgetter
 
-import released_names
-
 from opensvc_hb import core as todays_core
 from opensvc_hb import errors
 from opensvc_hb.core.model import effects, events, node_state
 from opensvc_hb.sim.cluster import inboxes
+from tests.sim import released_names
 
 PACKAGE = "released_hb"
 _PARTS = ("config", "effects", "events", "messages", "node_state", "states", "watching")

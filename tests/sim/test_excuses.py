@@ -5,9 +5,6 @@ from __future__ import annotations
 from contextlib import nullcontext
 
 import pytest
-from conversation import parse_spec
-from mutants import Edit, Mutant, applied
-from test_kept_schedules import KEPT
 
 from opensvc_hb.core.lease import claim, waiver
 from opensvc_hb.core.model import instance
@@ -23,6 +20,9 @@ from opensvc_hb.sim.invariants.takeover import NO_TAKEOVER
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import Trial, execute_trial
+from tests.conversation import parse_spec
+from tests.sim.mutants import Edit, Mutant, applied
+from tests.sim.test_kept_schedules import KEPT
 
 BRIEF = "links=net:10 limit_s=2.0 restart_within_s=4.0 leave_within_s=4.0"
 LEASED = "links=net:10,dio:10"

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from test_relations import Cluster
+
+from tests.sim.test_relations import Cluster
 
 pytestmark = pytest.mark.patient
 

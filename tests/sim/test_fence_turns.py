@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from conversation import parse_spec
 
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
 from opensvc_hb.sim.trial import execute_trial
+from tests.conversation import parse_spec
 
 BEGIN = """
     0   boot deb1

@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from mutants import Edit, Mutant, applied
-from test_relations import Cluster, codes
 
 from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.queries.ranking import choose_node
@@ -15,6 +13,8 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.sim.invariants.checker import Violation
 from opensvc_hb.sim.invariants.groups import group_problem
 from opensvc_hb.sim.scenarios.profiles import Profile
+from tests.sim.mutants import Edit, Mutant, applied
+from tests.sim.test_relations import Cluster, codes
 
 pytestmark = pytest.mark.patient
 

@@ -8,7 +8,6 @@ import subprocess
 import sys
 
 import pytest
-from conversation import Play
 
 from opensvc_hb.cli.hbmgr.simulate import CannotSave, simulate, simulated_text
 from opensvc_hb.sim.campaign import Run
@@ -16,6 +15,7 @@ from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial
+from tests.conversation import Play
 
 pytestmark = pytest.mark.patient
 

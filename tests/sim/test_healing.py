@@ -7,8 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from conversation import parse_spec
-from mutants import Edit, Mutant, applied
 
 from opensvc_hb.core.rules.related import RELATION_RULES
 from opensvc_hb.core.rules.table import RULES
@@ -20,6 +18,8 @@ from opensvc_hb.sim.invariants.liveness import NOT_UP_INVARIANT
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial
+from tests.conversation import parse_spec
+from tests.sim.mutants import Edit, Mutant, applied
 
 pytestmark = pytest.mark.patient
 

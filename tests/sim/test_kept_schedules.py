@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from conversation import parse_spec
 
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial
+from tests.conversation import parse_spec
 
 KEPT = {
     "a service is looked at one turn behind another that was made ready, as its node goes on": """

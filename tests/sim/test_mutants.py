@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from mutants import MUTANTS, applied
 
 from opensvc_hb.sim.campaign import run
+from tests.sim.mutants import MUTANTS, applied
 
 STEPS = 25_000
 """Of one run; most are found within a few hundred."""

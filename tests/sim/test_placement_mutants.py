@@ -1,17 +1,13 @@
 """The rules of checks and failback that no random run needs: without each, its scenario fails."""
 
-import sys
 from functools import partial
-from pathlib import Path
 
 import pytest
-from mutants import Edit, Mutant, applied
 
 from opensvc_hb.core.services import checks, failback
 from opensvc_hb.sim.scenarios.profiles import Profile
-
-sys.path.insert(0, str(Path(__file__).parents[1] / "unit/core/services"))
-import test_core_placement as scenarios
+from tests.sim.mutants import Edit, Mutant, applied
+from tests.unit.core.services import test_core_placement as scenarios
 
 BROKEN = {
     "A2": (

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from mutants import Edit, Mutant, applied
 
 from opensvc_hb.core import step, turn
 from opensvc_hb.core.commands import deferred, instance_commands
@@ -24,6 +23,7 @@ from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Trial
+from tests.sim.mutants import Edit, Mutant, applied
 
 
 class Cluster:

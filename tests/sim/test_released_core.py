@@ -6,13 +6,12 @@ import importlib
 from types import SimpleNamespace
 
 import pytest
-import released_core
-import released_names
 
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.scenarios.cluster_spec import NODES
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptRunner
+from tests.sim import released_core, released_names
 
 STEPS = 25_000
 PROFILES = ("quiet", "lossy", "partition", "disk", "chaos", "resources", "silences")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import conversation
 import pytest
 
 from opensvc_hb.core.rules.monitor_table import MONITOR_RULES, decide_monitored
@@ -14,6 +13,7 @@ from opensvc_hb.sim.scenarios import profiles
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.reloads import delay_lines
 from opensvc_hb.sim.trial import run_trial
+from tests import conversation
 
 CONVERSATIONS = sorted((Path(__file__).parent.parent / "golden" / "core").glob("*.txt"))
 SUBJECTS = (

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core_builders import make_beat, make_config
-
 from opensvc_hb.core.model.events import BeatReceived, LinkDrained, LinkFailed, SlotFound, SlotWritten
 from opensvc_hb.sim.cluster.disks import DaemonPort, Disk, DiskPath, SlotReader, SlotWriter
 from opensvc_hb.sim.cluster.seeded_random import SeededRandom
 from opensvc_hb.sim.cluster.timeline import Timeline
+from tests.core_builders import make_beat, make_config
 
 CONFIG = make_config("deb1", ("dio",), timeout_s=2.0)
 LINK = CONFIG.links_from("deb2")[0]

@@ -6,8 +6,6 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-from conversation import Play, parse_spec
-from mutants import Mutant, applied
 
 from opensvc_hb.core.rules.situation import Verdict
 from opensvc_hb.sim import __main__ as sim_command
@@ -22,6 +20,8 @@ from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.shrink import FailureShrinker, without_lines
 from opensvc_hb.sim.trial import Trial, draw_trial, execute_trial, run_trial
+from tests.conversation import Play, parse_spec
+from tests.sim.mutants import Mutant, applied
 
 pytestmark = pytest.mark.patient
 MADE_SHORT_ONCE = pytest.mark.xdist_group("made short")

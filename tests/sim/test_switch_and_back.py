@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from core_builders import NODES, TIMEOUT_S, make_config
-
 from opensvc_hb.core.model.states import Verb
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.checker import Checker
+from tests.core_builders import NODES, TIMEOUT_S, make_config
 
 
 def test_nodes_do_not_wait_for_each_other_until_the_time_limit_of_the_start():

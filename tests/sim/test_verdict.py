@@ -5,8 +5,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from links_builders import make_beat
-from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.commands import orders
@@ -28,6 +26,8 @@ from opensvc_hb.sim.invariants import verdict as invariant
 from opensvc_hb.sim.invariants.checker import Checker, Violation
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.trial import Trial
+from tests.links_builders import make_beat
+from tests.verdict_builders import evidence_of
 
 
 class Cluster:

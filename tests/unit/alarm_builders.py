@@ -2,17 +2,16 @@
 
 from dataclasses import replace
 
-from core_builders import (
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from tests.core_builders import (
     NOW,
     make_config,
     make_instance,
     make_node,
     make_peer,
 )
-
-from opensvc_hb.core.model.node_state import Liveness
-from opensvc_hb.daemon.alarms import alarms
-from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 
 
 def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE, links=("net",)):

@@ -3,11 +3,11 @@
 import tempfile
 from pathlib import Path
 
-import etcd_bed
 import pytest
 from driver_loader import RECORDERS
 
 from opensvc_hb.linux.managers import package_manager
+from tests import etcd_bed
 
 FAILED = pytest.StashKey()
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 
 from driver_loader import Recorder, context, converted, driver
-from fake_engine import FakeContainer, FakeEngine, SilentEngine
 
 from opensvc_hb.agent.resource import Resource
+from tests.unit.fake_engine import FakeContainer, FakeEngine, SilentEngine
 
 DATA = "/nowhere/data"
 

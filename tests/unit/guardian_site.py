@@ -12,8 +12,6 @@ import sys
 import time
 from pathlib import Path
 
-from waiting import LIMIT_S, wait_for
-
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.guardian.client import Guardian, GuardianUp
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
@@ -22,6 +20,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.node.ownership import action_tags
 from opensvc_hb.node.paths import Root
+from tests.waiting import LIMIT_S, wait_for
 
 T = 600.0
 """A stop action has a minute before the kill, and the kill before the reset, on a busy machine, too."""

@@ -16,8 +16,6 @@ import sys
 import termios
 from pathlib import Path
 
-from waiting import LIMIT_S, wait_for
-
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.events import ActionFinished
 from opensvc_hb.core.model.states import ActionVerb
@@ -26,6 +24,7 @@ from opensvc_hb.runner.client.api import Runner
 from opensvc_hb.runner.protocol.inflight_log import InflightLog
 from opensvc_hb.runner.protocol.messages import Channel, Request
 from opensvc_hb.runner.protocol.start_permit import PermitShm
+from tests.waiting import LIMIT_S, wait_for
 
 DATA = Path(__file__).parent.parent / "data"
 ADAPTER = "runner_fake_adapter:FakeAdapter"

@@ -18,13 +18,14 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster, hosts_file
-from docker_node import write_image
-from lab import TREE
-from openha_transcript import read_transcript
-from programs import attach_and_detach
-from tutorial_replay import COMMAND_LIMIT_S, EZ, groups
-from tutorial_services import TEXT, Services
 from vm import File, wait
+
+from tests.lab.docker_node import write_image
+from tests.lab.lab import TREE
+from tests.lab.programs import attach_and_detach
+from tests.lab.tutorial_replay import COMMAND_LIMIT_S, EZ, groups
+from tests.lab.tutorial_services import TEXT, Services
+from tests.openha_transcript import read_transcript
 
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"
 PLACE = "/root/tutorial"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from faults.site import write
-from installed_lab import CleanSystem
+from tests.bench.faults.site import write
+from tests.lab.installed_lab import CleanSystem
 
 LOCAL_SETTINGS = "/usr/local/share/redis/local.conf"
 """Each form reads this file at its start. A wrong line in it makes Redis exit at once."""

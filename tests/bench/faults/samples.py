@@ -18,13 +18,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Iterator
 
-import goals
-from faults.applications import LOCAL_SETTINGS, Application, install_applications
-from faults.setups import Setup
-from faults.site import ADDRESS, DATA_DISK, HOSTS, READY_LIMIT_S, USERS_CABLE, Files, Site, layer_over, write
-from figures import PATIENCE_S
-from machine import LabError
-from programs import redis_client
+from tests.bench import goals
+from tests.bench.faults.applications import LOCAL_SETTINGS, Application, install_applications
+from tests.bench.faults.setups import Setup
+from tests.bench.faults.site import (
+    ADDRESS,
+    DATA_DISK,
+    HOSTS,
+    READY_LIMIT_S,
+    USERS_CABLE,
+    Files,
+    Site,
+    layer_over,
+    write,
+)
+from tests.bench.figures import PATIENCE_S
+from tests.bench.programs import redis_client
+from tests.lab.machine import LabError
 
 SETTLE_S = 15.0  # the least time for which the service runs before the fault
 QUIET_S = 10.0  # the longest turn after a fault

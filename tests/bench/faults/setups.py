@@ -12,11 +12,11 @@ import time
 from pathlib import Path
 from typing import Collection
 
-import figures
-import power_strip
-from database import BUILD_DEB
-from faults.applications import APPLICATIONS, Application
-from faults.site import (
+from opensvc_hb.node.installed_agent import Family, find_agent
+from tests.bench import figures
+from tests.bench.database import BUILD_DEB
+from tests.bench.faults.applications import APPLICATIONS, Application
+from tests.bench.faults.site import (
     ADDRESS,
     CABLES,
     CLIENT,
@@ -28,11 +28,10 @@ from faults.site import (
     wait,
     write,
 )
-from installed_lab import CleanSystem, stock_system
-from machine import LabError
-from pacemaker import COROSYNC, MEMBER
-
-from opensvc_hb.node.installed_agent import Family, find_agent
+from tests.bench.pacemaker import COROSYNC, MEMBER
+from tests.lab import power_strip
+from tests.lab.installed_lab import CleanSystem, stock_system
+from tests.lab.machine import LabError
 
 _PACKAGES = """
 systemd-sysv dbus iproute2 procps psmisc e2fsprogs openssh-server openssh-client rsync netbase kmod

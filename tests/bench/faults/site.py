@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
-from installed_lab import CleanSystem
-from machine import LabError, Machine
-from shared_disk import set_connected
-from switch import Switch
-from systemd_node import SystemdNode
+from tests.lab.installed_lab import CleanSystem
+from tests.lab.machine import LabError, Machine
+from tests.lab.shared_disk import set_connected
+from tests.lab.switch import Switch
+from tests.lab.systemd_node import SystemdNode
 
 USERS_CABLE = "eth0"
 CABLES = (USERS_CABLE, "eth1")

@@ -10,13 +10,19 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Collection
 
-import figures
-import goals
-from faults.applications import APPLICATIONS
-from faults.samples import FAULTS, configured, installed, take_sample
-from faults.setups import KeepalivedSetup, ManagerAlone, Ours, OursWithAgent, PacemakerSetup, Setup
-from faults.site import Files
-from plan import Plan, say
+from tests.bench import figures, goals
+from tests.bench.faults.applications import APPLICATIONS
+from tests.bench.faults.samples import FAULTS, configured, installed, take_sample
+from tests.bench.faults.setups import (
+    KeepalivedSetup,
+    ManagerAlone,
+    Ours,
+    OursWithAgent,
+    PacemakerSetup,
+    Setup,
+)
+from tests.bench.faults.site import Files
+from tests.bench.plan import Plan, say
 
 TIMEOUT_S = 5.0  # the default of `hbmgr setup`
 LOGS = Path(__file__).resolve().parents[3] / "build/bench/faults"

@@ -10,10 +10,6 @@ import timeit
 import tracemalloc
 from typing import Callable
 
-from bench_service import service_names
-from growth.sizes import ClusterSize
-from verdict_builders import evidence_of
-
 from opensvc_hb.core.model.states import Verb
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_node
@@ -21,6 +17,9 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.node.findings import WELL
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from tests.bench.bench_service import service_names
+from tests.bench.growth.sizes import ClusterSize
+from tests.verdict_builders import evidence_of
 
 CALLS_PER_SAMPLE = 10
 TIMEOUT_S = 10.0

@@ -6,11 +6,6 @@ import concurrent.futures
 import time
 from pathlib import Path
 
-from clusters import OpensvcWithDisk, now_s
-from growth.sizes import ClusterSize
-from idle import cpu_s, memory_mib
-from machine import LabError
-
 from opensvc_hb.core.model.journal_entry import Facts, JournalRecord
 from opensvc_hb.daemon.journal import writer
 from opensvc_hb.daemon.journal.format import (
@@ -20,6 +15,10 @@ from opensvc_hb.daemon.journal.format import (
     format_wall_time,
     journal_files,
 )
+from tests.bench.clusters import OpensvcWithDisk, now_s
+from tests.bench.growth.sizes import ClusterSize
+from tests.bench.idle import cpu_s, memory_mib
+from tests.lab.machine import LabError
 
 TIMEOUT_S = 10.0
 MEMORY_POLL_S = 0.005

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from figures import FULL_JOURNAL, MANY_NODES, MANY_SERVICES, USUAL_SIZE
+from tests.bench.figures import FULL_JOURNAL, MANY_NODES, MANY_SERVICES, USUAL_SIZE
 
 
 @dataclass(frozen=True)

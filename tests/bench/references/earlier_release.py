@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import compileall
 
-import released
-from clusters import OpensvcWithDisk
-from figures import RELEASE
+from tests import released
+from tests.bench.clusters import OpensvcWithDisk
+from tests.bench.figures import RELEASE
 
 
 class EarlierRelease(OpensvcWithDisk):

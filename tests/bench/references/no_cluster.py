@@ -11,14 +11,14 @@ import os
 import shlex
 import time
 
-from bench_service import BenchService
-from clusters import READY_LIMIT_S, Cluster, now_s
-from container import WithEngine
-from figures import NO_CLUSTER
-from lab import Node
-from machine import LabError
-from outage import LargeLab, UsersLab
-from wire import Wire
+from tests.bench.bench_service import BenchService
+from tests.bench.clusters import READY_LIMIT_S, Cluster, now_s
+from tests.bench.container import WithEngine
+from tests.bench.figures import NO_CLUSTER
+from tests.bench.outage import LargeLab, UsersLab
+from tests.bench.wire import Wire
+from tests.lab.lab import Node
+from tests.lab.machine import LabError
 
 LOAD_S = 0.5
 """The time that a waiting script gets to load its programs."""

@@ -10,15 +10,6 @@ import re
 import shlex
 
 import pytest
-from openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
-from openha_transcript import (
-    TRANSCRIPTS,
-    links_in,
-    processes_in,
-    read_transcript,
-    scene_of,
-    states_in,
-)
 
 from opensvc_hb.cli.openha.console import ARGV0_ENV
 from opensvc_hb.cli.openha.hb import HbCommand
@@ -31,6 +22,15 @@ from opensvc_hb.cli.openha.usage import hb_usage, service_usage
 from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
+from tests.openha_transcript import (
+    TRANSCRIPTS,
+    links_in,
+    processes_in,
+    read_transcript,
+    scene_of,
+    states_in,
+)
 
 NO_DAEMON = "the hb daemon of this node is not running (/run/opensvc/hb.sock): start it with: "
 BIN = "/usr/local/cluster/bin"

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 
 import pytest
-from lab_config import ProbeService
-from lease_scene import now
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import now
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 

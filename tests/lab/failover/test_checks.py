@@ -8,7 +8,8 @@ import signal
 import textwrap
 
 import pytest
-from documented import TOP
+
+from tests.documented import TOP
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

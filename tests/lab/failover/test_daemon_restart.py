@@ -5,9 +5,10 @@ from __future__ import annotations
 import signal
 
 import pytest
-from lab import LATE_S
-from lab_config import ProbeService
-from lease_scene import guardian_log, now
+
+from tests.lab.lab import LATE_S
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import guardian_log, now
 
 pytestmark = pytest.mark.lab
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from clone import connect, copied
-from lab_config import ProbeService
+
+from tests.lab.clone import connect, copied
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

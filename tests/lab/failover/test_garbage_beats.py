@@ -5,8 +5,9 @@ from __future__ import annotations
 import sys
 
 import pytest
-from lab_config import ProbeService
-from programs import beat_thrower
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.programs import beat_thrower
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 

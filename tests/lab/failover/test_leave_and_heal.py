@@ -5,8 +5,9 @@ from __future__ import annotations
 import signal
 
 import pytest
-from lab import LIMIT_S
-from lab_config import ProbeService
+
+from tests.lab.lab import LIMIT_S
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

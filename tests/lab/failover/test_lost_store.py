@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from lease_scene import ready
+
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from lab_config import ProbeService
 
 from opensvc_hb.errors import ExitCode
+from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 

@@ -6,9 +6,10 @@ import contextlib
 import sys
 
 import pytest
-from lab import LIMIT_S
-from lease_scene import alarms, decisions, places, ready
-from shared_disk import SharedDisk
+
+from tests.lab.lab import LIMIT_S
+from tests.lab.lease_scene import alarms, decisions, places, ready
+from tests.lab.shared_disk import SharedDisk
 
 pytestmark = pytest.mark.lab
 

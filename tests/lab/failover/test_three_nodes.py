@@ -7,10 +7,11 @@ import sys
 from pathlib import Path
 
 import pytest
-import released
-from lab import LIMIT_S
-from lab_config import ProbeService
-from ssh_node import SshNodes
+
+from tests import released
+from tests.lab.lab import LIMIT_S
+from tests.lab.lab_config import ProbeService
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -13,11 +13,12 @@ import tarfile
 import uuid
 
 import pytest
-import released
-from docker_node import DockerNodes, write_image
-from lab_config import ProbeService
-from machine import Machine
-from programs import silent_connections
+
+from tests import released
+from tests.lab.docker_node import DockerNodes, write_image
+from tests.lab.lab_config import ProbeService
+from tests.lab.machine import Machine
+from tests.lab.programs import silent_connections
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(400)]
 

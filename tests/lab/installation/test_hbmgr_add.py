@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 
 import pytest
-from docker_node import DockerNodes, write_image
-from test_two_nodes_steps import BEATS, DATA, SET_UP, readers
+
+from tests.lab.docker_node import DockerNodes, write_image
+from tests.lab.installation.test_two_nodes_steps import BEATS, DATA, SET_UP, readers
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from agent_lab import AgentLab
-from agents.trees import REAL, make_tree
 from conftest import LABS
-from lab_config import ProbeService
 
 from opensvc_hb.node.installed_agent import Family
+from tests.lab.agent_lab import AgentLab
+from tests.lab.agents.trees import REAL, make_tree
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]

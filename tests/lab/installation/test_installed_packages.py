@@ -11,12 +11,13 @@ import subprocess
 import sys
 
 import pytest
-import released
-from agents.trees import make_tree
 from conftest import LABS
-from installed_lab import SUITES, CleanSystem, InstalledLab
-from lab_config import ProbeService
-from lease_scene import wait_for_takeover
+
+from tests import released
+from tests.lab.agents.trees import make_tree
+from tests.lab.installed_lab import SUITES, CleanSystem, InstalledLab
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import wait_for_takeover
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]

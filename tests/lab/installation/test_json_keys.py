@@ -7,8 +7,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-import released
-from lab_config import ProbeService
+
+from tests import released
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

@@ -10,12 +10,13 @@ import time
 from pathlib import Path
 
 import pytest
-from lab import Lab
-from lab_config import ProbeService
-from machine import LabError
-from probe_log import overlaps, spans
-from random_use import has_lost_power
-from waiting import wait_for
+
+from tests.lab.lab import Lab
+from tests.lab.lab_config import ProbeService
+from tests.lab.machine import LabError
+from tests.lab.probe_log import overlaps, spans
+from tests.lab.random_use import has_lost_power
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -385,7 +386,7 @@ def test_closing_lab_leaves_no_process_mount_or_loop_device(workdir, needs_root)
 def test_killed_test_process_leaves_no_lab_process_or_device(workdir, needs_root):
     interfaces = set(os.listdir("/sys/class/net"))
     script = (
-        "import sys, time; from lab import Lab; lab = Lab(sys.argv[1], hangable=['n1'])\n"
+        "import sys, time; from tests.lab.lab import Lab; lab = Lab(sys.argv[1], hangable=['n1'])\n"
         "lab.node('n1').spawn(['sleep', '1000']); lab.disk.hang('n1')\n"
         "lab.node('n1').spawn(['dd', 'if=/dev/zero', f'of={lab.disk.path}', 'bs=512', 'oflag=direct'])\n"
         "lab.wait(lambda: 'D' in lab.node('n1').machine.processes().values(), 'dd hangs')\n"

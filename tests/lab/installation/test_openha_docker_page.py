@@ -11,15 +11,15 @@ import textwrap
 from pathlib import Path
 
 import pytest
-from agent_lab import AgentLab
-from agents.trees import REAL
 from conftest import LABS
-from docker_node import FOREVER, DockerNodes, write_image
-from lab import TREE
-from programs import node_devices
-from ssh_node import SshNodes
 
 from opensvc_hb.node.installed_agent import Family
+from tests.lab.agent_lab import AgentLab
+from tests.lab.agents.trees import REAL
+from tests.lab.docker_node import FOREVER, DockerNodes, write_image
+from tests.lab.lab import TREE
+from tests.lab.programs import node_devices
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 

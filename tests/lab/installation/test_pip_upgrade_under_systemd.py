@@ -8,9 +8,10 @@ import sys
 from pathlib import Path
 
 import pytest
-import released
-from installed_lab import LAUNCHER, SERVICE, CleanSystem
-from systemd_node import SystemdNode
+
+from tests import released
+from tests.lab.installed_lab import LAUNCHER, SERVICE, CleanSystem
+from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]

@@ -10,11 +10,11 @@ import signal
 import sys
 
 import pytest
-import released
-from lab_config import ProbeService
-from lease_scene import assert_handed_over, guardian_log, guardian_pid, now, wait_for_takeover
 
 from opensvc_hb import __version__
+from tests import released
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import assert_handed_over, guardian_log, guardian_pid, now, wait_for_takeover
 
 pytestmark = pytest.mark.lab
 

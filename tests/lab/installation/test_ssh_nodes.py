@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from ssh_node import SshNodes
+
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 

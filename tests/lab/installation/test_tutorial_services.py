@@ -20,15 +20,14 @@ import time
 
 import pytest
 from conftest import LABS
-from docker_node import write_image
-from lab import TREE
-from programs import attach_and_detach
-from tutorial_bed import ROOT, TutorialLab
-from tutorial_replay import EZ, groups
-from tutorial_services import REGISTRY_PROGRAM, START_LIMIT_S, TEXT, Services
 
-sys.path.insert(0, str(TREE / "tests"))
-from openha_transcript import read_transcript
+from tests.lab.docker_node import write_image
+from tests.lab.lab import TREE
+from tests.lab.programs import attach_and_detach
+from tests.lab.tutorial_bed import ROOT, TutorialLab
+from tests.lab.tutorial_replay import EZ, groups
+from tests.lab.tutorial_services import REGISTRY_PROGRAM, START_LIMIT_S, TEXT, Services
+from tests.openha_transcript import read_transcript
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

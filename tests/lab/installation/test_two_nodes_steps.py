@@ -18,10 +18,11 @@ from typing import Sequence
 
 import pytest
 from conftest import LABS
-from documented import sections
-from lab import TREE, Lab, Node
-from programs import node_devices
-from ssh_node import SshNodes
+
+from tests.documented import sections
+from tests.lab.lab import TREE, Lab, Node
+from tests.lab.programs import node_devices
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 

@@ -7,12 +7,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import released
-from agents.trees import make_tree
-from installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem
-from systemd_node import SystemdNode
 
 from opensvc_hb import __version__
+from tests import released
+from tests.lab.agents.trees import make_tree
+from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem
+from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]

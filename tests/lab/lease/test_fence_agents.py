@@ -6,14 +6,14 @@ import os
 import sys
 
 import pytest
-from certificates import Authority
-from lab import Lab
-from lab_config import ProbeService
-from machine import Machine
-from power_strip import PowerStrip
-from programs import management_card
 
 from opensvc_hb.fencing.agent_metadata import installed_agents
+from tests.certificates import Authority
+from tests.lab.lab import Lab
+from tests.lab.lab_config import ProbeService
+from tests.lab.machine import Machine
+from tests.lab.power_strip import PowerStrip
+from tests.lab.programs import management_card
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import random
 
 import pytest
-from lab_config import ProbeService
-from power_strip import PowerStrip
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.power_strip import PowerStrip
 
 pytestmark = pytest.mark.lab
 

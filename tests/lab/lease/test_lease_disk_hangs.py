@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 
 import pytest
-from lease_scene import (
+
+from tests.lab.lease_scene import (
     alarms,
     assert_handed_over,
     decisions,

@@ -6,8 +6,9 @@ import sys
 import time
 
 import pytest
-from lab import LATE_S
-from lab_config import ProbeService
+
+from tests.lab.lab import LATE_S
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import signal
 
 import pytest
-from lab_config import ProbeService
-from lease_scene import decisions, places, ready
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import decisions, places, ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

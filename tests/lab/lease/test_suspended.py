@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-import released
-from lease_scene import alarms, now, places, ready, the_decision, wait_for_takeover
+
+from tests import released
+from tests.lab.lease_scene import alarms, now, places, ready, the_decision, wait_for_takeover
 
 pytestmark = pytest.mark.lab
 

@@ -7,8 +7,9 @@ import shutil
 
 import pytest
 from conftest import LABS
-from etcd_bed import Etcd, folder_in_memory
-from lease_scene import (
+
+from tests.etcd_bed import Etcd, folder_in_memory
+from tests.lab.lease_scene import (
     alarms,
     assert_handed_over,
     decisions,
@@ -19,7 +20,7 @@ from lease_scene import (
     wait_for_takeover,
     wait_until_both_agree,
 )
-from vote_lab import VOTE_NUMBER, WAY, VoteLab
+from tests.lab.vote_lab import VOTE_NUMBER, WAY, VoteLab
 
 pytestmark = pytest.mark.lab
 

@@ -10,8 +10,9 @@ import os
 import sys
 
 import pytest
-from lab import Node
-from openha_pair import CLUSTER, HbService, Pair, by_the_guide
+
+from tests.lab.lab import Node
+from tests.lab.openha_pair import CLUSTER, HbService, Pair, by_the_guide
 
 pytestmark = pytest.mark.lab
 

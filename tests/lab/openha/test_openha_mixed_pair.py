@@ -9,10 +9,11 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from lab import LATE_S, Lab
-from lease_scene import now
-from openha_pair import HbService, Pair, by_the_guide, figures, seconds_until
-from programs import openha_program
+
+from tests.lab.lab import LATE_S, Lab
+from tests.lab.lease_scene import now
+from tests.lab.openha_pair import HbService, Pair, by_the_guide, figures, seconds_until
+from tests.lab.programs import openha_program
 
 pytestmark = pytest.mark.lab
 

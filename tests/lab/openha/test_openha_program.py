@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from lab import TREE
-from programs import openha_program
+
+from tests.lab.lab import TREE
+from tests.lab.programs import openha_program
 
 CAPTURES = TREE / "tests/data/openha/captures"
 DEB1 = "deb1.opensvc.com"

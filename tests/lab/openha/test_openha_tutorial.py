@@ -12,13 +12,12 @@ from pathlib import Path
 
 import pytest
 from conftest import LABS
-from lab import LATE_S, TREE, Lab
-from lab_config import ProbeService
-from lease_scene import now
-from tutorial_replay import DISK, EZ, NODES, SERVICES, Replay, groups
 
-sys.path.insert(0, str(TREE / "tests"))
-from openha_transcript import read_transcript, states_in
+from tests.lab.lab import LATE_S, TREE, Lab
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import now
+from tests.lab.tutorial_replay import DISK, EZ, NODES, SERVICES, Replay, groups
+from tests.openha_transcript import read_transcript, states_in
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from lab import Lab
-from lab_config import ProbeService
+
+from tests.lab.lab import Lab
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

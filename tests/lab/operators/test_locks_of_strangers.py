@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from lab_config import ProbeService
+
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-import released
-from lab_config import ProbeService
+
+from tests import released
+from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

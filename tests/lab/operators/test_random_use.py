@@ -19,10 +19,11 @@ import re
 import time
 
 import pytest
-from lab import LATE_S
-from machine import LabError
-from random_plan import plan
-from random_use import MoodyService, Typed, User, has_lost_power
+
+from tests.lab.lab import LATE_S
+from tests.lab.machine import LabError
+from tests.lab.random_plan import plan
+from tests.lab.random_use import MoodyService, Typed, User, has_lost_power
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 

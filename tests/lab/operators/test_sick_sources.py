@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from lab_config import ProbeService
 
 from opensvc_hb.node.finding.source_texts import SOURCE_EFFECTS
+from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600)]
 

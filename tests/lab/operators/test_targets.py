@@ -7,10 +7,11 @@ import signal
 import sys
 
 import pytest
-import released
-from lab import LIMIT_S
-from lab_config import ProbeService
-from programs.probe_service import lock_holder, lock_path
+
+from tests import released
+from tests.lab.lab import LIMIT_S
+from tests.lab.lab_config import ProbeService
+from tests.lab.programs.probe_service import lock_holder, lock_path
 
 pytestmark = pytest.mark.lab
 

@@ -5,7 +5,8 @@ import re
 import sys
 
 import pytest
-from lab_config import ProbeService
+
+from tests.lab.lab_config import ProbeService
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple, Optional
 
-from releases.release_facts import Difference
+from tests.lab.releases.release_facts import Difference
 
 
 class Correction(NamedTuple):

@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Callable, Mapping, Sequence
 
-import released
-from installation.test_two_nodes_steps import ReadersLab
-from lab import LATE_S
-from releases.release_corrections import wrong_result_of
-from releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
+from tests import released
+from tests.lab.installation.test_two_nodes_steps import ReadersLab
+from tests.lab.lab import LATE_S
+from tests.lab.releases.release_corrections import wrong_result_of
+from tests.lab.releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
 
 Reader = Callable[[int, str], Facts]
 RETRY_S = 1.0

@@ -1,8 +1,9 @@
 """The comparison with a release notices what would break a program, and accepts additions."""
 
 import pytest
-from releases.release_corrections import wrong_result_of
-from releases.release_facts import Difference, changes, json_values, metrics
+
+from tests.lab.releases.release_corrections import wrong_result_of
+from tests.lab.releases.release_facts import Difference, changes, json_values, metrics
 
 
 @pytest.mark.parametrize(

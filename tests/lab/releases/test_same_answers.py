@@ -6,13 +6,13 @@ The release's own `setup` and `add` make two clusters. One is upgraded, and both
 from __future__ import annotations
 
 import pytest
-import released
-from installation.test_two_nodes_steps import BEATS, DATA, ROOT
-from releases.release_facts import exit_code, json_types, json_values, metrics
-from releases.release_twins import NOTIFIED, Cluster, ClusterPair
 
 from opensvc_hb import __version__
 from opensvc_hb.node.status_types import states_of
+from tests import released
+from tests.lab.installation.test_two_nodes_steps import BEATS, DATA, ROOT
+from tests.lab.releases.release_facts import exit_code, json_types, json_values, metrics
+from tests.lab.releases.release_twins import NOTIFIED, Cluster, ClusterPair
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 

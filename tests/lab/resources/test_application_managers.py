@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from test_applications import FILES, Site
+
+from tests.lab.resources.test_applications import FILES, Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -13,11 +13,12 @@ from pathlib import Path
 from typing import Mapping
 
 import pytest
-import released
-from docker_node import LIMITS, write_image
-from installed_lab import CleanSystem
-from shared_disk import SharedDisk
-from systemd_node import SystemdNode
+
+from tests import released
+from tests.lab.docker_node import LIMITS, write_image
+from tests.lab.installed_lab import CleanSystem
+from tests.lab.shared_disk import SharedDisk
+from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]

@@ -7,10 +7,11 @@ import signal
 from dataclasses import replace
 
 import pytest
-from lab_config import ProbeService
-from lease_scene import alarms, places, ready, wait_for_takeover
-from ssh_node import SshNodes
-from test_sync_over_ssh import with_commands
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import alarms, places, ready, wait_for_takeover
+from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
 

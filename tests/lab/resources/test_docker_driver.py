@@ -12,7 +12,8 @@ import subprocess
 import sys
 
 import pytest
-from docker_node import FOREVER, DockerNodes, write_image
+
+from tests.lab.docker_node import FOREVER, DockerNodes, write_image
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 

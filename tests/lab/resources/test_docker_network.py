@@ -10,7 +10,8 @@ import signal
 import sys
 
 import pytest
-from docker_node import DockerNodes, write_image
+
+from tests.lab.docker_node import DockerNodes, write_image
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import re
 import shlex
-import sys
-from pathlib import Path
 
 import pytest
-from lab import LIMIT_S, Lab, Node
-from lab_config import ProbeService
-from ssh_node import SshNodes
-from test_sync_over_ssh import with_commands
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from documented import PAGES, commands
+from tests.documented import PAGES, commands
+from tests.lab.lab import LIMIT_S, Lab, Node
+from tests.lab.lab_config import ProbeService
+from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 

@@ -11,16 +11,11 @@ from pathlib import Path
 
 import pytest
 
-LAB = Path(__file__).resolve().parents[1]
-if str(LAB) not in sys.path:
-    sys.path.insert(0, str(LAB))
-
-from debian_tools import folders_of  # noqa: E402
-from driver_bed import Made, child, disk, idle, image, run, run_scenario, scenarios, sh, short_name  # noqa: E402
-from driver_loader import module  # noqa: E402
-
-from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
-from opensvc_hb.linux.tracking.busy import stop_obstacles  # noqa: E402
+from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.linux.tracking.busy import stop_obstacles
+from tests.debian_tools import folders_of
+from tests.lab.driver_bed import Made, child, disk, idle, image, run, run_scenario, scenarios, sh, short_name
+from tests.unit.driver_loader import module
 
 pytestmark = pytest.mark.lab
 

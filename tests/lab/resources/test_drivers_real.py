@@ -16,15 +16,10 @@ from pathlib import Path
 
 import pytest
 
-LAB = Path(__file__).resolve().parents[1]
-if str(LAB) not in sys.path:
-    sys.path.insert(0, str(LAB))
-
-from driver_bed import DEADLINE_S, Made, child, run_scenario, scenarios, sh, short_name  # noqa: E402
-from driver_loader import module  # noqa: E402
-from waiting import wait_for  # noqa: E402
-
-from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
+from opensvc_hb.agent.resource import ActionError, Status
+from tests.lab.driver_bed import DEADLINE_S, Made, child, run_scenario, scenarios, sh, short_name
+from tests.unit.driver_loader import module
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -229,7 +224,7 @@ def scenario_announce_again(work):
 RACES = """
 import sys, time
 from pathlib import Path
-from test_drivers_real import ActionError, Made
+from tests.lab.resources.test_drivers_real import ActionError, Made
 made = Made("ip.host", "ip#1", Path(sys.argv[1]), ipname=sys.argv[2], ipdev="eth1")
 print("ready", flush=True)
 sys.stdin.readline()
@@ -253,8 +248,7 @@ def scenario_both_want_it(work):
                 [*where, sys.executable, "-c", RACES, str(work / f"{number}{side}"), address]
                 for side, where in enumerate(([], ["nsenter", "-t", str(peer.pid), "-n"]))
             ]
-            options = {"env": {**os.environ, "PYTHONPATH": os.pathsep.join([*sys.path, str(LAB.parent)])}}
-            with child(commands[0], **options) as one, child(commands[1], **options) as other:
+            with child(commands[0]) as one, child(commands[1]) as other:
                 for node in (one, other):
                     node.stdin.write("now\n")
                     node.stdin.flush()

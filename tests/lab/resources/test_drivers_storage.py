@@ -10,11 +10,8 @@ from unittest import mock
 
 import pytest
 
-LAB = Path(__file__).resolve().parents[1]
-if str(LAB) not in sys.path:
-    sys.path.insert(0, str(LAB))
-
-from driver_bed import (  # noqa: E402
+from opensvc_hb.agent.resource import ActionError, Status
+from tests.lab.driver_bed import (
     DEADLINE_S,
     Made,
     child,
@@ -27,7 +24,7 @@ from driver_bed import (  # noqa: E402
     short_name,
 )
 
-from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
+LAB = Path(__file__).resolve().parents[1]
 
 pytestmark = pytest.mark.lab
 

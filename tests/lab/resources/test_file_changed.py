@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from lab_config import ProbeService
-from ssh_node import SshNodes
-from test_sync_over_ssh import with_commands
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 

@@ -15,11 +15,11 @@ import threading
 from pathlib import Path
 
 import pytest
-from shared_disk import SharedDisk
-from test_applications import FILES, GUARDIAN_LOG, Site
-from waiting import wait_for
 
 from opensvc_hb.linux.kernel_files import text_of
+from tests.lab.resources.test_applications import FILES, GUARDIAN_LOG, Site
+from tests.lab.shared_disk import SharedDisk
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

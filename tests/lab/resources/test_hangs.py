@@ -5,8 +5,9 @@ from __future__ import annotations
 import sys
 
 import pytest
-from lab_config import ProbeService
-from programs import stalling_server
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.programs import stalling_server
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

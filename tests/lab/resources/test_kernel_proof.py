@@ -7,20 +7,15 @@ from pathlib import Path
 
 import pytest
 
-LAB = Path(__file__).resolve().parents[1]
-if str(LAB) not in sys.path:
-    sys.path.insert(0, str(LAB))
-
-from driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name  # noqa: E402
-from driver_loader import alarms_of  # noqa: E402
-from guardian_site import Site  # noqa: E402
-
-from opensvc_hb.agent.resource import ActionError  # noqa: E402
-from opensvc_hb.agent.service.foreign_holdings import ExternalUse  # noqa: E402
-from opensvc_hb.core.model.states import Avail  # noqa: E402
-from opensvc_hb.linux.clock import boottime  # noqa: E402
-from opensvc_hb.linux.tracking.holdings import NodeHoldings  # noqa: E402
-from opensvc_hb.node.paths import Root  # noqa: E402
+from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.paths import Root
+from tests.lab.driver_bed import Made, child, disk, idle, image, run_scenario, scenarios, sh, short_name
+from tests.unit.driver_loader import alarms_of
+from tests.unit.guardian_site import Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

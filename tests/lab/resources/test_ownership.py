@@ -5,7 +5,8 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from test_applications import FILES, GUARDIAN_LOG, Site
+
+from tests.lab.resources.test_applications import FILES, GUARDIAN_LOG, Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

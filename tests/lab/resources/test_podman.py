@@ -5,7 +5,8 @@ from __future__ import annotations
 import signal
 
 import pytest
-from docker_node import DockerNodes, write_image
+
+from tests.lab.docker_node import DockerNodes, write_image
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

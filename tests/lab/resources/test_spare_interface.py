@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from lab_config import ProbeService
-from lease_scene import ready, wait_for_takeover
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready, wait_for_takeover
 
 pytestmark = pytest.mark.lab
 

@@ -1,7 +1,8 @@
 """A service's file system moves completely to the other node, despite manual use."""
 
 import pytest
-from lab_config import ProbeService
+
+from tests.lab.lab_config import ProbeService
 
 pytestmark = pytest.mark.lab
 

@@ -4,7 +4,8 @@ import subprocess
 from contextlib import ExitStack
 
 import pytest
-from shared_disk import SharedDisk
+
+from tests.lab.shared_disk import SharedDisk
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

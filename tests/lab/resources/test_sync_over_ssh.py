@@ -6,8 +6,9 @@ import signal
 import sys
 
 import pytest
-from lab import LIMIT_S, Lab
-from ssh_node import SshNodes
+
+from tests.lab.lab import LIMIT_S, Lab
+from tests.lab.ssh_node import SshNodes
 
 pytestmark = pytest.mark.lab
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import subprocess
 
 import pytest
-import released
-from installed_lab import SUITES, CleanSystem
-from systemd_node import SystemdNode
+
+from tests import released
+from tests.lab.installed_lab import SUITES, CleanSystem
+from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]

@@ -9,9 +9,10 @@ import subprocess
 import sys
 from dataclasses import replace
 
-from agent_lab import AgentLab
-from sabotage_bed import NODE_SETUP, Bed, ClientLab, Scene, Way, shell
-from sabotage_ways import (
+from opensvc_hb.node.installed_agent import Family
+from tests.lab.agent_lab import AgentLab
+from tests.lab.sabotage.sabotage_bed import NODE_SETUP, Bed, ClientLab, Scene, Way, shell
+from tests.lab.sabotage.sabotage_ways import (
     DISKS,
     FILES,
     MANAGERS,
@@ -24,8 +25,6 @@ from sabotage_ways import (
     edited,
     gone,
 )
-
-from opensvc_hb.node.installed_agent import Family
 
 AGENT_SETUP = f"""
 program /usr/bin/hbmgr 'exec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"'

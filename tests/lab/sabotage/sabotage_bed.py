@@ -11,9 +11,9 @@ import sys
 import time
 from dataclasses import dataclass
 
-from lab import LATE_S, POLL_S, TREE, Lab
-from ssh_node import SshNodes
-from switch import run_ip
+from tests.lab.lab import LATE_S, POLL_S, TREE, Lab
+from tests.lab.ssh_node import SshNodes
+from tests.lab.switch import run_ip
 
 TIMEOUT_S = 4.0
 INTERVAL_S = 1

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from sabotage_bed import Scene, Way
+from tests.lab.sabotage.sabotage_bed import Scene, Way
 
 BOTH = ("n1", "n2")
 

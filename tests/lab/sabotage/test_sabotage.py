@@ -12,16 +12,16 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from agents.trees import REAL
-from docker_node import FOREVER, DockerNodes, write_image
-from power_strip import PowerStrip
-from sabotage_agents import AGENT_SCENES, DRIVERS, AgentBed, AgentClientLab, shared_disk
-from sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true
-from sabotage_ways import SCENES
 
 from opensvc_hb.agent.config.keywords import Names, names_of
 from opensvc_hb.agent.drivers import DriverFinder, group_of
 from opensvc_hb.cli.keywords_text import all_tables
+from tests.lab.agents.trees import REAL
+from tests.lab.docker_node import FOREVER, DockerNodes, write_image
+from tests.lab.power_strip import PowerStrip
+from tests.lab.sabotage.sabotage_agents import AGENT_SCENES, DRIVERS, AgentBed, AgentClientLab, shared_disk
+from tests.lab.sabotage.sabotage_bed import DOCUMENTED_S, Bed, ClientLab, Scene, Way, comes_true
+from tests.lab.sabotage.sabotage_ways import SCENES
 
 pytestmark = pytest.mark.lab
 

@@ -16,14 +16,13 @@ from pathlib import Path
 from typing import Optional, Sequence
 from uuid import UUID
 
-from agent_lab import AgentLab, AgentNode
-from agents.trees import PYTHON, REAL
-from programs import agent_typist, node_devices
-from shared_disk import SharedDisk
-from sweep_judge import Judge, NodeDisk
-from sweep_lines import ENDLESS_WORDS, OBJECTS, ORIGINALS, PEER
-
 from opensvc_hb.node.installed_agent import Family
+from tests.lab.agent_lab import AgentLab, AgentNode
+from tests.lab.agents.trees import PYTHON, REAL
+from tests.lab.programs import agent_typist, node_devices
+from tests.lab.shared_disk import SharedDisk
+from tests.lab.sweep.sweep_judge import Judge, NodeDisk
+from tests.lab.sweep.sweep_lines import ENDLESS_WORDS, OBJECTS, ORIGINALS, PEER
 
 TIMEOUT_S = 3600.0  # no lease may end while a daemon is stopped
 COMMAND_LIMIT_S = 60.0

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Sequence
 
-from agent_lab import AgentNode
-from machine import LabError
-from sweep_lab import SweepLab
+from tests.lab.agent_lab import AgentNode
+from tests.lab.machine import LabError
+from tests.lab.sweep.sweep_lab import SweepLab
 
 ALARM_LIMIT_S = 40.0
 REPAIR_LIMIT_S = 90.0

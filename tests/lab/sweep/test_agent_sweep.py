@@ -17,14 +17,14 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
-from agents.trees import PYTHON, REAL, make_tree
 from conftest import LABS
-from programs import agent_typist
-from sweep_lab import SweepLab
-from sweep_lines import DIRECT_OPTIONS, Action
-from sweep_run import Effect, Sweep
 
 from opensvc_hb.node.installed_agent import Family
+from tests.lab.agents.trees import PYTHON, REAL, make_tree
+from tests.lab.programs import agent_typist
+from tests.lab.sweep.sweep_lab import SweepLab
+from tests.lab.sweep.sweep_lines import DIRECT_OPTIONS, Action
+from tests.lab.sweep.sweep_run import Effect, Sweep
 
 HAS_ALL_LINES = os.environ.get("SWEEP_LINES") == "all"
 SITUATIONS = ("spare", "spare-without-daemon", "active", "active-without-daemon")

@@ -4,9 +4,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from alarm_builders import alarm_lines, pair
-from core_builders import NOW
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
@@ -16,6 +13,9 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
+from tests.core_builders import NOW
+from tests.unit.agent_site import BASE, Site
+from tests.unit.alarm_builders import alarm_lines, pair
 
 UNIT = Path(__file__).parents[3] / "conf.d/systemd/opensvc-hb-boot.service"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"

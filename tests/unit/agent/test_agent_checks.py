@@ -6,8 +6,6 @@ import re
 import textwrap
 
 import pytest
-from agent_site import BASE, Site
-from documented import TOP
 
 from opensvc_hb.agent.adapters.declare import declare
 from opensvc_hb.agent.adapters.node import NodeAdapter
@@ -17,6 +15,8 @@ from opensvc_hb.agent.monitoring.checks import run_checks
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.protocol.status_codec import service_report
+from tests.documented import TOP
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 PAGE = (TOP / "docs/coming-from.md").read_text(encoding="utf-8")

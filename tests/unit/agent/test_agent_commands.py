@@ -13,11 +13,11 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.daemon.configuration.settings import read_settings
+from tests.unit.agent_site import BASE, Site
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = [

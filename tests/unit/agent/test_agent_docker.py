@@ -9,12 +9,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from agent_site import Site
-from fake_engine import FakeContainer, FakeEngine, SilentEngine, short_directory
 
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.docker_passthrough import handlers
 from opensvc_hb.cli.svcmgr_options import read_command_line
+from tests.unit.agent_site import Site
+from tests.unit.fake_engine import FakeContainer, FakeEngine, SilentEngine, short_directory
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 SVC = "busybox.opensvc.com"

@@ -6,8 +6,6 @@ import time
 
 import psutil
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S, growing_limits
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.monitoring.cached_status import refresh_hb_status
@@ -17,6 +15,8 @@ from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.status.render import render_tree
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.linux.tracking.started_flag import set_started
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S, growing_limits
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")

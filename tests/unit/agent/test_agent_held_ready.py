@@ -6,13 +6,13 @@ import os
 import signal
 
 import pytest
-from agent_site import BASE, Site
-from waiting import wait_for
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking.ended_programs import is_allocated_between
 from opensvc_hb.linux.tracking.started_flag import set_started
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import wait_for
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

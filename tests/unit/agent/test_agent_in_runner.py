@@ -9,14 +9,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model.config import Monitored
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.runner.client.api import Runner
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S
 
 pytestmark = pytest.mark.patient
 

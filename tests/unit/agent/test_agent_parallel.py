@@ -5,11 +5,11 @@ import signal
 import threading
 
 import pytest
-from left_open import nothing_left_open
-from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.support import parallel
 from opensvc_hb.agent.support.parallel import run_forked
+from tests.left_open import nothing_left_open
+from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")

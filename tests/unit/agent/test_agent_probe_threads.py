@@ -2,10 +2,9 @@
 
 import threading
 
-from waiting import LIMIT_S
-
 from opensvc_hb.agent.support.parallel import TaskResult
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from tests.waiting import LIMIT_S
 
 
 def test_threaded_probe_results_come_in_task_order():

@@ -12,8 +12,6 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.support.progress import (
     LinesProgress,
@@ -23,6 +21,8 @@ from opensvc_hb.agent.support.progress import (
     raw_writer,
     width_getter,
 )
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S
 
 pytestmark = pytest.mark.patient
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.errors import ConfigurationError
+from tests.unit.agent_site import BASE, Site
 
 VG = "[vg#1]\nvgname = web\n"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.preflight import node_findings
@@ -19,6 +18,7 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.linux.tracking.process_tags import started_by
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\nmonitor = true\n"

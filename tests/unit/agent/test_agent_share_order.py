@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
+from tests.unit.agent_site import BASE, Site
 
 SHARING = BASE + "".join(
     f"[{rid}]\ntype = fake\nfile = FILE:{rid.replace('#', '')}\n"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 
 import pytest
-from agent_site import Site
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.linux.tracking import started_flag
+from tests.unit.agent_site import Site
 
 LONG_S = 600.0
 LAUNCHER = """#!/bin/sh

@@ -6,13 +6,13 @@ import os
 import signal
 
 import pytest
-from waiting import growing_limits
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.run_tool import TimedOutError, run, tool_environment
 from opensvc_hb.agent.support.log import ENTRY_CHARS_MAX, OLD_LOGS_MAX, ROTATE_BYTES, ServiceLog
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.linux.process.bounded_io import OUTPUT_BYTES_MAX
+from tests.waiting import growing_limits
 
 
 def test_running_a_command_returns_stdout_stderr_and_exit_status():

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.check_script import FENCE_S, find_check_script
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.services_table import find_agent_service, services_path
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\nname = web\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\n"

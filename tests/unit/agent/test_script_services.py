@@ -11,8 +11,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S, growing_limits
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states, find_script_service
@@ -33,6 +31,8 @@ from opensvc_hb.node.finding.file_errors import (
 )
 from opensvc_hb.node.services_table import read_checked, services_path
 from opensvc_hb.runner.client.api import DeclaredServices, Runner
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S, growing_limits
 
 pytestmark = pytest.mark.patient
 

@@ -12,11 +12,11 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.config.sync_schedule import DAY_NAMES
 from opensvc_hb.node import unsent_files
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S, wait_for
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = [

@@ -1,9 +1,9 @@
 """`svcmgr -s SVC --cluster start`, which the agents' refusal suggests, must not start a service twice."""
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.cli.second_start import SecondStartCheck, risk_without_daemon
+from tests.unit.agent_site import BASE, Site
 
 
 def daemon(here, there, last="", confirmed_dead=False):

@@ -10,13 +10,13 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.service import change as file_change
 from opensvc_hb.cli import configure
 from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.errors import ConfigurationErrors
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S
 
 TOP = Path(__file__).resolve().parents[3]
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"

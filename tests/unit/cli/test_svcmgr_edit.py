@@ -12,10 +12,10 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S
 
 from opensvc_hb.cli.edit_config import RETRY_PROMPT, editor_argv
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S
 
 TOP = Path(__file__).resolve().parents[3]
 

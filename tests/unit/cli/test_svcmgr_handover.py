@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.resource import CommandResult
@@ -13,6 +12,7 @@ from opensvc_hb.cli.handover import Handover
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking import busy
 from opensvc_hb.linux.tracking.started_flag import set_started
+from tests.unit.agent_site import BASE, Site
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

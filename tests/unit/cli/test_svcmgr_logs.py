@@ -10,13 +10,13 @@ import time
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.config.names import NoSuchServiceError
 from opensvc_hb.cli import service_log
 from opensvc_hb.cli.service_log import last_lines, log_files
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import LIMIT_S
 
 TOP = Path(__file__).resolve().parents[3]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.declare import declare
 from opensvc_hb.agent.config.names import parse_command_name
@@ -12,6 +11,7 @@ from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.fencing.device import device_of_service
 from opensvc_hb.fencing.power import PowerState
+from tests.unit.agent_site import BASE, Site
 
 HB = "[hb#0]\ntype = OpenHA\n"
 SECTION = "[stonith#1]\ntype = callout\ncmd = /srv/fence other\ncmd@n1 = /srv/fence 'n 2'\n"

@@ -1,18 +1,12 @@
 """Alarms and answers name commands that the node's agent has."""
 
-import sys
-from pathlib import Path
-
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 
 @pytest.mark.parametrize(

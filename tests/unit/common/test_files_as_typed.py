@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.node.services_table import name_problem
 from opensvc_hb.parsing.values import TIMEOUT_MAX_S
+from tests.unit.agent_site import BASE, Site
 
 APP = "[app#1]\nscript = /srv/run\nstart = 1\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/x\nmnt = "

@@ -1,16 +1,10 @@
 """Which agent is on a node, and which one drives its services? Tested on stand-in trees."""
 
-import sys
-from pathlib import Path
-
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.node.installed_agent import Driver, Family, choose_agent, find_agent, record_choice
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 
 @pytest.mark.parametrize(

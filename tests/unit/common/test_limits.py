@@ -8,7 +8,6 @@ import contextlib
 import os
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.agent.adapters.declaration import read_timeout_s
 from opensvc_hb.agent.run_tool import run
@@ -26,6 +25,7 @@ from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.log_permissions import truncate_output_files
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices
+from tests.core_builders import make_config
 
 MIB = 1 << 20
 SERVICE = "[DEFAULT]\nnodes = n1 n2\nservice_type = DEV\n[hb#0]\ntype = OpenHA\n"

@@ -2,9 +2,6 @@
 
 import json
 
-from alarm_builders import pair
-from core_builders import NOW
-
 from opensvc_hb.cli.hbmgr.status.command import _filter_services
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
@@ -15,6 +12,8 @@ from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationStats
 from opensvc_hb.node import status_types as st
 from opensvc_hb.node.finding.edge import finding_of_error_line
+from tests.core_builders import NOW
+from tests.unit.alarm_builders import pair
 
 ERRORS = DaemonProblems(
     store="no space",

@@ -5,10 +5,7 @@ import zlib
 from dataclasses import replace
 from types import SimpleNamespace
 
-import core_builders as core
 import pytest
-from links_builders import KEYRING, MemoryDisk, make_beat, make_slot, make_table, take_until
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model.config import LeasePolicy, LinkType, Policies
 from opensvc_hb.core.model.events import (
@@ -33,6 +30,9 @@ from opensvc_hb.links.wire.slot_format import decode_slot
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.comparison_records import decode_document
+from tests import core_builders as core
+from tests.links_builders import KEYRING, MemoryDisk, make_beat, make_slot, make_table, take_until
+from tests.waiting import LIMIT_S
 
 CONFIG = core.make_config(links=("dio",), policies=Policies(lease=LeasePolicy.NO))
 [PEER_LINK] = CONFIG.links_from("deb2")

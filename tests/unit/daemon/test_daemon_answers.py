@@ -8,7 +8,6 @@ from queue import SimpleQueue
 from types import SimpleNamespace
 
 import pytest
-from core_builders import NOW, make_config, make_instance, make_node
 
 from opensvc_hb.core.model.journal_entry import Facts, JournalRecord
 from opensvc_hb.core.model.states import State
@@ -20,6 +19,7 @@ from opensvc_hb.daemon.journal.reader import last_ran_elsewhere
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters
+from tests.core_builders import NOW, make_config, make_instance, make_node
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,6 @@ from pathlib import Path
 from types import SimpleNamespace as Record
 
 import pytest
-from core_builders import make_config
-from links_builders import KEYRING, make_beat
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.node_state import Liveness
@@ -15,6 +13,8 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon import comparison
 from opensvc_hb.daemon.comparison import NodeComparer
 from opensvc_hb.node.comparison_records import decode_document, encode_document
+from tests.core_builders import make_config
+from tests.links_builders import KEYRING, make_beat
 
 STATES = {"n1": State.STARTED, "n2": State.STOPPED}
 

@@ -18,14 +18,14 @@ import time
 from pathlib import Path
 
 import pytest
-from left_open import nothing_left_open
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb import client
 from opensvc_hb.daemon.access.connection import PeerCredentials, read_request
 from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.control.server import ControlServer, ControlSocketError, Limits
 from opensvc_hb.errors import ExitCode, HbError
+from tests.left_open import nothing_left_open
+from tests.waiting import LIMIT_S, wait_for
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 

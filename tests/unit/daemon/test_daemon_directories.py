@@ -1,15 +1,10 @@
 """The daemon's files leave the directories that go when an OpenSVC agent is removed."""
 
 import shutil
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.daemon.configuration.directories import separate_from_agent, unread_notes
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 
 def _filled(root):

@@ -7,19 +7,6 @@ import socket
 import threading
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-)
-from free_ports import free_port
-from links_builders import KEYRING
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatReceived, LinkDrained, LinkWorks
@@ -33,6 +20,19 @@ from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.network.unicast import UnicastCarrier
 from opensvc_hb.links.wire.codec import Sealer
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+)
+from tests.free_ports import free_port
+from tests.links_builders import KEYRING
+from tests.waiting import LIMIT_S
 
 ENDS_AT = NOW + TIMEOUT_S
 """When the peer's silence ends."""

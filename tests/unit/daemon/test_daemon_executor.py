@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from links_builders import make_config
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionResult, BeatRepeated, NodeNotReset, Stored
@@ -14,6 +13,7 @@ from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.executor import DELAY_PER_START_S, LOG_LAG_S, SLICE, EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.errors import ExitCode
+from tests.links_builders import make_config
 
 BEAT = Beat("n1", 1, 1, b"", ())
 

@@ -7,7 +7,6 @@ import queue
 import subprocess
 
 import pytest
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.daemon.watchers.failure_schedule import CHECK_DELAYS_S, PAUSE_MAX_S, FailureSchedule
 from opensvc_hb.daemon.watchers.failures import FailureWatch
@@ -16,6 +15,7 @@ from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.main_processes import MainProcess, MainProcesses
 from opensvc_hb.node.ownership import action_tags
 from opensvc_hb.node.paths import Root
+from tests.waiting import LIMIT_S, wait_for
 
 
 @contextlib.contextmanager

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import threading
 
-from core_builders import make_config
-from waiting import LIMIT_S
-
 from opensvc_hb.core.model.events import (
     BeatReceived,
     ConfigurationChanged,
@@ -19,6 +16,8 @@ from opensvc_hb.core.model.events import (
 )
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.inbox import Inbox, Reconfigured
+from tests.core_builders import make_config
+from tests.waiting import LIMIT_S
 
 
 def reported(name):

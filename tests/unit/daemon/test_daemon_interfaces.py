@@ -8,8 +8,6 @@ import queue
 import socket
 import struct
 
-from core_builders import make_config, make_instance, make_node, make_peer
-
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.watchers.interfaces import (
@@ -20,6 +18,7 @@ from opensvc_hb.daemon.watchers.interfaces import (
 )
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.core_builders import make_config, make_instance, make_node, make_peer
 
 NEW_LINK = 16
 HOLDINGS = {

@@ -13,12 +13,12 @@ import time
 from pathlib import Path
 
 import pytest
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.daemon.journal.format import decode_record
 from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_entries
 from opensvc_hb.daemon.journal.writer import BACKLOG_LINES, JournalStatistics, JournalThread, JournalWriter
+from tests.waiting import LIMIT_S, wait_for
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 

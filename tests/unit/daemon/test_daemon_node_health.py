@@ -7,7 +7,6 @@ import threading
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_instance, make_node, make_peer
 
 from opensvc_hb.cli.hbmgr.check.command import degraded_nodes
 from opensvc_hb.core.model import effects as fx
@@ -24,6 +23,7 @@ from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters
 from opensvc_hb.linux.storage import writable
 from opensvc_hb.node.paths import Root
+from tests.core_builders import NOW, make_config, make_instance, make_node, make_peer
 
 WHY = "/var is full: free some space"
 

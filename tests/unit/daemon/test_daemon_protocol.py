@@ -7,8 +7,6 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_node, make_peer
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.config import Protocol, Service, TakeoverPolicy
 from opensvc_hb.core.model.events import ConfigurationChanged
@@ -25,6 +23,8 @@ from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices
+from tests.core_builders import NOW, make_config, make_node, make_peer
+from tests.waiting import LIMIT_S, wait_for
 
 NODES = ("n1", "n2")
 MONITOR = """\

@@ -5,8 +5,6 @@ import socket
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_node
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import Link, LinkType
 from opensvc_hb.core.model.events import BeatReceived
@@ -17,6 +15,8 @@ from opensvc_hb.daemon.configuration.removed_nodes import former_links
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.linux.clock import boottime
+from tests.core_builders import NOW, make_config, make_node
+from tests.waiting import wait_for
 
 
 def cluster(*numbers, port=5000):

@@ -10,8 +10,6 @@ import threading
 from dataclasses import replace
 
 import pytest
-from core_builders import make_config, make_instance, make_node
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.disk_watch import WatcherSet, follow_kernel_log
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
@@ -22,6 +20,8 @@ from opensvc_hb.daemon.advice.failure_forecast import forecast
 from opensvc_hb.daemon.advice.settings import safety_notes
 from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch, WatchedDisks, disks_to_watch
 from opensvc_hb.errors import HbError
+from tests.core_builders import make_config, make_instance, make_node
+from tests.waiting import LIMIT_S, wait_for
 
 SAYS = """
 import json, sys

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.core.model.config import Policies, Service, TakeoverPolicy
 from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.retained_services import FORGET_S, FileFacts, merge_services
 from opensvc_hb.links.wire.keyring import generate, rotate
+from tests.core_builders import make_config
 
 WEB = Service("web", "web", ("n1", "n2"))
 BEFORE = {"web": WEB}

@@ -12,7 +12,6 @@ from queue import SimpleQueue
 from types import SimpleNamespace
 
 import pytest
-from core_builders import NOW, make_config, make_instance, make_node
 
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.events import CommandGiven, OrderGiven
@@ -23,6 +22,7 @@ from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import NOW, make_config, make_instance, make_node
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 LOOKS, ACTS, OTHER = 54321, 54322, 54323

@@ -6,13 +6,13 @@ import socket
 import time
 
 import pytest
-from core_builders import make_config, make_node
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.daemon.process.logging_setup import LOG_LEVELS, change_log_level, is_journald, set_up_logging
 from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
+from tests.core_builders import make_config, make_node
+from tests.waiting import LIMIT_S
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -5,7 +5,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import HealPolicy, LeasePolicy, Protocol, ResetKind, TakeoverPolicy
 from opensvc_hb.daemon.access.connection import PeerCredentials
@@ -13,6 +12,7 @@ from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.configuration.settings import OPTIONS, Settings, read_settings, waiting_for_restart
 from opensvc_hb.errors import ConfigurationErrors, ExitCode
 from opensvc_hb.linux import user_lookup
+from tests.waiting import wait_for
 
 
 def test_defaults_apply_without_config_file(tmp_path):

@@ -6,7 +6,6 @@ import threading
 import time
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import Avail
@@ -15,6 +14,7 @@ from opensvc_hb.daemon.watchers.status_cache import StatusCache
 from opensvc_hb.daemon.watchers.status_schedule import StatusSchedule
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.status_codec import encode_status
+from tests.waiting import LIMIT_S
 
 
 def play(schedule, until, took=0.0, now=0.0):

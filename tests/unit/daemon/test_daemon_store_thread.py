@@ -4,11 +4,11 @@ import threading
 from pathlib import Path
 
 import pytest
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.events import StatesStored, Stored
 from opensvc_hb.daemon.store.store_file import StoreError
 from opensvc_hb.daemon.store.thread import StoreThread
+from tests.waiting import LIMIT_S, wait_for
 
 PATH = Path("/var/lib/opensvc/hb.store")
 

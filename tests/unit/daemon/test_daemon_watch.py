@@ -5,8 +5,6 @@ import shutil
 import threading
 
 import pytest
-from fake_systemd import FakeSystemd
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.daemon.watchers import inotify as watch_module
 from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
@@ -14,6 +12,8 @@ from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
+from tests.unit.fake_systemd import FakeSystemd
+from tests.waiting import LIMIT_S, wait_for
 
 
 def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):

@@ -9,11 +9,11 @@ from unittest import mock
 
 import pytest
 from driver_loader import Recorder, checked, context, converted, driver, module
-from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
+from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 LAUNCHER = """#!/bin/sh
 # up while the flag exists; every call is noted

@@ -5,12 +5,12 @@ import runpy
 
 import driver_loader
 import pytest
-from disk_of_two_nodes import recording, without_settings
 from driver_loader import DRIVERS, Recorder, context, converted
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
 from opensvc_hb.linux.managers.systemd_unit import show_argv
 from opensvc_hb.linux.managers.unit_graph import graph_argv
+from tests.unit.disk_of_two_nodes import recording, without_settings
 
 OURS = ("app", "container", "disk", "fs", "ip", "share")
 NAMES = sorted(

@@ -7,10 +7,10 @@ import sys
 from contextlib import ExitStack
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.drivers.resource.container._network import FIREWALLD_RELAY
 from opensvc_hb.linux.containers.docker_api import is_listening
+from tests.waiting import wait_for
 
 CALL = 1
 REPLY = 2

@@ -18,14 +18,11 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
-
-from agents.trees import make_tree
-from waiting import LIMIT_S
-
 from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE
 from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
 from opensvc_hb.node.installed_agent import find_agent
+from tests.lab.agents.trees import make_tree
+from tests.waiting import LIMIT_S
 
 DRIVER = Path(__file__).parents[3] / "drivers/legacy/resHbOpenHA.py"
 ACTIONS = DRIVER.with_name("opensvc_hb_actions.py")

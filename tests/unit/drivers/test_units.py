@@ -12,10 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from agent_site import BASE, Site
 from driver_loader import Recorder, context, converted, driver, module
-from fake_systemd import SYSTEMCTL, FakeSystemd
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status
@@ -48,6 +45,9 @@ from opensvc_hb.linux.managers.unit_order import ordering_cycle
 from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.status_codec import resource_reports
+from tests.unit.agent_site import BASE, Site
+from tests.unit.fake_systemd import SYSTEMCTL, FakeSystemd
+from tests.waiting import LIMIT_S
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Service
@@ -27,6 +26,7 @@ from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, CancelToken, Result, kill_process_group, run
 from opensvc_hb.links.wire.keyring import generate
 from opensvc_hb.linux.json_records import read_record
+from tests.waiting import LIMIT_S, wait_for
 
 CARD = """
 [hb]

@@ -7,8 +7,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from core_builders import make_config
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import FenceLimitFound
@@ -17,6 +15,8 @@ from opensvc_hb.fencing import tried as tried_module
 from opensvc_hb.fencing.device import Device, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
+from tests.core_builders import make_config
+from tests.waiting import LIMIT_S, wait_for
 
 CARD = Device("n2", "fence_card", "", (("ip", "10.0.0.12"),), 1, 60.0, "hb.conf", 3, "fence#1")
 SAYS_OFF = PowerState(True, "it is off", says={CARD.name: True})

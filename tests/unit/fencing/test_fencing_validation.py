@@ -6,7 +6,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.check.command import unfenced_nodes, unguarded_replicas
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, FenceStatus
@@ -19,6 +18,7 @@ from opensvc_hb.fencing.helpers import missing_helper_errors
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_ON, Result
 from opensvc_hb.node.paths import Root
+from tests.core_builders import make_config
 
 ABOUT = """<resource-agent name="fence_card" shortdesc="A card">
 <parameters>

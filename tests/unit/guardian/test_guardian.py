@@ -12,8 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from guardian_site import Site, T, limited, lives, short_of_descriptors
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder
@@ -24,6 +22,8 @@ from opensvc_hb.linux.tracking import process_tags
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.started_flag import is_started, set_started, was_killed_by_guardian
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.unit.guardian_site import Site, T, limited, lives, short_of_descriptors
+from tests.waiting import LIMIT_S, wait_for
 
 pytestmark = pytest.mark.patient
 

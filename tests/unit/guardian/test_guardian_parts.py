@@ -16,11 +16,8 @@ import time
 from pathlib import Path
 
 import pytest
-from fake_watchdog import FakeWatchdog
-from guardian_site import short_of_descriptors
 from hypothesis import given
 from hypothesis import strategies as st
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model import effects as fx
@@ -58,6 +55,9 @@ from opensvc_hb.node.finding.file_errors import (
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed
+from tests.unit.fake_watchdog import FakeWatchdog
+from tests.unit.guardian_site import short_of_descriptors
+from tests.waiting import LIMIT_S, wait_for
 
 pytestmark = pytest.mark.patient
 
@@ -895,8 +895,8 @@ def test_listener_pauses_after_failed_accept_and_then_retries(tmp_path):
 SHORT = """
 import os, selectors, sys, time
 from pathlib import Path
-from guardian_site import short_of_descriptors
-from waiting import wait_for
+from tests.unit.guardian_site import short_of_descriptors
+from tests.waiting import wait_for
 from opensvc_hb.guardian.log import Log; from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.guardian.wire import Know
 
@@ -955,7 +955,7 @@ assert len(selector.get_map()) == 0
 
 def run_short(what, tmp_path):
     """Run in a process of one thread, as the guardian is: it forks."""
-    environment = {**os.environ, "PYTHONPATH": f"{TOP}:{TOP / 'tests'}:{TOP / 'tests/unit'}"}
+    environment = {**os.environ, "PYTHONPATH": str(TOP)}
     argv = [sys.executable, "-c", SHORT, what, str(tmp_path)]
     ended = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
     assert (ended.returncode, ended.stderr) == (0, "")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.core.model.guardian_schedule import (
@@ -24,6 +23,7 @@ from opensvc_hb.core.model.guardian_schedule import (
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.linux.clock import boottime
+from tests.waiting import wait_for
 
 
 def last_resort(tmp_path, kind=ResetKind.SYSRQ):

@@ -7,7 +7,6 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
@@ -18,6 +17,7 @@ from opensvc_hb.linux.tracking.escaped import EscapedProcess
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.waiting import LIMIT_S
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")
 ROOT, ELSEWHERE = Holding(HoldingKind.MOUNT_POINT, "/"), Holding(HoldingKind.MOUNT_POINT, "/nowhere")

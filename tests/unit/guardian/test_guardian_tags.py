@@ -3,7 +3,6 @@
 import os
 
 import pytest
-from agent_site import BASE, Site
 from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.actions.run import run_action
@@ -20,6 +19,7 @@ from opensvc_hb.node.ownership import (
     HoldingKind,
     action_tags,
 )
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"

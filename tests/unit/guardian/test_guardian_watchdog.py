@@ -1,9 +1,9 @@
 """A watchdog device: the timeout it grants, when it is fed, and what is reported about it."""
 
 import pytest
-from fake_watchdog import FakeWatchdog
 
 from opensvc_hb.guardian.watchdog import Facts, Watchdog, read_facts, resets_in_time, watchdog_notes
+from tests.unit.fake_watchdog import FakeWatchdog
 
 PATH = "/dev/watchdog9"
 

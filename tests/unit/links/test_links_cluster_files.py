@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from links_builders import NODES, make_link
 
 from opensvc_hb.core.model.config import Link, LinkType, Service
 from opensvc_hb.errors import ConfigurationErrors, ExitCode
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes, shared_digest
+from tests.links_builders import NODES, make_link
 
 TYPE_NAMES = ", ".join(kind.value for kind in LinkType)
 TUTORIAL = """\

@@ -8,7 +8,6 @@ import os
 from dataclasses import replace
 
 import pytest
-from links_builders import KEYRING, NODES, make_beat, make_link, make_table
 
 from opensvc_hb.core.model.messages import Ack, Beat, LinkAck
 from opensvc_hb.links.wire.codec import (
@@ -26,6 +25,7 @@ from opensvc_hb.links.wire.codec import (
 )
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring, accepted_key_ids, rotate
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+from tests.links_builders import KEYRING, NODES, make_beat, make_link, make_table
 
 LINK = make_link()
 

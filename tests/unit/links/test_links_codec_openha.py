@@ -5,8 +5,6 @@ from __future__ import annotations
 import sys
 
 import pytest
-from links_builders import KEYRING, NODES, make_beat, make_link
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.events import OpenHaBeatReceived
@@ -23,6 +21,8 @@ from opensvc_hb.links.openha.host import Host, hostid, this_host
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
 from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, RejectReason, Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from tests.links_builders import KEYRING, NODES, make_beat, make_link
+from tests.waiting import wait_for
 
 LINK = make_link()
 DIO = make_link(type=LinkType.DIO, device="/made/up", address="40", port=0)

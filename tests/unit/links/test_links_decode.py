@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 
 import pytest
-from links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
 from opensvc_hb.core.model.config import LinkType
@@ -13,6 +12,7 @@ from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.codec import Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES
+from tests.links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 

@@ -5,7 +5,6 @@ import shutil
 import subprocess
 
 import pytest
-from links_builders import KEYRING, NODES, make_link, make_slot
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.states import State
@@ -14,6 +13,7 @@ from opensvc_hb.links.openha.packet import OpenHaPacket, encode, encode_slot
 from opensvc_hb.links.wire.keyring import generate
 from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import SLOT_BLOCKS
+from tests.links_builders import KEYRING, NODES, make_link, make_slot
 
 SERVICES = tuple((f"svc{n}", State.STARTED) for n in range(100))
 OURS = make_slot(make_link(type=LinkType.DIO))

@@ -7,12 +7,12 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from links_builders import KEYRING, NODES, make_beat, make_link
 
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
 from opensvc_hb.links.wire.documents import COMPRESSED_MAX_BYTES, JOURNAL_TOPIC, REPEAT_BEATS, Documents
 from opensvc_hb.links.wire.keyring import render
+from tests.links_builders import KEYRING, NODES, make_beat, make_link
 
 LINK = make_link()
 DOCUMENT = {"text": random.Random(1).randbytes(30_000).hex()}

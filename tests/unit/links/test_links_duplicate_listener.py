@@ -6,18 +6,6 @@ import queue
 import struct
 
 import pytest
-from links_builders import (
-    KEYRING,
-    NODES,
-    MemoryDisk,
-    boot_clock,
-    make_beat,
-    make_config,
-    make_link,
-    make_slot,
-    take_until,
-)
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.duplicate_check import make_name_query
@@ -33,6 +21,18 @@ from opensvc_hb.links.network.raw_socket import udp_port_filter
 from opensvc_hb.links.openha.codec import NativeReader
 from opensvc_hb.links.threads.duplicate_listener import DuplicateNetListener
 from opensvc_hb.links.wire.codec import Opener, Rejected, RejectReason, Sealer
+from tests.links_builders import (
+    KEYRING,
+    NODES,
+    MemoryDisk,
+    boot_clock,
+    make_beat,
+    make_config,
+    make_link,
+    make_slot,
+    take_until,
+)
+from tests.waiting import LIMIT_S, wait_for
 
 DISK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=0.5)
 

@@ -15,12 +15,7 @@ import threading
 import time
 import urllib.error
 
-import etcd_bed
 import pytest
-from etcd_bed import Etcd
-from free_ports import free_port
-from links_builders import KEYRING, NODES, HandClock, make_config, make_link, make_slot
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.carrier import LinkRole
@@ -30,6 +25,11 @@ from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.links.etcd.identity import Endpoint, EtcdIdentities, EtcdIdentity
 from opensvc_hb.links.manager import etcd_carriers
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES
+from tests import etcd_bed
+from tests.etcd_bed import Etcd
+from tests.free_ports import free_port
+from tests.links_builders import KEYRING, NODES, HandClock, make_config, make_link, make_slot
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.patient
 

@@ -3,10 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from certificates import Authority
-from etcd_bed import Etcd
-from links_builders import KEYRING, make_link, make_slot
-from waiting import growing_limits
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.settings import read_settings
@@ -16,6 +12,10 @@ from opensvc_hb.links.etcd.carrier import EtcdCarrier
 from opensvc_hb.links.etcd.check import check_etcd
 from opensvc_hb.links.etcd.client import TIMEOUT_TEXT
 from opensvc_hb.links.etcd.credentials import Access, AccessError
+from tests.certificates import Authority
+from tests.etcd_bed import Etcd
+from tests.links_builders import KEYRING, make_link, make_slot
+from tests.waiting import growing_limits
 
 
 def settings_of(folder, text, **words):

@@ -5,9 +5,6 @@ from __future__ import annotations
 import socket
 
 import pytest
-from free_ports import free_port
-from links_builders import KEYRING, NODES, make_beat, make_link
-from waiting import wait_for
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.messages import link_tag
@@ -18,6 +15,9 @@ from opensvc_hb.links.network.unicast import UnicastCarrier
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, encode
 from opensvc_hb.links.wire.codec import RejectReason, Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from tests.free_ports import free_port
+from tests.links_builders import KEYRING, NODES, make_beat, make_link
+from tests.waiting import wait_for
 
 ALL = ForeignKind.DUPLICATE_NODE | ForeignKind.OPENHA_PACKET
 OTHERS = Keyring(bytes(16), (ClusterKey(1, bytes(32)),))

@@ -6,13 +6,13 @@ import os
 import stat
 
 import pytest
-from links_builders import make_beat, make_link
 
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.errors import ConfigurationError, ExitCode
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.codec import Opener, Rejected, RejectReason, Sealer
 from opensvc_hb.node.atomic_file import WriteError
+from tests.links_builders import make_beat, make_link
 
 GOOD = f"version 1\ncluster {'ab' * 16}\nkey 3 {'cd' * 32}\n"
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
 from opensvc_hb.core.model.messages import SERVICE_TAGS
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
 LINK = make_link()
 SEAL = make_seal(LINK)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 
 import pytest
-from links_builders import NODES, make_link
 
 from opensvc_hb.core.model.config import LinkType, Protocol
 from opensvc_hb.links.host_check import (
@@ -16,6 +15,7 @@ from opensvc_hb.links.host_check import (
     stable_device_path,
     write_veto_reason,
 )
+from tests.links_builders import NODES, make_link
 
 INTERFACES = {"lo": ("127.0.0.1", "::1"), "eth0": ("10.0.0.1", "fe80::1"), "eth9": ()}
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from links_builders import NODES, make_link
 
 from opensvc_hb.core.model.config import LinkType, Protocol
 from opensvc_hb.links.host_check import DeviceFacts, MachineFacts, check_machine
 from opensvc_hb.links.openha.limits import check_links, check_services, has_native_slot, slot_blocks
+from tests.links_builders import NODES, make_link
 
 NOT_NATIVE = [Protocol.OPENHA, Protocol.BOTH]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from links_builders import NODES, make_link
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.core.model.events import OpenHaBeatReceived
@@ -12,6 +11,7 @@ from opensvc_hb.links.openha.codec import OpenHaReader
 from opensvc_hb.links.openha.packet import SLOT_BYTES, OpenHaPacket, encode, encode_slot
 from opensvc_hb.links.openha.slot_watch import NEVER_WRITTEN_NOTE, OpenHaSlotWatch
 from opensvc_hb.links.wire.codec import RejectReason
+from tests.links_builders import NODES, make_link
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 

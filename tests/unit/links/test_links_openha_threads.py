@@ -16,11 +16,7 @@ import tempfile
 import uuid
 from pathlib import Path
 
-import etcd_bed
 import pytest
-from free_ports import free_port
-from links_builders import KEYRING, NODES, boot_clock, but_works, make_beat, make_link, take_until
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.config import Config, LinkType, Protocol, Service
 from opensvc_hb.core.model.events import (
@@ -37,6 +33,10 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.openha.host import Host
 from opensvc_hb.links.wire.codec import RejectReason
+from tests import etcd_bed
+from tests.free_ports import free_port
+from tests.links_builders import KEYRING, NODES, boot_clock, but_works, make_beat, make_link, take_until
+from tests.waiting import LIMIT_S, wait_for
 
 BLOCK = 512
 NETWORKS = [LinkType.NET, LinkType.UNICAST]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from links_builders import KEYRING, make_beat, make_link
 
 from opensvc_hb.links.wire.codec import Opener, Sealer
 from opensvc_hb.links.wire.slot_format import (
@@ -17,6 +16,7 @@ from opensvc_hb.links.wire.slot_format import (
     decode_slot,
     encode_slot,
 )
+from tests.links_builders import KEYRING, make_beat, make_link
 
 TAG = KEYRING.cluster_tag
 LEASE = b"lease block".ljust(BLOCK_BYTES, b"\0")

@@ -8,18 +8,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from links_builders import (
-    KEYRING,
-    NODES,
-    boot_clock,
-    make_beat,
-    make_config,
-    make_link,
-    make_seal,
-    make_slot,
-    take_until,
-)
-from waiting import LIMIT_S
 
 from opensvc_hb.core.model.config import LinkType, Protocol
 from opensvc_hb.core.model.events import SlotFound, SlotWritten
@@ -30,6 +18,18 @@ from opensvc_hb.links.manager import CARRIERS, Links
 from opensvc_hb.links.threads.factory import carrier_format
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot
 from opensvc_hb.linux.storage.disk_file import DiskFile
+from tests.links_builders import (
+    KEYRING,
+    NODES,
+    boot_clock,
+    make_beat,
+    make_config,
+    make_link,
+    make_seal,
+    make_slot,
+    take_until,
+)
+from tests.waiting import LIMIT_S
 
 
 @pytest.fixture

@@ -7,21 +7,6 @@ import queue
 import threading
 
 import pytest
-from links_builders import (
-    KEYRING,
-    NODES,
-    HandClock,
-    MemoryDisk,
-    boot_clock,
-    make_beat,
-    make_config,
-    make_lease,
-    make_link,
-    make_seal,
-    make_slot,
-    take_until,
-)
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.config import LinkType, Protocol
 from opensvc_hb.core.model.events import (
@@ -40,6 +25,21 @@ from opensvc_hb.links.threads.factory import LinkContext, make_listener
 from opensvc_hb.links.wire.codec import Opener, PartialTable, RejectReason
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+from tests.links_builders import (
+    KEYRING,
+    NODES,
+    HandClock,
+    MemoryDisk,
+    boot_clock,
+    make_beat,
+    make_config,
+    make_lease,
+    make_link,
+    make_seal,
+    make_slot,
+    take_until,
+)
+from tests.waiting import LIMIT_S, wait_for
 
 SLOW = 3600.0
 """A timeout with which a piece of a table stands for half a second."""

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from links_builders import KEYRING, NODES, make_lease, make_link, make_seal, make_slot
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.threads.slot_watch import SlotWatch
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, SlotBeat, decode_slot
+from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal, make_slot
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 SLOTS = {sequence: make_slot(LINK, sequence) for sequence in range(1, 6)}

@@ -17,10 +17,20 @@ import uuid
 from dataclasses import replace
 from pathlib import Path
 
-import etcd_bed
 import pytest
-from free_ports import free_port
-from links_builders import (
+
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.events import BeatReceived, BeatRefused, LinkDrained, LinkFailed, LinkWorks
+from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.manager import CARRIERS, Links
+from opensvc_hb.links.network import datagram
+from opensvc_hb.links.threads import sender
+from opensvc_hb.links.wire.codec import Opener, RejectReason, Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES
+from tests import etcd_bed
+from tests.free_ports import free_port
+from tests.links_builders import (
     KEYRING,
     NODES,
     MemoryDisk,
@@ -33,17 +43,7 @@ from links_builders import (
     make_slot,
     take_until,
 )
-from waiting import LIMIT_S, growing_limits, wait_for
-
-from opensvc_hb.core.model.config import LinkType
-from opensvc_hb.core.model.events import BeatReceived, BeatRefused, LinkDrained, LinkFailed, LinkWorks
-from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.manager import CARRIERS, Links
-from opensvc_hb.links.network import datagram
-from opensvc_hb.links.threads import sender
-from opensvc_hb.links.wire.codec import Opener, RejectReason, Sealer
-from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
-from opensvc_hb.links.wire.slot_format import SLOT_BYTES
+from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 TYPES = list(LinkType)
 NETWORKS = [kind for kind in TYPES if not kind.is_slot]

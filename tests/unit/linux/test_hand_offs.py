@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
-from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.holdings import service_holdings
 from opensvc_hb.linux.tracking.application import Application, container_list
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.unit.agent_site import BASE, Site
+from tests.unit.fake_systemd import FakeSystemd
 
 
 def of_script(tmp_path, text, **declared):

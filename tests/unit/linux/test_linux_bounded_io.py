@@ -10,12 +10,12 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from fake_engine import short_directory
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.links.etcd.client import EtcdClient
 from opensvc_hb.links.etcd.credentials import NO_ACCESS
 from opensvc_hb.linux.containers.docker_api import Conversation
+from tests.unit.fake_engine import short_directory
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n%s\r\n\r\n"
 SIZED, CHUNKED = b"Content-Length: 4000000", b"Transfer-Encoding: chunked"

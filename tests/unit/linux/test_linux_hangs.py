@@ -8,7 +8,6 @@ import struct
 import subprocess
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.hangs.finder import RunningService, StallFinder
@@ -16,6 +15,7 @@ from opensvc_hb.linux.hangs.port_history import HANG_POLLS, STALL_POLLS, Activit
 from opensvc_hb.linux.hangs.record import VALID_S, Hang, read_hangs, write_hangs
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
+from tests.waiting import wait_for
 
 POLLS_TO_HANG = HANG_POLLS + 3
 

@@ -9,7 +9,6 @@ import subprocess
 import sys
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb import client
 from opensvc_hb.agent.support.lock import LockHeldError, lock_if_unused, lock_snapshot, service_lock
@@ -22,6 +21,7 @@ from opensvc_hb.linux.locks import (
 )
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.worker.action import wait_for_action
+from tests.waiting import LIMIT_S
 
 HOLDS = """
 import fcntl, sys

@@ -6,13 +6,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.linux.tracking import process_tags
 from opensvc_hb.linux.tracking.launching import launch
 from opensvc_hb.linux.tracking.process_tags import TagReader, started_by
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.node.ownership import RESOURCE_TAG, TOKEN_TAG, action_tags
+from tests.waiting import wait_for
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 import socket
 
-from waiting import wait_for
-
 from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
+from tests.waiting import wait_for
 
 
 def test_a_connection_is_queued_and_has_no_inode_until_it_is_accepted() -> None:

@@ -8,9 +8,9 @@ import signal
 import threading
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
+from tests.waiting import LIMIT_S
 
 ROUNDS = 10_000
 

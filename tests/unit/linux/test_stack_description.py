@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from fake_engine import FakeContainer, FakeEngine, short_directory, volume_mount, volume_path
 
 from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.containers.stack import KeptStacks, StackMount, encode_stack
 from opensvc_hb.linux.containers.stack_survey import describe_stack
+from tests.unit.fake_engine import FakeContainer, FakeEngine, short_directory, volume_mount, volume_path
 
 UNNAMED = "a" * 64
 CONFIG = {

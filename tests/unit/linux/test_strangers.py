@@ -9,7 +9,6 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.kernel_files import text_of
@@ -22,6 +21,7 @@ from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.strangers import Place, Stranger, place_of, volumes_in
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, timer_slack_of
 from opensvc_hb.node.paths import Root
+from tests.unit.fake_systemd import FakeSystemd
 
 ID = "a" * 64
 

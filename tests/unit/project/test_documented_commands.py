@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import shlex
-import sys
-from pathlib import Path
 
 import pytest
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser, reorder_arguments
 from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.cli.svcmgr_options import read_command_line
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from documented import PAGES, commands
+from tests.documented import PAGES, commands
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

@@ -5,19 +5,16 @@ from __future__ import annotations
 import argparse
 import re
 import runpy
-import sys
 from pathlib import Path
 
 import pytest
-import released
 
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.history.events import SHOWN_COUNT
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import TIMEOUT_S
 from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, RESET_SHARE
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from documented import PAGES, TOP, sections
+from tests import released
+from tests.documented import PAGES, TOP, sections
 
 ALL_PAGES = [*TOP.glob("*.md"), *TOP.glob("docs/*.md")]
 MOVED_PAGES = runpy.run_path(str(TOP / "packaging/moved_pages.py"))["MOVED_PAGES"]

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import evidence
 import pytest
-from waiting import LIMIT_S
+
+from tests.waiting import LIMIT_S
 
 TESTS = Path(__file__).resolve().parents[2]
 CONFTEST = """

@@ -10,10 +10,10 @@ import sys
 from pathlib import Path
 
 import pytest
-import released
 
 import opensvc_hb
 from opensvc_hb import __version__
+from tests import released
 
 HERE = Path(__file__).resolve().parents[1]
 TELL = HERE.parent / "golden/released/tell_promises.py"

@@ -12,12 +12,12 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-import released
 
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ExitCode
+from tests import released
 
 
 @pytest.fixture(params=[*released.OLDEST_AND_NEWEST, released.PREVIOUS, released.BEFORE_LAST])

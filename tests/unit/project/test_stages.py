@@ -14,7 +14,8 @@ import psutil
 import pytest
 from run_stages import judge, read_stages
 from stage_results import Outcome, Record, Result, row
-from waiting import LIMIT_S, wait_for
+
+from tests.waiting import LIMIT_S, wait_for
 
 TOP = Path(__file__).resolve().parents[3]
 RUNNER = [sys.executable, str(TOP / "tests/run_stages.py")]

@@ -8,15 +8,6 @@ import queue
 import signal
 
 import pytest
-from runner_site import (
-    ARGV,
-    BareRunner,
-    World,
-    is_gone,
-    is_waited_for,
-    parent_of,
-)
-from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import CancelAction, RunAction
@@ -28,6 +19,15 @@ from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.messages import Finished, Printed, Ready
 from opensvc_hb.runner.protocol.status_codec import decode_status, encode_status
+from tests.unit.runner_site import (
+    ARGV,
+    BareRunner,
+    World,
+    is_gone,
+    is_waited_for,
+    parent_of,
+)
+from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 pytestmark = pytest.mark.patient
 

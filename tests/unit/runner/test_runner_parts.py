@@ -9,8 +9,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from runner_site import request_of
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
@@ -36,6 +34,8 @@ from opensvc_hb.runner.protocol.messages import (
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState, session_members
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport, read_report
 from opensvc_hb.runner.server.job import Job
+from tests.unit.runner_site import request_of
+from tests.waiting import LIMIT_S, wait_for
 
 
 @pytest.mark.parametrize(

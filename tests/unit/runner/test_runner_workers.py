@@ -13,8 +13,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from runner_site import ARGV, BareRunner, World, is_gone, request_of
-from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionResult
@@ -39,6 +37,8 @@ from opensvc_hb.runner.server.throttle import (
     Throttle,
 )
 from opensvc_hb.runner.worker.leftovers import StrayProcessDetector
+from tests.unit.runner_site import ARGV, BareRunner, World, is_gone, request_of
+from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 pytestmark = pytest.mark.patient
 

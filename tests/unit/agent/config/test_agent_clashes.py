@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.declare import conflict_text
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
@@ -11,6 +10,7 @@ from opensvc_hb.agent.config.names import list_services, misnamed_files
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.configuration import reloading
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 APP = "[app#1]\nscript = /srv/launcher\nstart = 1\n"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.declaration import Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.node import NodeAdapter
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 TUTORIAL = Path(__file__).parents[3] / "data/tutorial"

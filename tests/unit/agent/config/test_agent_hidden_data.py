@@ -6,8 +6,6 @@ import subprocess
 import sys
 
 import pytest
-from agent_site import BASE, Site
-from waiting import wait_for
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
@@ -18,6 +16,8 @@ from opensvc_hb.agent.sync.apply_changes import apply_changes
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.storage.hidden_data import stale_users
 from opensvc_hb.linux.tracking import started_flag
+from tests.unit.agent_site import BASE, Site
+from tests.waiting import wait_for
 
 DATABASE = "import sys, time; file = open(sys.argv[1], 'a'); print(flush=True); time.sleep(1000)"
 MOUNTED = """

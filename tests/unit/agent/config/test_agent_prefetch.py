@@ -4,12 +4,12 @@ import os
 from types import SimpleNamespace
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters import embedded
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.service import prefetch
 from opensvc_hb.agent.service.loader import Loader
+from tests.unit.agent_site import BASE, Site
 
 APP = "[app#1]\nstart = /usr/bin/touch FILE:first\n"
 

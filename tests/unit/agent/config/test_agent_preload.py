@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from agent_site import BASE, Site
+from tests.unit.agent_site import BASE, Site
 
 REPOSITORY = Path(__file__).resolve().parents[4]
 LAUNCHER = "#!/bin/sh\ncase $1 in\nstart) touch {up} ;;\nstop) rm -f {up} ;;\nstatus) [ -e {up} ] ;;\nesac\n"

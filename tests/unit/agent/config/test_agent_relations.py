@@ -1,19 +1,13 @@
 """The keywords that relate services are read alike with every agent, and wrong ones are refused."""
 
-import sys
-from pathlib import Path
-
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-
-from agents.trees import make_tree
-from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.check.command import local_declarations, relation_warnings
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.relations import Relation, RelationKind, make_graph
 from opensvc_hb.node.paths import Root
+from tests.core_builders import make_config
+from tests.lab.agents.trees import make_tree
 
 AGENTS = pytest.mark.parametrize("version", ["", "1.8", "2.1"])
 

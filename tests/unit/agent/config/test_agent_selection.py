@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import ACTION_SEQUENCES, Options
@@ -13,6 +12,7 @@ from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.svcmgr import act_on
 from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.node.services_table import ServiceLine
+from tests.unit.agent_site import BASE, Site
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.config.names import (
     NoSuchServiceError,
@@ -13,6 +12,7 @@ from opensvc_hb.agent.config.names import (
 )
 from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
+from tests.unit.agent_site import BASE, Site
 
 
 @pytest.fixture

@@ -1,20 +1,15 @@
 """Lines of a service's file that would change what runs are not ignored in silence."""
 
 import shutil
-import sys
-from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters.no_agent import NoAgentError
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.check.command import check_files
 from opensvc_hb.cli.hbmgr.check.report import Level
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 FILE = """[DEFAULT]
 nodes = n1 n2

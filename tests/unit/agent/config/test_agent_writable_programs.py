@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.writable_programs import writable_warning
@@ -13,6 +12,7 @@ from opensvc_hb.cli.hbmgr.check.exposure import permission_warnings, replaceable
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine
+from tests.unit.agent_site import BASE, Site
 
 NOBODY = 65534
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to somebody else")

@@ -1,19 +1,15 @@
 """A spare node checks the containers that an installed agent runs in a service's own engine."""
 
 import socket
-import sys
-from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_engine
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 WEB = """[DEFAULT]
 nodes = n1 n2

@@ -1,13 +1,8 @@
 """An installed agent that lacks our driver or a tool is reported."""
 
-import sys
 import venv
-from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_needs
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
@@ -17,6 +12,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr import agent_driver
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 WEB = "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\n"
 MOUNT = "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /srv/web\n"

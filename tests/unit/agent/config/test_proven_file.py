@@ -1,11 +1,11 @@
 """A service's file gets an error: the version under which the service ran stands in for it."""
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.node import proven_files
+from tests.unit.agent_site import BASE, Site
 
 RIGHT = BASE + "[hb#0]\ntype = OpenHA\n[fs#1]\ntype = fake\nfile = FILE:up\n"
 WRONG_VALUE = RIGHT + "restart = 6O\n"

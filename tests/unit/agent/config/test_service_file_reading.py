@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError
@@ -11,6 +10,7 @@ from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import Kind
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/a\nmnt = /a\n"

@@ -1,9 +1,8 @@
 """The file of a running service names another resource, and nobody has applied that change."""
 
-from agent_site import BASE, Site
-
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import round_findings
+from tests.unit.agent_site import BASE, Site
 
 STARTED = BASE + "[hb#0]\ntype = OpenHA\n[fs#1]\ntype = fake\nfile = FILE:old\n"
 REPLACED = STARTED.replace(":old", ":new")

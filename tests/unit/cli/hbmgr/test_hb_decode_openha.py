@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 
 import pytest
-from links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
@@ -14,6 +13,7 @@ from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.openha.packet import PACKET_BYTES, encode_slot
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.codec import Sealer
+from tests.links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 CAPTURES = Path(__file__).parents[3] / "data/openha/captures"
 EXPECTED = json.loads((CAPTURES / "expected.json").read_text())

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, settled
-
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model.config import Monitored, Monitoring
 from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
@@ -15,6 +13,7 @@ from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, settled
 
 
 def page_of(state):

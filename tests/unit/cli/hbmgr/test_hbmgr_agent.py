@@ -10,15 +10,12 @@ from types import SimpleNamespace
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-
-from agents.trees import make_tree
-
 from opensvc_hb.cli.hbmgr import agent_driver
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.installed_agent import LAST_AGENT_FILE
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
 
 
 @pytest.fixture

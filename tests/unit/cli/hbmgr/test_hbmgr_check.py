@@ -6,9 +6,6 @@ import json
 from argparse import Namespace
 
 import pytest
-from agent_site import BASE, Site
-from alarm_builders import pair
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.agent.adapters import preflight
 from opensvc_hb.agent.adapters.preflight import node_findings
@@ -24,6 +21,9 @@ from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.node.finding.checks import without_fix
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.paths import Root
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
+from tests.unit.agent_site import BASE, Site
+from tests.unit.alarm_builders import pair
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"

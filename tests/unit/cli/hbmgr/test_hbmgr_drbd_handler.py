@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.cli.hbmgr.drbd_handler import NO_DAEMON_LIMIT_S, UNKNOWN_DISK_LIMIT_S, fence_peer
 from opensvc_hb.client import DaemonDown
@@ -18,6 +17,7 @@ from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 
 class Daemon:

@@ -8,7 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from links_builders import make_slot
 
 from opensvc_hb.agent.resource import Concern, Resource, Status
 from opensvc_hb.cli.hbmgr.check import guard_lease, guards
@@ -22,6 +21,7 @@ from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.paths import Root
+from tests.links_builders import make_slot
 
 NETWORKS = "n1 unicast lo 127.0.0.1 5001 10\nn2 unicast lo 127.0.0.1 5002 10\n"
 NODES = ("n1", "n2")

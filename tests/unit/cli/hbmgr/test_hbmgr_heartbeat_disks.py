@@ -4,7 +4,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from links_builders import make_link, make_slot
 
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import NotCleared, disk_obstacles
@@ -13,6 +12,7 @@ from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
+from tests.links_builders import make_link, make_slot
 
 EXT_AT, EXT = 1080, b"\x53\xef"
 OTHERS_AT = 100 * 512

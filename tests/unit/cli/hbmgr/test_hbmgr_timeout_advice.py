@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import NOW, TIMEOUT_S, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.core.model.node_state import Liveness, SlotWrite
@@ -18,6 +17,7 @@ from opensvc_hb.daemon.watchers.silence_history import (
     silences_path,
 )
 from opensvc_hb.node.paths import Root
+from tests.core_builders import NOW, TIMEOUT_S, make_config, make_entry, make_instance, make_node, make_peer
 
 
 def heard(state, at, **peer):

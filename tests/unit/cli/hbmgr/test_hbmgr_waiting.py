@@ -9,11 +9,11 @@ import sys
 import threading
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.cli.hbmgr.commands.orders import order_progress
 from opensvc_hb.cli.hbmgr.status import waiting
 from opensvc_hb.node.paths import Root
+from tests.waiting import LIMIT_S
 
 ACTION = {"verb": "start", "running_for_s": 12.0, "awaits": "app#1", "awaits_for_s": 48.0}
 WORDS = "start 12 s: app#1 is not up yet, and has another 48 s"

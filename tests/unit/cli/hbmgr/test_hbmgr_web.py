@@ -8,8 +8,6 @@ import ssl
 import threading
 
 import pytest
-from certificates import Authority
-from waiting import wait_for
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
@@ -18,6 +16,8 @@ from opensvc_hb.cli.hbmgr.web.command import _read_password, _tls_context, build
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.paths import Root
+from tests.certificates import Authority
+from tests.waiting import wait_for
 
 LOOPBACK = ("127.0.0.1", 0)
 

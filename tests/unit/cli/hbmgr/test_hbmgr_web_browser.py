@@ -5,15 +5,15 @@ import threading
 from pathlib import Path
 
 import pytest
-from browser import running_browser
-from waiting import wait_for
-from web_cluster import TEN, WebCluster
 
 from opensvc_hb.cli.hbmgr.web import command
 from opensvc_hb.cli.hbmgr.web.server import WebServer
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
+from tests.browser import running_browser
+from tests.waiting import wait_for
+from tests.web_cluster import TEN, WebCluster
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(300)]
 

@@ -6,7 +6,6 @@ import io
 import itertools
 
 import pytest
-from openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.actions import Action, ServiceSnapshot, refusal_text
 from opensvc_hb.cli.openha.console import Console
@@ -15,6 +14,7 @@ from opensvc_hb.cli.openha.view import ServiceView
 from opensvc_hb.core.model.states import State
 from opensvc_hb.node.finding.edge import script_result
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
 ALL = [state for state in State if state is not State.FROZEN_START]
 

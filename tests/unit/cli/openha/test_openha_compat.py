@@ -12,7 +12,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from openha_fakes import FakeDaemon, FakeService, write_cluster
 
 from opensvc_hb.cli.openha.compat import CompatError, disable_tree, install, read_record, remove
 from opensvc_hb.core.model.states import State
@@ -20,6 +19,7 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.openha.state_file_format import state_file, write_state
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, FakeService, write_cluster
 
 REPOSITORY = Path(__file__).resolve().parents[4]
 ENTRIES = {"bin", "conf", "doc", "env.sh", "ezha", "ezha.init", "log", "services"}

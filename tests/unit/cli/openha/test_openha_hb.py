@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from openha_fakes import FakeDaemon, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.hb import HbCommand
 from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, Machine
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, fake_console, write_cluster
 
 MONITOR = """\
 # the paths of n1

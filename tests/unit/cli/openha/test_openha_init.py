@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
 
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.cli.openha.init import (
@@ -18,6 +17,7 @@ from opensvc_hb.cli.openha.init import (
 )
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand, end_daemon
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
 
 
 class Site:

@@ -7,8 +7,6 @@ import os
 import threading
 from pathlib import Path
 
-from waiting import LIMIT_S
-
 from opensvc_hb.cli.openha.ps import (
     DaemonInfo,
     ThreadInfo,
@@ -21,6 +19,7 @@ from opensvc_hb.cli.openha.ps import (
 )
 from opensvc_hb.cli.openha.view import LinkView
 from opensvc_hb.node.paths import Root
+from tests.waiting import LIMIT_S
 
 
 def link(kind, role, device, address, port=0, timeout_s=10.0):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.model.events import OpenHaBeatReceived
 from opensvc_hb.core.model.node_state import Liveness
@@ -13,6 +12,7 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import shown_state, status_document
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 
 def node(liveness=Liveness.ALIVE):

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.services_file import add_service
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.node.paths import Root
+from tests.openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 
 
 @pytest.fixture

@@ -1,7 +1,8 @@
 """A node was away while an order was given or a file was sent; played in the simulator's world."""
 
 import pytest
-from conversation import Play
+
+from tests.conversation import Play
 
 
 def cluster(scene="links=net:5,dio:5", nodes=2):

@@ -5,20 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    answers,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies, Protocol
@@ -54,6 +40,20 @@ from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    answers,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
 
 BEFORE = 5
 """The incarnation in the store."""

@@ -5,18 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies
@@ -31,6 +19,18 @@ from opensvc_hb.core.model.node_state import Liveness, PeerAck, Phase, RestartPr
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.fence_turns import BEGIN_S, MARGIN_S, announced_turn, next_turn_at, note_contact
 from opensvc_hb.core.step import step
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
 
 DELAY_S = 20.0  # the length of a turn
 HEARD_AT = NOW - TIMEOUT_S

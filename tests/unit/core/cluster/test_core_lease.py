@@ -5,22 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    announced,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    reply_code,
-    settled,
-)
 
 from opensvc_hb.core.lease.renewal import guarded_services
 from opensvc_hb.core.model import effects as fx
@@ -55,6 +39,22 @@ from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    announced,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    reply_code,
+    settled,
+)
 
 LINKS = ("net", "dio")
 OWN_SLOT = "dio:/dev/shared:0"

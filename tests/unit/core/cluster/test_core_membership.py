@@ -5,19 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NODES,
-    NOW,
-    TIMEOUT_S,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-)
 
 from opensvc_hb.core.lease.arrival import BACKDATE_MAX_S
 from opensvc_hb.core.model import effects as fx
@@ -51,6 +38,19 @@ from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.sim.cluster.world import World
+from tests.core_builders import (
+    NODES,
+    NOW,
+    TIMEOUT_S,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
 
 LINKS = ("net", "unicast", "dio")
 OWN_SLOT = "dio:/dev/shared:0"

@@ -5,20 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    rule_ids,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Protocol
@@ -35,6 +21,20 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.peers.openha_peer import OFFER_WAIT_S, READY_MEANS_FROZEN_S
 from opensvc_hb.core.step import step
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    rule_ids,
+)
 
 NET = "net:eth0:239.131.50.10:1244"
 DIO = "dio:/dev/shared:10"

@@ -6,7 +6,13 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, DisksTaken, Ticked
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.step import step
+from tests.core_builders import (
     NOW,
     announced,
     make_beat,
@@ -18,12 +24,6 @@ from core_builders import (
     only,
     receive,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, DisksTaken, Ticked
-from opensvc_hb.core.model.node_state import Lease, Liveness
-from opensvc_hb.core.model.states import Avail, State
-from opensvc_hb.core.step import step
 
 LINKS = {"a lease": ("net", "dio"), "networks alone": ("net",)}
 

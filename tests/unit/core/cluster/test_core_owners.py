@@ -5,17 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Service
@@ -36,6 +25,17 @@ from opensvc_hb.core.queries.snapshot import make_stored_state
 from opensvc_hb.core.queries.summarise import needs_lease, summary_of
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
+from tests.core_builders import (
+    NOW,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
 
 LEASED = ("net", "dio")
 NOBODY = "U0"

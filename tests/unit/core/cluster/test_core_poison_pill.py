@@ -5,19 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    rule_ids,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies
@@ -50,6 +37,19 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.peers import TAKEOVER_ALARM_S, takeovers
 from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_copy
 from opensvc_hb.links.wire.head import decode_head, encode_head
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    rule_ids,
+)
 
 LINKS = ("net", "dio")
 PEER_NET, PEER_SLOT = "net:eth0:239.131.50.10:1244", "dio:/dev/shared:10"

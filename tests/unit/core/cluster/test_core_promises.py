@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, TIMEOUT_S, make_config, only
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies
@@ -21,6 +20,7 @@ from opensvc_hb.core.model.events import (
 )
 from opensvc_hb.core.model.node_state import Claim, Liveness, new_node
 from opensvc_hb.core.step import step
+from tests.core_builders import NOW, TIMEOUT_S, make_config, only
 
 WITHIN_S = 30.0
 LIFE, SEQUENCE = 3, 500

@@ -5,7 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ReplicaReported, SlotView, Ticked
+from opensvc_hb.core.model.instance import Replica, obstacle
+from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD
+from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck
+from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.core.storage.replica import MayWrite, write_permit
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     command,
     make_config,
@@ -17,16 +27,6 @@ from core_builders import (
     reply_code,
     rule_ids,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ReplicaReported, SlotView, Ticked
-from opensvc_hb.core.model.instance import Replica, obstacle
-from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD
-from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck
-from opensvc_hb.core.model.states import State, Verb
-from opensvc_hb.core.step import step
-from opensvc_hb.core.storage.replica import MayWrite, write_permit
-from opensvc_hb.errors import ExitCode
 
 CUT = ReplicaReported("svc1", is_cut=True, connected_at=NOW - 1)
 WHOLE = ReplicaReported("svc1")

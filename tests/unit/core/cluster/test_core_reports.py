@@ -3,13 +3,13 @@
 import itertools
 
 import pytest
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.model.events import ResourcesReported, Ticked
 from opensvc_hb.core.model.instance import InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.core.step import step
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 RESTS = (
     State.STARTED,

@@ -5,21 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    announced,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    reply_code,
-    rule_ids,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import (
@@ -40,6 +25,21 @@ from opensvc_hb.core.writers.disk_loss import PREEMPTION_WINDOW_S
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    announced,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    reply_code,
+    rule_ids,
+)
 
 TAKEN = DisksTaken("svc1", 3, "/dev/sdb is reserved by deb2 (key 0x2)")
 

@@ -5,18 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import (
@@ -34,6 +22,18 @@ from opensvc_hb.core.model.states import PERMISSIVE, ActionVerb, Avail, State, V
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+)
 
 
 def node(state=State.STARTED, **rest):

@@ -5,19 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    answers,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    reply_code,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies
@@ -38,6 +25,19 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    answers,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    reply_code,
+)
 
 
 def node(*instances, liveness=Liveness.ALIVE, peer_state=State.STOPPED, links=("net",), **policies):

@@ -3,13 +3,22 @@
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, TIMEOUT_S, command, make_config, make_instance, make_node, make_peer, only
 
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, State, Verb
 from opensvc_hb.core.peers.start_permit import StartPermit, may_begin, renew_permit
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    command,
+    make_config,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+)
 
 UNTIL = NOW + 6.0
 FIRST_ID = 8

@@ -6,17 +6,6 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    reply_code,
-)
 
 from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S, _after_boot, adopted_state
@@ -43,6 +32,17 @@ from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    reply_code,
+)
 
 ALIVE_BEFORE = (State.STARTED, State.STARTING, State.STOPPING)
 

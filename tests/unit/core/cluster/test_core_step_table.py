@@ -1,10 +1,9 @@
 """Does every event have a handler?"""
 
-from core_builders import NOW, make_config, make_node
-
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import Event, OrderGiven
 from opensvc_hb.core.step import EVENT_HANDLERS, step
+from tests.core_builders import NOW, make_config, make_node
 
 
 def test_every_event_type_has_handler():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import TIMEOUT_S, make_config
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import StopKind
@@ -12,6 +11,7 @@ from opensvc_hb.sim.cluster import reloads
 from opensvc_hb.sim.cluster.hosts import Crash, CrashKind
 from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
+from tests.core_builders import TIMEOUT_S, make_config
 
 
 def two_nodes(links=("net",)):

@@ -3,19 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import (
-    NOW,
-    command,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    reply_code,
-    rule_ids,
-    settled,
-)
 
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.core.model import effects as fx
@@ -37,6 +24,19 @@ from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    command,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    reply_code,
+    rule_ids,
+    settled,
+)
 
 DOWN = (ResourceReport("app#1", ProbeStatus.DOWN, "exit 1"),)
 STARTING = RunningAction(1, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)

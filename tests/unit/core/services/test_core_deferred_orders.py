@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.commands.deferred import FILE_SYNC_S
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.node_state import Liveness, PeerLink, Phase
+from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     TIMEOUT_S,
     answers,
@@ -17,14 +25,6 @@ from core_builders import (
     receive,
     reply_code,
 )
-
-from opensvc_hb.core.commands.deferred import FILE_SYNC_S
-from opensvc_hb.core.model.config import Policies
-from opensvc_hb.core.model.events import PeerConfirmedDead, Ticked
-from opensvc_hb.core.model.node_state import Liveness, PeerLink, Phase
-from opensvc_hb.core.model.states import State, Verb
-from opensvc_hb.core.step import step
-from opensvc_hb.errors import ExitCode
 
 CONFIG = make_config(policies=Policies())
 NEXT = NOW + 0.1

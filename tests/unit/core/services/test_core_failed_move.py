@@ -1,7 +1,18 @@
 """A planned move whose stop is refused or fails: the service stays, unless another node can have it."""
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, DaemonStopping, StopKind
+from opensvc_hb.core.model.node_state import Lease, Liveness, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.target import TargetState, next_target
+from opensvc_hb.core.services import failed_move
+from opensvc_hb.core.step import step
+from opensvc_hb.core.writers import next_start, pending_stop
+from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
+from tests.core_builders import (
     NOW,
     announced,
     answers,
@@ -14,17 +25,6 @@ from core_builders import (
     only,
     settled,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, DaemonStopping, StopKind
-from opensvc_hb.core.model.node_state import Lease, Liveness, Phase
-from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.core.model.target import TargetState, next_target
-from opensvc_hb.core.services import failed_move
-from opensvc_hb.core.step import step
-from opensvc_hb.core.writers import next_start, pending_stop
-from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
 
 BUSY = (ActionResult.FAILED, Avail.MIXED, 1, "fs#1 is busy")
 REFUSED = (ActionResult.NOT_RUN, Avail.UNKNOWN, 0, "a swap file")

@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
-
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, ConfigurationChanged, Ticked
 from opensvc_hb.core.model.node_state import Liveness
@@ -11,6 +9,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.services.negotiation import apply_verdict
 from opensvc_hb.core.step import step
 from opensvc_hb.core.turn import Turn
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
 
 
 def with_file(digest):

@@ -6,21 +6,6 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    announced,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    reply_code,
-    settled,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
@@ -50,6 +35,21 @@ from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, best_readiness, matched_rules
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    announced,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    reply_code,
+    settled,
+)
 
 BOOLEANS = (False, True)
 MOVES = frozenset(

@@ -6,7 +6,19 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.instance import Offer
+from opensvc_hb.core.model.messages import LinkAck
+from opensvc_hb.core.model.node_state import Liveness, PeerAck, Phase
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
+from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.core.services.negotiation import apply_verdict, is_start_acked, matching_rule
+from opensvc_hb.core.step import step
+from opensvc_hb.core.turn import Turn
+from tests.core_builders import (
     NOW,
     ROLE_NODES,
     TIMEOUT_S,
@@ -21,18 +33,6 @@ from core_builders import (
     receive,
     settled,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import Policies, TakeoverPolicy
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
-from opensvc_hb.core.model.instance import Offer
-from opensvc_hb.core.model.messages import LinkAck
-from opensvc_hb.core.model.node_state import Liveness, PeerAck, Phase
-from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
-from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.core.services.negotiation import apply_verdict, is_start_acked, matching_rule
-from opensvc_hb.core.step import step
-from opensvc_hb.core.turn import Turn
 
 ANNOUNCED = [None, *State]
 """What a peer says of a service; None when its table does not have it."""

@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness, Phase
+from opensvc_hb.core.model.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     announced,
     command,
@@ -17,15 +26,6 @@ from core_builders import (
     receive,
     reply_code,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import Policies, TakeoverPolicy
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
-from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
-from opensvc_hb.core.model.node_state import Liveness, Phase
-from opensvc_hb.core.model.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
-from opensvc_hb.core.step import step
-from opensvc_hb.errors import ExitCode
 
 UNDER_WAY = {
     State.STARTING: RunningAction(1, ActionVerb.START, Purpose.RULE, State.STARTED, NOW),

@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.instance import Freeze
+from opensvc_hb.core.model.messages import PROBING
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     command,
     make_beat,
@@ -16,14 +24,6 @@ from core_builders import (
     receive,
     reply_code,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult
-from opensvc_hb.core.model.instance import Freeze
-from opensvc_hb.core.model.messages import PROBING
-from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.core.step import step
-from opensvc_hb.errors import ExitCode
 
 DEAD = "app#1 is down (exit 1)"
 

@@ -1,11 +1,11 @@
 """Checks, failback and giveback, played by unchanged cores in the simulator's world."""
 
 import pytest
-from conversation import Play
 
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.services import failback
 from opensvc_hb.daemon.control.documents import _placement_status
+from tests.conversation import Play
 
 CHECKED, RETURNING = "check_s=1", "failback_s=20"
 

@@ -3,7 +3,14 @@
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import DaemonStopping, StopKind, Ticked
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.services.prefetch import LEAD_MAX_S, LEAD_TIMEOUT_SHARE, PROBE_VALID_S, PROBES_MAX
+from opensvc_hb.core.step import step
+from tests.core_builders import (
     NOW,
     TIMEOUT_S,
     make_beat,
@@ -15,13 +22,6 @@ from core_builders import (
     only,
     receive,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import Policies
-from opensvc_hb.core.model.events import DaemonStopping, StopKind, Ticked
-from opensvc_hb.core.model.states import State
-from opensvc_hb.core.services.prefetch import LEAD_MAX_S, LEAD_TIMEOUT_SHARE, PROBE_VALID_S, PROBES_MAX
-from opensvc_hb.core.step import step
 
 ASKED_AT = NOW + TIMEOUT_S - min(LEAD_TIMEOUT_SHARE * TIMEOUT_S, LEAD_MAX_S)
 

@@ -1,7 +1,16 @@
 """A switch that is typed on a node where the service does not run."""
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, AgentFlagsSeen, Ticked
+from opensvc_hb.core.model.instance import Purpose, RunningAction
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.services import switchover
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     answers,
     command,
@@ -14,15 +23,6 @@ from core_builders import (
     only,
     receive,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, AgentFlagsSeen, Ticked
-from opensvc_hb.core.model.instance import Purpose, RunningAction
-from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.core.services import switchover
-from opensvc_hb.core.step import step
-from opensvc_hb.errors import ExitCode
 
 CONFIG = make_config()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported, Ticked
@@ -17,6 +16,7 @@ from opensvc_hb.core.step import step
 from opensvc_hb.core.turn import Turn, stop_verb
 from opensvc_hb.core.writers import next_start
 from opensvc_hb.errors import NEEDS_A_PERSON
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
 
 ALONE = make_config(nodes=("deb1",))
 BEFORE = 1e-3

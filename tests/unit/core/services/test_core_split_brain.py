@@ -6,7 +6,18 @@ import itertools
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import HealPolicy, Policies, Service
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, ResourcesReported, Ticked
+from opensvc_hb.core.model.instance import Freeze, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import ACTIVE, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.queries.summarise import resources_up
+from opensvc_hb.core.rules.situation import Precedence
+from opensvc_hb.core.services.split_brain import goes_first, precedence
+from opensvc_hb.core.step import step
+from tests.core_builders import (
     NODES,
     NOW,
     announced,
@@ -19,17 +30,6 @@ from core_builders import (
     only,
     receive,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import HealPolicy, Policies, Service
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, ResourcesReported, Ticked
-from opensvc_hb.core.model.instance import Freeze, Purpose, RunningAction
-from opensvc_hb.core.model.node_state import Liveness
-from opensvc_hb.core.model.states import ACTIVE, ActionVerb, Avail, State, Verb
-from opensvc_hb.core.queries.summarise import resources_up
-from opensvc_hb.core.rules.situation import Precedence
-from opensvc_hb.core.services.split_brain import goes_first, precedence
-from opensvc_hb.core.step import step
 
 START = RunningAction(5, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
 

@@ -3,8 +3,6 @@
 import zlib
 
 import pytest
-from conversation import Play
-from verdict_builders import evidence_of
 
 from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.status.overview import status_text
@@ -20,6 +18,8 @@ from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_co
 from opensvc_hb.links.wire.head import MalformedError
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 from opensvc_hb.node.finding.encoding import decode_status
+from tests.conversation import Play
+from tests.verdict_builders import evidence_of
 
 pytestmark = pytest.mark.patient
 

@@ -3,18 +3,6 @@
 import dataclasses
 
 import pytest
-from core_builders import (
-    NOW,
-    TIMEOUT_S,
-    command,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    reply_code,
-    rule_ids,
-)
 
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
@@ -26,6 +14,18 @@ from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
 from opensvc_hb.core.writers import instance_health, next_start
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    TIMEOUT_S,
+    command,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    reply_code,
+    rule_ids,
+)
 
 THREE = ("deb1", "deb2", "deb3")
 GONE = Liveness.UNKNOWN

@@ -1,7 +1,15 @@
 """A service that was switched away: what ends the time in which the other node goes first."""
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.instance import Switchover
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.core.step import step
+from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
     NOW,
     answers,
     command,
@@ -12,14 +20,6 @@ from core_builders import (
     make_peer,
     only,
 )
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
-from opensvc_hb.core.model.instance import Switchover
-from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import Avail, State, Verb
-from opensvc_hb.core.step import step
-from opensvc_hb.errors import ExitCode
 
 
 @pytest.mark.parametrize(("left_s", "is_looked_at"), [(30.0, False), (0.0, True)])

@@ -3,18 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import (
-    NOW,
-    answers,
-    command,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    settled,
-)
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
@@ -35,6 +23,18 @@ from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    answers,
+    command,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    settled,
+)
 
 STOPPED = make_entry(State.STOPPED)
 WRONG = replace(STOPPED, file_digest=CANNOT_START)

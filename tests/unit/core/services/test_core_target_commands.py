@@ -6,20 +6,6 @@ import re
 from dataclasses import replace
 
 import pytest
-from core_builders import (
-    NOW,
-    announced,
-    command,
-    make_beat,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-    only,
-    receive,
-    reply_code,
-)
 
 from opensvc_hb.core.lifecycle.startup import add_service
 from opensvc_hb.core.model import effects as fx
@@ -34,6 +20,20 @@ from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode
+from tests.core_builders import (
+    NOW,
+    announced,
+    command,
+    make_beat,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+    only,
+    receive,
+    reply_code,
+)
 
 OFF = TargetOrder(TargetState.OFF, 3, "deb2", "root", "the disk is moved", "today")
 HELD = TargetOrder(TargetState.HELD, 3, "deb2", "root", "", "today")

@@ -6,7 +6,6 @@ import random
 from types import SimpleNamespace
 
 import pytest
-from core_builders import make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
@@ -19,6 +18,7 @@ from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux.network.addresses import IpRecord
 from opensvc_hb.linux.network.connections import Connection
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.core_builders import make_config, make_entry, make_instance, make_node, make_peer
 
 ADDRESS = bytes([192, 0, 2, 50])
 HOLDINGS = {"svc1": [Holding(HoldingKind.ADDRESS, "192.0.2.50 on eth0")]}

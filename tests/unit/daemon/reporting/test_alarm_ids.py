@@ -3,13 +3,9 @@
 import ast
 import functools
 import re
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
-from documented import TOP, sections
 
 from opensvc_hb.node.finding.texts import TEXTS
+from tests.documented import TOP, sections
 
 ROW = re.compile(r"^\| \[`([^`]+)`\]\S+ \| ((?:error|warning|note)[a-z, ]*) \|", re.MULTILINE)
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from conversation import parse_spec
 
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.services import earlier_failure_alarms
 from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_copy
 from opensvc_hb.sim.scenarios.script import ScriptRunner
+from tests.conversation import parse_spec
 
 BOTH = {"deb1": ["peer-start-failed-earlier"], "deb2": ["start-failed-earlier"]}
 NONE = {"deb1": [], "deb2": []}

@@ -1,7 +1,6 @@
 """Standing advice on a configuration that is valid but has drawbacks."""
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
 from opensvc_hb.daemon.advice.failure_forecast import forecast
@@ -11,6 +10,7 @@ from opensvc_hb.daemon.advice.settings import (
     safety_notes,
     service_count_notes,
 )
+from tests.core_builders import make_config
 
 
 def many(count, timeout_s, nodes=("deb1", "deb2")):

@@ -3,17 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from alarm_builders import alarm_lines, pair
-from core_builders import (
-    NODES,
-    NOW,
-    TIMEOUT_S,
-    make_config,
-    make_entry,
-    make_instance,
-    make_node,
-    make_peer,
-)
 
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
@@ -38,6 +27,17 @@ from opensvc_hb.node.finding.file_errors import (
     service_error,
 )
 from opensvc_hb.node.finding.record import ERROR, Finding
+from tests.core_builders import (
+    NODES,
+    NOW,
+    TIMEOUT_S,
+    make_config,
+    make_entry,
+    make_instance,
+    make_node,
+    make_peer,
+)
+from tests.unit.alarm_builders import alarm_lines, pair
 
 HERE, THERE = NODES
 OTHER = b"another!"

@@ -8,13 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from safety_table import SET_UPS, fate
 
 from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
 from opensvc_hb.daemon.advice.failure_forecast import ProtectedGroup, forecast
 from opensvc_hb.daemon.advice.settings import safety_notes
 from opensvc_hb.fencing.device import Device, can_report_power
 from opensvc_hb.sim.scenarios.cluster_spec import NODES
+from tests.safety_table import SET_UPS, fate
 
 SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
 WITH_DISK = replace(SHORT, links="net:5,net:5,dio:5")

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core_builders import make_config, make_node, make_peer
-
 from opensvc_hb.core.model.config import Policies
 from opensvc_hb.core.model.messages import FenceTurn
 from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes, configured_wait_note
+from tests.core_builders import make_config, make_node, make_peer
 
 
 def fenced(power_off_s, delay_s=5.0, links=("net",)):

@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.core.model.node_state import Lease, Liveness
@@ -16,6 +15,7 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.control.documents import instance_document
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence
+from tests.core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
 OFF = TargetOrder(TargetState.OFF, 1, "deb1")
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
 from opensvc_hb.daemon.advice.settings import machine_pause_notes
+from tests.core_builders import make_config
 
 
 @pytest.mark.parametrize(

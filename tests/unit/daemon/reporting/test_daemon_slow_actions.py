@@ -6,12 +6,12 @@ import threading
 from pathlib import Path
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.daemon.alarms.slow_actions import awaited_program, kill_awaited_program
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.node.ownership import RESOURCE_TAG, action_tags
 from opensvc_hb.node.paths import Root
+from tests.waiting import LIMIT_S
 
 WORKER = """
 import subprocess, sys

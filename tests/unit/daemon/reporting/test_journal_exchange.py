@@ -4,7 +4,6 @@ import json
 from types import SimpleNamespace as Record
 
 import pytest
-from links_builders import make_beat
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
@@ -18,6 +17,7 @@ from opensvc_hb.daemon.journal.format import copy_path, encode_record, wall_cloc
 from opensvc_hb.daemon.journal.reader import read_cluster_entries, read_entries
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.journal_exchange import BATCH_BYTES, LINE_BYTES_MAX, JournalExchange
+from tests.links_builders import make_beat
 
 
 class Node:

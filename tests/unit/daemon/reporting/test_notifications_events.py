@@ -11,7 +11,6 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
-from waiting import wait_for
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
@@ -34,6 +33,7 @@ from opensvc_hb.daemon.notifications.observer import Observer
 from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.node.finding.encoding import encode_alarm
 from opensvc_hb.node.finding.record import ERROR, Finding
+from tests.waiting import wait_for
 
 EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
 SILENT = (

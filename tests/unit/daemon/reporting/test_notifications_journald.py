@@ -8,11 +8,11 @@ import socket
 import struct
 
 import pytest
-from waiting import LIMIT_S
 
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.daemon.notifications import entry_log
 from opensvc_hb.daemon.process.logging_setup import Journald, set_up_logging
+from tests.waiting import LIMIT_S
 
 
 def fields(datagram):

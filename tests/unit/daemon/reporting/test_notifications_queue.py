@@ -9,8 +9,6 @@ import sys
 from functools import partial
 
 import pytest
-from runner_site import World, is_gone, parent_of, request_of
-from waiting import wait_for
 
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.journal_entry import Facts, JournalRecord
@@ -19,6 +17,8 @@ from opensvc_hb.daemon.notifications.events import STATE_EVENT, TAKEOVER_EVENT, 
 from opensvc_hb.daemon.notifications.queue import IN_FLIGHT_MAX, NotificationQueue
 from opensvc_hb.runner.protocol.messages import Finished
 from opensvc_hb.runner.worker.notifications import EXCLUSIVE_S, SHUTDOWN_DRAIN_S, NotifyQueue
+from tests.unit.runner_site import World, is_gone, parent_of, request_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.patient
 

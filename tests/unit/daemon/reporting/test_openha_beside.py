@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha
 from opensvc_hb.core.model.node_state import new_node
@@ -18,6 +17,7 @@ from opensvc_hb.daemon.openha.beside import (
 )
 from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.paths import Root
+from tests.core_builders import make_config
 
 UNIT_LINK = "etc/systemd/system/multi-user.target.wants/opensvc-openha.service"
 

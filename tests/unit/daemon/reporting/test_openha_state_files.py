@@ -6,9 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from core_builders import make_config, make_entry, make_instance, make_node, make_peer
-from left_open import nothing_left_open
-from waiting import wait_for
 
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
@@ -20,6 +17,9 @@ from opensvc_hb.daemon.openha.state_file_format import (
     write_state,
 )
 from opensvc_hb.daemon.openha.state_files import REWRITE_EVERY_S, REWRITE_RETRY_S, StateFiles, states_to_write
+from tests.core_builders import make_config, make_entry, make_instance, make_node, make_peer
+from tests.left_open import nothing_left_open
+from tests.waiting import wait_for
 
 
 def node(own=State.STARTED, peer=State.STOPPED, liveness=Liveness.ALIVE, services=("svc1",)):

@@ -10,7 +10,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from waiting import LIMIT_S, wait_for
 
 from opensvc_hb import daemon
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
@@ -21,6 +20,7 @@ from opensvc_hb.daemon.workers.health import Failure, WorkerHealth
 from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux import user_lookup
+from tests.waiting import LIMIT_S, wait_for
 
 NO_DESCRIPTOR = OSError(errno.EMFILE, "Too many open files")
 ERRORS = (KeyError("x"), NO_DESCRIPTOR, OSError(errno.EAGAIN, "Try again"), MemoryError(), RuntimeError("x"))

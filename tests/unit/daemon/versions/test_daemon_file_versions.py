@@ -4,7 +4,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from core_builders import make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.states import State
@@ -14,6 +13,7 @@ from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.node import proven_files, unsent_files
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.unsent_files import Transfer
+from tests.core_builders import make_config, make_entry, make_instance, make_node, make_peer
 
 TRANSFER = Transfer("svc1", "deb2")
 

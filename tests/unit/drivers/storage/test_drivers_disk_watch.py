@@ -6,8 +6,9 @@ import ctypes
 import struct
 
 import pytest
-from disk_of_two_nodes import Node, SharedDisk, start, stop
 from driver_loader import module
+
+from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 
 KEYS, RESERVATION = 0, 1
 

@@ -15,12 +15,12 @@ from tempfile import TemporaryDirectory
 from typing import Iterator, Optional, Sequence
 
 import pytest
-from disk_of_two_nodes import Node, SharedDisk, start, stop
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from waiting import LIMIT_S
 
 from opensvc_hb.agent.resource import ActionError
+from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
+from tests.waiting import LIMIT_S
 
 pytestmark = pytest.mark.patient
 

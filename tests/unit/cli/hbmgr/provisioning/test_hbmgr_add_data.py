@@ -5,7 +5,6 @@ import shutil
 import types
 
 import pytest
-from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, remove
@@ -19,6 +18,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
 IDLE = {"mounted": [], "in_use_by": ""}
 ROWS = {"a": "1", "sub/b": "22", "sub/c": "333"}

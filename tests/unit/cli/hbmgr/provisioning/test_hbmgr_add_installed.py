@@ -7,18 +7,15 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[4] / "lab"))
-
-from agents.trees import make_tree
-from fake_systemd import SYSTEMCTL
-from test_hbmgr_add import Cluster
-
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.cli.hbmgr.add import command
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.lab.agents.trees import make_tree
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import Cluster
+from tests.unit.fake_systemd import SYSTEMCTL
 
 
 @pytest.fixture

@@ -4,11 +4,11 @@ import os
 import pwd
 
 import pytest
-from test_hbmgr_add_data import fill
 
 from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
 from opensvc_hb.linux.managers.packages import settings_named_like
 from opensvc_hb.linux.tracking import settings
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import fill
 
 
 @pytest.fixture

@@ -10,7 +10,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from openha_field import MONITOR, Field
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr import command as hbmgr
@@ -36,6 +35,7 @@ from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ConfigurationError, ExitCode
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
+from tests.unit.openha_field import MONITOR, Field
 
 REPOSITORY = Path(__file__).resolve().parents[5]
 GOLDEN = REPOSITORY / "tests/golden/import"

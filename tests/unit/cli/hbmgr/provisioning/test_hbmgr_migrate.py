@@ -4,16 +4,9 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from openha_field import Field
-
-sys.path.insert(0, str(Path(__file__).parents[4] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back
 from opensvc_hb.cli.hbmgr.importing.command import is_imported
@@ -29,6 +22,8 @@ from opensvc_hb.daemon.configuration.directories import separate_from_agent
 from opensvc_hb.daemon.openha.beside import has_executable_daemon
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
+from tests.unit.openha_field import Field
 
 INIT = """\
 #!/bin/sh

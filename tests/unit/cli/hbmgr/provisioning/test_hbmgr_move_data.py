@@ -3,8 +3,6 @@
 import os
 
 import pytest
-from test_hbmgr_add import NODES
-from test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
 
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.hbmgr.add import mount, move_data
@@ -13,6 +11,8 @@ from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import service_steps
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.errors import HbError
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
 
 __all__ = ["cluster"]
 MORE = {"letter": "text"}

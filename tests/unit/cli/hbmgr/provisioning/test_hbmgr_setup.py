@@ -9,8 +9,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-import released
-from waiting import wait_for
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.arguments import make_parser
@@ -34,6 +32,8 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.node.installed_agent import Family, InstalledAgent
 from opensvc_hb.node.paths import Root
+from tests import released
+from tests.waiting import wait_for
 
 LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
 ALL = {**LOOPBACK, "n3": "127.0.0.3"}
