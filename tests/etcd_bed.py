@@ -10,7 +10,6 @@ import json
 import shutil
 import subprocess
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -18,6 +17,7 @@ from pathlib import Path
 from opensvc_hb.links.etcd import carrier
 from tests.debian_tools import folders_of
 from tests.free_ports import free_port
+from tests.waiting import poll
 
 STARTS_WITHIN_S = 60.0
 SUITES = {"Debian 12": "", "Debian 13": "trixie"}
@@ -83,15 +83,18 @@ class Etcd:
 
     def wait(self, attempt):
         """Try until it does not fail."""
-        deadline = time.monotonic() + STARTS_WITHIN_S
-        failed = None
-        while time.monotonic() < deadline:
+        results, errors = [], []
+
+        def succeeds():
             try:
-                return attempt()
+                results.append(attempt())
             except (OSError, ValueError) as error:
-                failed = error
-            time.sleep(0.05)
-        raise AssertionError(f"{failed}\n{(self.folder / 'log').read_text()}")
+                errors.append(error)
+            return bool(results)
+
+        if not poll(succeeds, STARTS_WITHIN_S, pause_s=0.05):
+            raise AssertionError(f"{errors[-1]}\n{(self.folder / 'log').read_text()}")
+        return results[0]
 
     def ask(self, path, question):
         """Ask the gateway, as any client of it does."""

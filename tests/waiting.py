@@ -1,7 +1,8 @@
 """Tests wait for conditions, never for a time: the one limit is for a machine that is slow and busy.
 
-A test that looks at what a process, a thread or the kernel does in its own time calls `wait_for`: between its
-fork and its exec a child still has the words of its parent, a file exists before it is written.
+A test that checks what a process, a thread or the kernel does calls `wait_for`. For example, a child has its
+parent's arguments until its exec, and a file exists before it is written. Support code that needs another
+interval or its own failure output, such as `lab.wait`, calls `poll`.
 """
 
 from __future__ import annotations
@@ -16,12 +17,29 @@ LOOK_S = 0.01
 Answer = TypeVar("Answer")
 
 
+def poll(
+    condition: Callable[[], Answer], limit_s: float, pause_s: float = LOOK_S, pause_max_s: float = 0.0
+) -> Answer:
+    """Return the condition's first true answer, or its last false one when the time is over.
+
+    Args:
+        pause_max_s: for a condition that costs its subject processor time. The pause is then twice as long
+            as the condition took, between `pause_s` and this limit.
+    """
+    give_up_at = time.monotonic() + limit_s
+    while True:
+        began_at = time.monotonic()
+        answer = condition()
+        now = time.monotonic()
+        if answer or now > give_up_at:
+            return answer
+        time.sleep(max(pause_s, min(2 * (now - began_at), pause_max_s)))
+
+
 def wait_for(condition: Callable[[], Answer], what: str, limit_s: float = LIMIT_S) -> Answer:
     """Return the condition's first answer that is true; `what` says in a failure what was waited for."""
-    give_up_at = time.monotonic() + limit_s
-    while not (answer := condition()):
-        assert time.monotonic() < give_up_at, f"not within {limit_s:g} s: {what}"
-        time.sleep(LOOK_S)
+    answer = poll(condition, limit_s)
+    assert answer, f"not within {limit_s:g} s: {what}"
     return answer
 
 

@@ -28,6 +28,7 @@ from tests.lab.installed_lab import PATH, SUITE, CleanSystem, stock_system
 from tests.lab.machine import LabError
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.systemd_node import SystemdNode
+from tests.waiting import poll
 
 BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"
 ADDRESS = "10.9.0.50"
@@ -204,11 +205,8 @@ class Database:
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
         """Return when something is so."""
-        deadline = time.monotonic() + READY_LIMIT_S
-        while not condition():
-            if time.monotonic() > deadline:
-                raise LabError(f"{self.name}: not within {READY_LIMIT_S:g} s: {what}")
-            time.sleep(0.05)
+        if not poll(condition, READY_LIMIT_S, pause_s=0.05):
+            raise LabError(f"{self.name}: not within {READY_LIMIT_S:g} s: {what}")
 
     def configure(self, system: CleanSystem) -> None:
         """Write the cluster's files, the same for both nodes."""

@@ -20,11 +20,11 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from pathlib import Path
 from typing import Iterator
 
 from tests.lab.machine import LabError
+from tests.waiting import poll
 
 MOUNT_LIMIT_S = 60.0
 END_LIMIT_S = 60.0
@@ -52,11 +52,9 @@ class Passthrough:
     @contextlib.contextmanager
     def opened(self) -> Iterator[Path]:
         """Give the file by a path that exists inside the block only; who opened it there keeps it."""
-        deadline = time.monotonic() + MOUNT_LIMIT_S
-        while not os.path.ismount(self._place):
-            if self._server.poll() is not None or time.monotonic() > deadline:
-                raise LabError(f"bindfs did not mount: {self._complaints.read_text()}")
-            time.sleep(0.01)
+        poll(lambda: os.path.ismount(self._place) or self._server.poll() is not None, MOUNT_LIMIT_S, 0.01)
+        if not os.path.ismount(self._place):
+            raise LabError(f"bindfs did not mount: {self._complaints.read_text()}")
         try:
             yield self._place / self._file.name
         finally:

@@ -40,6 +40,7 @@ from tests.lab.probe_log import Overlap, Span, goes_on, overlaps, spans
 from tests.lab.programs import probe_service
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.switch import Switch
+from tests.waiting import poll
 
 TREE = Path(opensvc_hb.__file__).parent.parent
 POLL_S = 0.1
@@ -152,15 +153,17 @@ class Node:
         if not self.machine.is_on or self.machine.paused:
             raise LabError(f"{self.name} is {'paused' if self.machine.is_on else 'off'}")
         place = Root(self.root)
-        deadline = time.monotonic() + LIMIT_S
-        while True:
+        answer = {}
+
+        def has_started() -> bool:
+            nonlocal answer
             try:
                 answer = request(str(place.socket), fields, LIMIT_S, str(place.lock))
             except DaemonError as error:
                 raise LabError(str(error)) from error
-            if answer.get("code") != ExitCode.TIMED_OUT or time.monotonic() > deadline:
-                break
-            time.sleep(POLL_S)  # the daemon is starting
+            return answer.get("code") != ExitCode.TIMED_OUT
+
+        poll(has_started, LIMIT_S, POLL_S)
         if not answer.get("ok"):
             raise LabError(f"{self.name}: {answer}")
         return answer
@@ -200,11 +203,8 @@ class Node:
     def start_daemon(self) -> None:
         """Start `hbmgr daemon`; returns when its control socket answers."""
         self.launch_daemon()
-        deadline = time.monotonic() + LIMIT_S
-        while not self.daemon_answers():
-            if time.monotonic() > deadline:
-                raise LabError(f"the daemon of {self.name} does not answer:\n{self.tail()}")
-            time.sleep(POLL_S)
+        if not poll(self.daemon_answers, LIMIT_S, POLL_S):
+            raise LabError(f"the daemon of {self.name} does not answer:\n{self.tail()}")
 
     def stop_daemon(self, number: int = signal.SIGTERM, timeout_s: float = LIMIT_S) -> int:
         """End the daemon by a signal; return its exit status."""
@@ -363,14 +363,10 @@ class BaseLab:
 
     def wait(self, condition: Callable[[], Answer], what: str, limit_s: float = LIMIT_S) -> Answer:
         """Return the condition's answer as soon as it is true; fail, with all logs, if it stays false."""
-        deadline = time.monotonic() + limit_s
-        while True:
-            answer = condition()
-            if answer:
-                return answer
-            if time.monotonic() > deadline:
-                raise LabError(f"not within {limit_s:g} s: {what}\n{self.report()}")
-            time.sleep(POLL_S)
+        answer = poll(condition, limit_s, POLL_S)
+        if not answer:
+            raise LabError(f"not within {limit_s:g} s: {what}\n{self.report()}")
+        return answer
 
     def wait_state(self, node: str, service: str, state: str) -> None:
         """Wait until a node's own instance is in a state."""

@@ -20,6 +20,7 @@ from tests.lab.lab import TREE, BaseLab, Lab, Node
 from tests.lab.lab_config import FIRST_PORT, ProbeService
 from tests.lab.machine import LabError, Process, Result
 from tests.lab.programs import openha_program
+from tests.waiting import poll
 
 CLUSTER = "usr/local/cluster"
 OUR_TREE = "srv/openha"
@@ -225,10 +226,8 @@ def by_the_guide(node: Node, words: str, service: str = "", limit_s: float = 30.
 def seconds_until(condition: Callable[[], object], limit_s: float, lab: BaseLab, what: str) -> float:
     """Return the seconds until a condition that costs nothing is true."""
     began = time.monotonic()
-    while not condition():
-        if time.monotonic() - began > limit_s:
-            raise LabError(f"not within {limit_s:g} s: {what}\n{lab.report()}")
-        time.sleep(LOOK_S)
+    if not poll(condition, limit_s, LOOK_S):
+        raise LabError(f"not within {limit_s:g} s: {what}\n{lab.report()}")
     return time.monotonic() - began
 
 

@@ -21,6 +21,7 @@ from tests.lab.lab_config import ProbeService
 from tests.lab.machine import NO_POWER, LabError, Process, Result
 from tests.lab.programs.probe_service import lock_holder, lock_path
 from tests.lab.random_plan import Deed
+from tests.waiting import poll
 
 ENDS_WITHIN_S = 150.0
 """No command takes as long, whatever it waits for."""
@@ -200,14 +201,12 @@ class User:
 
     def wait(self, condition: Callable[[], object], limit_s: float) -> bool:
         """Tell whether a condition came true in time."""
-        give_up_at = time.monotonic() + limit_s
-        while True:
+
+        def tend_and_check() -> bool:
             self.tend()
-            if condition():
-                return True
-            if time.monotonic() > give_up_at:
-                return False
-            time.sleep(POLL_S)
+            return bool(condition())
+
+        return poll(tend_and_check, limit_s, POLL_S)
 
     # Deeds.
 

@@ -12,13 +12,13 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import time
 from pathlib import Path
 from typing import Iterator, Sequence
 
 from tests.lab.installed_lab import PATH, CleanSystem
 from tests.lab.machine import LabError
 from tests.lab.programs.node_init import parents
+from tests.waiting import poll
 
 GROUPS = "mount -t cgroup2 cgroup2 /mnt\n"
 """Where control groups are made, in a mount namespace of its own."""
@@ -150,10 +150,7 @@ class SystemdNode:
         return subprocess.run(forget, capture_output=True, check=False).returncode != 0
 
     def _wait(self, condition, what: str) -> None:
-        deadline = time.monotonic() + self.wait_limit_s
-        while not condition():
-            if time.monotonic() > deadline:
-                raise LabError(
-                    f"{self.name}: not within {self.wait_limit_s:g} s: {what}\n{self.status('hbmgr status')}"
-                )
-            time.sleep(0.1)
+        if not poll(condition, self.wait_limit_s, pause_s=0.1):
+            raise LabError(
+                f"{self.name}: not within {self.wait_limit_s:g} s: {what}\n{self.status('hbmgr status')}"
+            )

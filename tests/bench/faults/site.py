@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
@@ -17,6 +16,7 @@ from tests.lab.machine import LabError, Machine
 from tests.lab.shared_disk import set_connected
 from tests.lab.switch import Switch
 from tests.lab.systemd_node import SystemdNode
+from tests.waiting import poll
 
 USERS_CABLE = "eth0"
 CABLES = (USERS_CABLE, "eth1")
@@ -54,11 +54,8 @@ def write(system: CleanSystem, path: str, text: str, mode: int = 0o644) -> None:
 
 def wait(condition: Callable[[], object], what: str) -> None:
     """Return when a condition holds."""
-    deadline = time.monotonic() + READY_LIMIT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise LabError(f"not within {READY_LIMIT_S:g} s: {what}")
-        time.sleep(1.0)
+    if not poll(condition, READY_LIMIT_S, pause_s=1.0):
+        raise LabError(f"not within {READY_LIMIT_S:g} s: {what}")
 
 
 class Server(SystemdNode):

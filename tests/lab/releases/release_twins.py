@@ -14,6 +14,7 @@ from tests.lab.installation.test_two_nodes_steps import ReadersLab
 from tests.lab.lab import LATE_S
 from tests.lab.releases.release_corrections import wrong_result_of
 from tests.lab.releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
+from tests.waiting import poll
 
 Reader = Callable[[int, str], Facts]
 RETRY_S = 1.0
@@ -113,12 +114,14 @@ class ClusterPair:
 
     def _compare(self, node: str, command: str, read: Callable[[Cluster], Facts], deadline: float) -> None:
         lasting = {difference.change for difference in self.differences}
-        while True:
+        found: list[Difference] = []
+
+        def agree() -> bool:
+            nonlocal found
             found = [Difference(self.state, node, command, change) for change in changes(*self.both(read))]
-            new = [difference for difference in found if difference.change not in lasting]
-            if not self.unlisted(new) or time.monotonic() >= deadline:
-                break
-            time.sleep(RETRY_S)
+            return not self.unlisted([difference for difference in found if difference.change not in lasting])
+
+        poll(agree, deadline - time.monotonic(), RETRY_S)
         self.comparison_count += 1
         self.differences += found
         for difference in found:

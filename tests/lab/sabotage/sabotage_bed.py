@@ -8,12 +8,12 @@ from __future__ import annotations
 import json
 import re
 import sys
-import time
 from dataclasses import dataclass
 
 from tests.lab.lab import LATE_S, POLL_S, TREE, Lab
 from tests.lab.ssh_node import SshNodes
 from tests.lab.switch import run_ip
+from tests.waiting import poll
 
 TIMEOUT_S = 4.0
 INTERVAL_S = 1
@@ -264,9 +264,4 @@ class Bed:
 
 def comes_true(condition, limit_s=DOCUMENTED_S + 3 * LATE_S):
     """Wait for a condition. A comparison takes up to three rounds, and a busy host delays each of them."""
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(5 * POLL_S)
-    return True
+    return bool(poll(condition, limit_s, 5 * POLL_S))
