@@ -166,11 +166,12 @@ def violation_of(scene, deeds, prepare=lambda world: None):
 
 
 def test_isolated_node_stops_service_before_peer_starts_it():
-    assert violation_of(LEASED, (*OPENING, *ISOLATED)) is None
     hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
-    assert violation_of(LEASED, (*OPENING, hangs, *ISOLATED)) is None
     stuck = ScriptLine(5.0, "processes svc1 on deb1 stuck")
-    assert violation_of(LEASED, (*OPENING, hangs, stuck, *ISOLATED)) is None
+    worlds = []
+    for faults in ((), (hangs,), (hangs, stuck)):
+        assert violation_of(LEASED, (*OPENING, *faults, *ISOLATED), worlds.append) is None
+    assert [world.nodes_running("svc1") for world in worlds] == [["deb2"]] * 3
 
 
 def test_excessive_clock_drift_breaks_lease_safety():

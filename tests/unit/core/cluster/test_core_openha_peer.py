@@ -12,6 +12,7 @@ from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
+    LinkDrained,
     OpenHaBeatReceived,
     StallDetected,
     StopKind,
@@ -74,6 +75,19 @@ def listen(state, announced, start, seconds, link_id=NET):
         state, effects = step(state, event, at) if event else hear(state, announced, at, link_id)
         begun.extend((e.verb, at) for e in only(effects, fx.RunAction))
     return state, begun
+
+
+def stay_silent(state, start, seconds):
+    """Let time pass without a packet; return the state, and each action with its time."""
+    actions = []
+    for tenth in range(1, round(seconds * 10) + 1):
+        at = start + tenth / 10
+        state, effects = step(state, Ticked(), at)
+        for question in only(effects, fx.DrainLinks):
+            state, more = step(state, LinkDrained(NET, question.token), at)
+            effects = [*effects, *more]
+        actions += [(action.verb, at) for action in only(effects, fx.RunAction)]
+    return state, actions
 
 
 def test_openha_peer_counts_as_alive_while_its_packets_arrive():
@@ -207,20 +221,16 @@ def test_peer_switching_back_to_openha_is_not_declared_dead():
 
 def test_service_of_silent_openha_peer_is_taken_over_at_timeout():
     state, _ = hear(fresh(), State.STARTED)
-    for tenth in range(1, int(TIMEOUT_S * 10)):
-        state, effects = step(state, Ticked(), NOW + tenth / 10)
-        assert not only(effects, fx.RunAction)
-    state, effects = step(state, Ticked(), NOW + TIMEOUT_S)
-    asked = only(effects, fx.DrainLinks)
-    assert asked or only(effects, fx.RunAction)
+    _, actions = stay_silent(state, NOW, 2 * TIMEOUT_S)
+    assert actions == [(ActionVerb.START, NOW + TIMEOUT_S)]
 
 
 def test_service_in_maintenance_on_silent_openha_peer_is_not_taken_over():
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
-    for tenth in range(11, int(TIMEOUT_S * 10) + 20):
-        state, effects = step(state, Ticked(), NOW + tenth / 10)
-        assert not only(effects, fx.RunAction)
+    state, actions = stay_silent(state, NOW + 1.0, 2 * TIMEOUT_S)
+    assert actions == []
+    assert state.peers["deb2"].liveness is Liveness.UNKNOWN
     assert rule_of(state) == "U6"
 
 
@@ -230,9 +240,8 @@ def test_peer_maintenance_ends_when_its_openha_packet_reports_other_state():
     state, effects = hear(replace(state, peers={"deb2": peer}), State.STARTED)
     assert state.peers["deb2"].maintenance == {"other"}
     assert only(effects, fx.Persist)
-    for tenth in range(1, int(TIMEOUT_S * 10) + 10):
-        state, _ = step(state, Ticked(), NOW + tenth / 10)
-    assert rule_of(state) != "U6"
+    _, actions = stay_silent(state, NOW, 2 * TIMEOUT_S)
+    assert actions == [(ActionVerb.START, NOW + TIMEOUT_S)]
 
 
 def test_lease_is_disabled_when_a_peer_may_run_openha():

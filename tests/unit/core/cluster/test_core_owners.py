@@ -71,6 +71,8 @@ def test_service_is_not_started_while_it_runs_on_a_node_missing_from_its_local_n
 def test_service_that_ran_on_node_outside_its_node_list_waits_until_that_node_is_proven_dead(liveness):
     _, effects = node([make_entry(State.STARTED, 4)], liveness=liveness)
     assert not started(effects)
+    _, effects = node([make_entry(State.STARTED, 4)], liveness=Liveness.UNKNOWN)
+    assert started(effects)
 
 
 def test_two_nodes_each_configured_as_only_node_negotiate_before_starting_service():

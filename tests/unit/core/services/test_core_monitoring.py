@@ -534,6 +534,7 @@ def test_resource_restart_cannot_begin_after_lease_expiry():
 
 def test_resource_failure_state_is_reset_when_service_is_stopped_and_started():
     state, _ = tell(running_node(watched_config()), DOWN)
+    assert any(resource.downs_count for resource in state.instances["svc1"].monitored.resources)
     state, _ = command(state, Verb.STOP)
     watching = state.instances["svc1"].monitored
     assert [r for r in watching.resources if r.status is not None or r.downs_count] == []

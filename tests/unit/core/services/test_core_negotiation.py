@@ -9,7 +9,7 @@ import pytest
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ConfigurationChanged, Ticked
 from opensvc_hb.core.model.instance import Offer
 from opensvc_hb.core.model.messages import LinkAck
 from opensvc_hb.core.model.node_state import Liveness, PeerAck, Phase
@@ -334,15 +334,23 @@ def maintained(**policies):
     return make_node(config, [make_instance(State.STOPPED)], replace(peer, maintenance=frozenset({"svc1"})))
 
 
+def actions_after_reload(state):
+    """A reload makes the core decide about each service."""
+    _, effects = step(state, ConfigurationChanged(state.config), NOW)
+    return [action.verb for action in only(effects, fx.RunAction)]
+
+
 def test_maintenance_on_silent_peer_blocks_takeover():
     """The peer's operator froze it started: silence of that node is no failure."""
     state = maintained()
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U6"
+    assert actions_after_reload(state) == []
 
 
 def test_option_to_take_over_frozen_services_allows_takeover_despite_maintenance():
     state = maintained(takeover_frozen=True)
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
+    assert actions_after_reload(state) == [ActionVerb.START]
 
 
 @pytest.mark.parametrize("unended", [True, False])
@@ -366,6 +374,7 @@ def test_confirming_node_dead_allows_takeover_despite_maintenance_and_manual_tak
     peer = replace(state.peers["deb2"], confirmed_dead=True)
     state = replace(state, peers={"deb2": peer})
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
+    assert actions_after_reload(state) == [ActionVerb.START]
 
 
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEAVING, Phase.LEFT])

@@ -61,6 +61,7 @@ def test_failed_start_is_retried_with_growing_backoff():
 def test_start_retry_backoff_is_reset_after_success():
     state = fails(starting())
     state = step(state, Ticked(), NOW + BACKOFF_S[0])[0]
+    assert state.instances["svc1"].next_start.failure is not None
     action_id = state.instances["svc1"].action.action_id
     done = ActionFinished("svc1", action_id, ActionVerb.START, ActionResult.DONE, Avail.UP)
     assert step(state, done, NOW + BACKOFF_S[0])[0].instances["svc1"].next_start.failure is None

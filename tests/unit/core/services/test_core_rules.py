@@ -119,8 +119,10 @@ def product_is_forgotten():
 
 
 def situations(*verdicts):
-    """The situations in which one of these verdicts falls."""
-    return [situation for situation, rule in whole_product() if rule.verdict in verdicts]
+    """The situations with one of these verdicts. A test of all of them must not pass for lack of any."""
+    found = [(situation, rule.verdict) for situation, rule in whole_product() if rule.verdict in verdicts]
+    assert {verdict for _, verdict in found} == set(verdicts)
+    return [situation for situation, _ in found]
 
 
 def test_decision_table_has_a_rule_for_every_situation():

@@ -109,6 +109,10 @@ def test_failed_service_is_retried_only_when_turned_on_and_stopped_only_when_tur
 
 
 def test_service_returns_after_failed_move_only_once_peer_approves_its_start():
+    assert any(
+        (s.peer, s.liveness, rule.verdict) == (State.START_FAILED, Liveness.ALIVE, Verdict.START)
+        for s, rule in returning()
+    )
     for situation, rule in returning():
         if situation.peer is State.START_FAILED and situation.liveness is Liveness.ALIVE:
             if rule.verdict is Verdict.START:

@@ -106,11 +106,11 @@ def test_turning_on_starts_service_that_last_release_stored_as_new_and_frozen():
     assert turn.instances["svc1"].freeze.until_on
 
 
-@pytest.mark.parametrize(("knows", "message"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
-def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, message):
+@pytest.mark.parametrize(("knows", "expected"), [(True, State.FROZEN_STOP), (False, State.FORCE_STOP)])
+def test_older_peer_sees_service_that_is_turned_off_as_force_stopped(knows, expected):
     """It starts what is frozen here, and nothing that is FORCE_STOP."""
     _, effects = command(node(State.STOPPED, peer_state=State.STOPPED, knows_targets=knows), Verb.OFF)
-    assert announced(effects) is message
+    assert announced(effects) is expected
 
 
 def test_retry_command_does_nothing_when_nothing_has_failed():
