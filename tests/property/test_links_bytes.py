@@ -9,7 +9,6 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from links_builders import KEYRING, NODES, make_beat, make_lease, make_link, make_seal, make_table
 
 from opensvc_hb.core.model.messages import (
     FILE_DIGEST_CHARS,
@@ -35,6 +34,7 @@ from opensvc_hb.links.wire.slot_format import (
     decode_slot,
     encode_slot,
 )
+from tests.links_builders import KEYRING, NODES, make_beat, make_lease, make_link, make_seal, make_table
 
 LINK = make_link()
 TAG = KEYRING.cluster_tag
@@ -47,7 +47,7 @@ services = st.text(min_size=1, max_size=15).filter(
 )
 names = services.filter(lambda name: name.encode("utf-8", "ignore").decode() == name)
 lines = st.text(max_size=70).map(lambda text: " ".join(text.encode("utf-8", "replace").decode().split()))
-wishes = st.builds(
+targets = st.builds(
     TargetOrder,
     st.sampled_from(TargetState),
     numbers,
@@ -65,7 +65,7 @@ entries = st.builds(
     numbers,
     st.booleans(),
     st.booleans(),
-    st.none() | wishes,
+    st.none() | targets,
     st.just("") | st.text("azAZ09-_!", min_size=FILE_DIGEST_CHARS, max_size=FILE_DIGEST_CHARS),
     st.sampled_from(["", "", "app#1: script /srv/web does not exist", "7 ü", "\u2028" * 30]),
     start_failed=st.booleans(),
@@ -120,7 +120,6 @@ def beats(draw):
 
 @given(beats(), st.integers(800, 4096))
 def test_encrypted_heartbeat_decrypts_to_the_original(beat, limit_bytes):
-    """Any beat, at any size of datagram: the last datagram gives the beat with its table."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, limit_bytes)
     opener = Opener(KEYRING, LINK, {}, NODES[1])
     opened = [opener.open(datagram) for datagram in datagrams]
@@ -131,7 +130,6 @@ def test_encrypted_heartbeat_decrypts_to_the_original(beat, limit_bytes):
 
 @given(beats(), st.randoms(use_true_random=False))
 def test_reordered_and_repeated_datagrams_deliver_service_states_exactly_once(beat, random):
-    """Reordered and repeated datagrams: one steady beat at most, the table exactly once, the rest refused."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, 800) * 2
     random.shuffle(datagrams)
     opener = Opener(KEYRING, LINK, {}, NODES[1])
@@ -143,7 +141,6 @@ def test_reordered_and_repeated_datagrams_deliver_service_states_exactly_once(be
 
 @given(st.binary(max_size=2000))
 def test_arbitrary_datagram_bytes_are_decoded_or_rejected_without_crash(data):
-    """Bytes of no meaning, also behind a true clear header, are refused with one line."""
     opener = Opener(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
     for candidate in (data, good[:60] + data, good[: len(data)], data[:44] + good[44:]):
@@ -162,7 +159,6 @@ class _OpenerOfAnything(Opener):
 
 @given(st.binary(max_size=400), st.integers(0, 200), st.lists(st.tuples(numbers, numbers), max_size=3))
 def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
-    """A peer with the key and a defect cannot raise an exception either."""
     opener = _OpenerOfAnything(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
     clear = good[: 44 + len(NODES[0])]
@@ -179,7 +175,6 @@ def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
 
 @given(st.binary(max_size=300), st.integers(0, SLOT_BYTES))
 def test_any_bytes_in_disk_heartbeat_area_decode_to_heartbeat_or_error(data, position):
-    """Any content of a slot, and any damage to a good one, is told apart without an exception."""
     assert isinstance(decode_slot(data, TAG), SlotProblem)
     good = encode_slot(b"datagram", TAG, bytes(BLOCK_BYTES))
     damaged = (good[:position] + data + good[position + len(data) :])[:SLOT_BYTES]
@@ -201,7 +196,6 @@ lease_nodes = nodes.filter(lambda name: name.encode("utf-8", "ignore").decode() 
     st.binary(max_size=300),
 )
 def test_lease_block_on_disk_is_valid_only_with_heartbeat_from_same_write(block, datagram, other):
-    """Any lease is read as it was written, beside the datagram of its write and no other."""
     seal = make_seal(LINK, node=block.node)
     data = seal.encode(block, datagram)
     assert len(data) == BLOCK_BYTES
@@ -212,7 +206,6 @@ def test_lease_block_on_disk_is_valid_only_with_heartbeat_from_same_write(block,
 
 @given(st.binary(max_size=BLOCK_BYTES), st.integers(0, BLOCK_BYTES))
 def test_any_bytes_in_lease_block_decode_to_lease_or_error(data, position):
-    """Any bytes, whole or put into a good block, give a lease or one line, and never an exception."""
     seal = make_seal(LINK)
     good = seal.encode(make_lease(claimed_node=NODES[1]), b"datagram")
     damaged = (good[:position] + data + good[position + len(data) :])[:BLOCK_BYTES]
@@ -226,7 +219,6 @@ def test_any_bytes_in_lease_block_decode_to_lease_or_error(data, position):
 
 @given(st.binary(max_size=300))
 def test_any_bytes_given_as_service_state_list_decode_or_raise_malformed_error(data):
-    """The table's decoder raises its own exception only, also behind a good compression."""
     for candidate in (data, zlib.compress(data)):
         with contextlib.suppress(wire_head.MalformedError):
             assert isinstance(wire_table.TableDecoder().decode(candidate), tuple)
@@ -235,7 +227,6 @@ def test_any_bytes_given_as_service_state_list_decode_or_raise_malformed_error(d
 @pytest.mark.nightly
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))
 def test_cached_encoding_of_service_states_equals_uncached_encoding(given_tables, random):
-    """One encoder and one decoder, through tables of which parts stay: as if each were the first."""
     encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     last = ()
     for given_table in given_tables:
@@ -249,7 +240,6 @@ def test_cached_encoding_of_service_states_equals_uncached_encoding(given_tables
 
 
 def test_service_state_decoder_reuses_objects_of_unchanged_services():
-    """Of a thousand entries the one that changed is new; bytes that say nothing forget none of them."""
     encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     table = make_table(1000)
     changed = (replace(table[0], epoch=table[0].epoch + 1), *table[1:])

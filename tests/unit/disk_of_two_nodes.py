@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from driver_loader import context, converted, driver
-from persistent_reservations import TYPES, Answer, Registrations
 
 from opensvc_hb.agent.resource import CommandResult
+from tests.unit.persistent_reservations import TYPES, Answer, Registrations
 
 DATA = Path(__file__).resolve().parents[1] / "data"
 Output = tuple[int, str, str]
@@ -125,30 +125,32 @@ class Node:
         self.in_use = False
         self.ports = dict.fromkeys(disk.paths, 1)
         """The initiator port of each path: its number is another one after a login that came by chance."""
-        self.lent: dict[str, object] = {}
+        self.context_changes: dict[str, object] = {}
         """What the context has beside the usual."""
         self.multipath_settings = '\treservation_key "file"\n'
-        self.said: list[tuple[str, str]] = []
+        self.messages: list[tuple[str, str]] = []
         self.ran: list[str] = []
         disk.nodes[name] = self
 
     def resources(self, cluster: bool = False, force: bool = False) -> list:
         """Return the resources in the order of a start, made anew as for each action."""
         made: list = []
-        lent = context(
+        driver_context = context(
             self.disk.folder,
             self,
             node=self.name,
             cluster=cluster,
             force=force,
             service_resources=lambda: tuple(made),
-            **self.lent,
+            **self.context_changes,
         )
         kind = driver("disk.vg")
-        group = kind("vg#1", converted(kind, vgname="vg1"), lent)
+        group = kind("vg#1", converted(kind, vgname="vg1"), driver_context)
         if self.reserve:
             made.append(
-                driver("disk.scsireserv")("vg#1pr", {"protects": group, "no_preempt_abort": False}, lent)
+                driver("disk.scsireserv")(
+                    "vg#1pr", {"protects": group, "no_preempt_abort": False}, driver_context
+                )
             )
             made[0].is_in_use = lambda _device: self.in_use
         made.append(group)
@@ -190,11 +192,11 @@ class Node:
 
     def log(self, level: str) -> Callable[[str], None]:
         """Keep the log lines."""
-        return lambda text: self.said.append((level, text))
+        return lambda text: self.messages.append((level, text))
 
     def texts(self, level: str) -> list[str]:
         """The log lines of a level."""
-        return [text for of, text in self.said if of == level]
+        return [text for of, text in self.messages if of == level]
 
     def power_cut(self) -> None:
         """Lose all that is in memory."""
@@ -257,7 +259,7 @@ class Node:
         if nexus in self.disk.attention:
             self.disk.attention.discard(nexus)
             return self._output(Answer.UNIT_ATTENTION)
-        return self._told(words) if "--in" in words else self._output(self._changed(words, nexus))
+        return self._reply_to(words) if "--in" in words else self._output(self._changed(words, nexus))
 
     def _mpathpersist(self, words: list[str]) -> Output:
         """Change on all paths what is each path's own, and on the first one what is the disk's."""
@@ -268,7 +270,7 @@ class Node:
     def _multipath(self, _words: list[str]) -> Output:
         return 0, "defaults {\n" + self.multipath_settings + "}\n", ""
 
-    def _told(self, words: list[str]) -> Output:
+    def _reply_to(self, words: list[str]) -> Output:
         kept = self.disk.registrations
         generation = f"  PR generation=0x{kept.generation:x}"
         if "--read-keys" in words:

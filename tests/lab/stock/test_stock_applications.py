@@ -12,10 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, NamedTuple
 
 import pytest
-
-from tests import released
-from tests.lab.stock.stock_clients import CLIENTS, UPLOAD_PAGE
-from tests.lab.stock.stock_site import REINSTALL, Server, StockSite
+import released
+from stock_clients import CLIENTS, UPLOAD_PAGE
+from stock_site import REINSTALL, Server, StockSite
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

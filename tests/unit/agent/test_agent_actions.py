@@ -7,7 +7,6 @@ import fcntl
 import os
 
 import pytest
-from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.actions.run import run_action
@@ -18,6 +17,7 @@ from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.started_flag import is_started
+from tests.unit.agent_site import BASE, Site
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -40,7 +40,6 @@ def do(site, name, action, **options):
 
 
 def test_start_order_is_ip_disk_fs_container_and_stop_reverses_it(site):
-    """ip, disk, fs, container; inside a family by name; stop is the reverse."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start") == 0
     assert site.journal == ["start ip#1", "start disk#1", "start fs#1", "start fs#2", "start container#1"]
@@ -60,21 +59,18 @@ def test_start_order_is_ip_disk_fs_container_and_stop_reverses_it(site):
     ],
 )
 def test_actions_like_startfs_touch_only_their_resource_groups(site, action, expected):
-    """startfs is disk then fs, stopfs fs then disk, the others their own group only."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", action) == 0
     assert site.journal == expected
 
 
 def test_restart_action_stops_then_starts_all_resources(site):
-    """restart stops everything, then starts it."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\n")
     assert do(site, "svc", "restart") == 0
     assert site.journal == ["stop fs#1", "start fs#1"]
 
 
 def test_failed_start_rolls_back_only_resources_it_activated(site):
-    """What was up before stays up; what this start brought up is stopped in reverse."""
     site.service("svc", FAMILIES.replace("fs2", "fs2\nfails = start"))
     (site.top / "disk1").touch()
     assert do(site, "svc", "start") == 1
@@ -89,7 +85,6 @@ def test_failed_start_rolls_back_only_resources_it_activated(site):
 
 
 def test_rollback_uses_start_result_reported_by_driver_without_checking_status(site):
-    """Its own word decides on the rollback; a status that would break is never called."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
     told = "def start(self):\n        self.activated = not self.options['file'].exists()"
@@ -119,7 +114,6 @@ def test_partly_started_resource_is_stopped_when_its_start_fails(site):
 
 
 def test_independent_file_systems_are_mounted_concurrently(site):
-    """All of a row are begun before one is waited for; one that fails is told behind the others' end."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     begins = (
         "def ground(self):\n        return str(self.options['file']).replace(':', '/')\n\n"
@@ -140,14 +134,12 @@ def test_independent_file_systems_are_mounted_concurrently(site):
 
 
 def test_start_that_fails_on_first_resource_skips_rollback(site):
-    """The first resource fails: said so, exit 1."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = start\n")
     assert do(site, "svc", "start") == 1
     assert site.log[-1] == "INFO SVC skip rollback start: no resource activated"
 
 
 def test_disable_rollback_option_leaves_started_resources_up(site):
-    """--disable-rollback is obeyed, and said."""
     site.service("svc", FAMILIES.replace("fs2", "fs2\nfails = start"))
     assert do(site, "svc", "start", disable_rollback=True) == 1
     assert site.log[-1] == "INFO SVC skip rollback start: as instructed by --disable-rollback"
@@ -155,7 +147,6 @@ def test_disable_rollback_option_leaves_started_resources_up(site):
 
 
 def test_failed_optional_resource_does_not_fail_action(site):
-    """The error of an optional resource is logged, the action goes on and succeeds."""
     site.service("svc", FAMILIES.replace("ip1", "ip1\nfails = start\noptional = true"))
     assert do(site, "svc", "start") == 0
     assert "ERROR SVC.IP#1 cannot start ip#1" in site.log
@@ -163,7 +154,6 @@ def test_failed_optional_resource_does_not_fail_action(site):
 
 
 def test_failed_resource_stop_leaves_remaining_resources_running(site):
-    """A resource that does not stop leaves those below it alone; exit 1."""
     site.service("svc", FAMILIES.replace("fs1", "fs1\nfails = stop"))
     assert do(site, "svc", "stop") == 1
     assert site.journal == ["stop container#1", "stop fs#2"]
@@ -171,7 +161,6 @@ def test_failed_resource_stop_leaves_remaining_resources_running(site):
 
 
 def test_driver_exception_is_error_with_traceback_in_log(site):
-    """The user sees one line, the traceback is in the service's log file."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = crash\n")
     assert do(site, "svc", "start") == 1
     assert "ERROR SVC.FS#1 unexpected error: broken driver" in site.log
@@ -179,7 +168,6 @@ def test_driver_exception_is_error_with_traceback_in_log(site):
 
 
 def test_resource_precondition_can_refuse_start_before_anything_is_changed(site):
-    """A veto ends a start with exit 1 and nothing started; startfs does not ask."""
     site.service("svc", FAMILIES.replace("container1", "container1\nfails = veto"))
     assert do(site, "svc", "start") == 1
     assert site.journal == []
@@ -191,7 +179,6 @@ def test_resource_precondition_can_refuse_start_before_anything_is_changed(site)
 
 
 def test_disabled_resources_are_skipped(site):
-    """disable, and DEFAULT.disable that no resource can lift."""
     site.service("svc", FAMILIES.replace("fs1", "fs1\ndisable = true"))
     do(site, "svc", "startfs")
     assert site.journal == ["start disk#1", "start fs#2"]
@@ -203,21 +190,18 @@ def test_disabled_resources_are_skipped(site):
 
 
 def test_rid_option_limits_action_to_given_resource_ids_and_groups(site):
-    """--rid takes names and families."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start", rids=("fs", "ip#1")) == 0
     assert site.journal == ["start ip#1", "start fs#1", "start fs#2"]
 
 
 def test_rid_option_matching_no_resource_is_refused(site):
-    """A typing error does not silently select nothing."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start", rids=("fs#1", "fs#9")) == 1
     assert (site.journal, site.log) == ([], ["ERROR SVC no resource and no family fs#9 in this service"])
 
 
 def test_dry_run_prints_steps_and_changes_nothing(site):
-    """One line per resource, triggers too."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\npre_start = /x a b\n")
     assert do(site, "svc", "start", dry_run=True) == 0
     assert site.log == ["INFO SVC.FS#1 exec trigger ['/x', 'a', 'b']", "INFO SVC.FS#1 start fake a"]
@@ -226,7 +210,6 @@ def test_dry_run_prints_steps_and_changes_nothing(site):
 
 
 def test_the_exit_code_of_a_trigger_is_ignored_and_its_failure_logged(site):
-    """Triggers run around the verb, without a shell; a failing one stops nothing."""
     triggers = "pre_start = /bad one\npost_start = /good two\npost_stop = /none\n"
     site.service("svc", f"{BASE}[fs#1]\ntype = fake\nfile = FILE:a\n{triggers}")
     site.results["/bad"] = CommandResult(("/bad",), 1, "no\n", "")
@@ -244,7 +227,6 @@ def test_the_exit_code_of_a_trigger_is_ignored_and_its_failure_logged(site):
 
 
 def test_standby_resources_stay_up_at_stop_unless_forced(site):
-    """startstandby starts only them, stop skips them, --force and shutdown do not."""
     site.service("svc", FAMILIES.replace("fs1", "fs1\nalways_on = nodes"))
     assert do(site, "svc", "startstandby") == 0
     assert site.journal == ["start fs#1"]
@@ -258,7 +240,6 @@ def test_standby_resources_stay_up_at_stop_unless_forced(site):
 
 
 def test_parallel_subset_starts_in_child_processes_and_fails_if_one_member_fails(site):
-    """Each member has its process; one failure fails the set, the others having been started."""
     text = BASE + "[subset#fs:a]\nparallel = true\n"
     for number, fails in ((1, ""), (2, "start"), (3, "")):
         text += f"[fs#{number}]\ntype = fake\nfile = FILE:{number}\nsubset = a\nfails = {fails}\n"
@@ -272,7 +253,6 @@ def test_parallel_subset_starts_in_child_processes_and_fails_if_one_member_fails
 
 
 def test_fork_failure_fails_parallel_resource_subset_after_other_members_finish(site, monkeypatch):
-    """Those that run are not killed in the middle, and what they started is rolled back, like all before."""
     text = BASE + "[subset#fs:a]\nparallel = true\n[ip#1]\ntype = fake\nfile = FILE:ip\n"
     for number in (1, 2, 3):
         text += f"[fs#{number}]\ntype = fake\nfile = FILE:{number}\nsubset = a\n"
@@ -302,7 +282,6 @@ def test_fork_failure_fails_parallel_resource_subset_after_other_members_finish(
 
 
 def test_failure_to_remove_started_flag_after_stop_is_reported_as_incomplete_stop(site):
-    """The resources were stopped; it is the mark of the start that could not be taken away."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\n")
     (site.root.run / "svc.started").mkdir(parents=True)
     assert do(site, "svc", "stop") == 1
@@ -311,7 +290,6 @@ def test_failure_to_remove_started_flag_after_stop_is_reported_as_incomplete_sto
 
 
 def test_resource_subsets_start_in_name_order_and_stop_in_reverse(site):
-    """Without a subset first, then the subsets in alphanumeric order; reversed for stop."""
     text = BASE
     for number, subset in ((1, "01b"), (2, "00a"), (3, "")):
         text += f"[fs#{number}]\ntype = fake\nfile = FILE:{number}\nsubset = {subset}\n"
@@ -323,7 +301,6 @@ def test_resource_subsets_start_in_name_order_and_stop_in_reverse(site):
 
 
 def test_boot_autostarts_only_services_not_managed_by_cluster(site):
-    """An autostart node starts the service; another, or one with an hb, only what is standby."""
     site.service("svc", FAMILIES.replace("nodes", "autostart_node = n1\nnodes"))
     assert do(site, "svc", "boot") == 0
     assert len(site.journal) == 5
@@ -336,7 +313,6 @@ def test_boot_autostarts_only_services_not_managed_by_cluster(site):
 
 
 def test_frozen_service_refuses_actions_even_with_force_or_cluster_option(site):
-    """Frozen by its own flag or the node's: INFO and exit 1, --force and --cluster do not help."""
     site.service("svc", FAMILIES)
     frozen.freeze(site.root, "svc")
     assert do(site, "svc", "start", force=True) == 1
@@ -350,7 +326,6 @@ def test_frozen_service_refuses_actions_even_with_force_or_cluster_option(site):
 
 @pytest.mark.parametrize("action", [action for action in ACTION_SEQUENCES if action != "startstandby"])
 def test_cluster_managed_service_refuses_manual_actions_without_cluster_option(site, action):
-    """Without --cluster each moving action is refused, exit 1; with it, allowed."""
     site.service("svc", FAMILIES + HEARTBEAT)
     assert do(site, "svc", action) == 1
     assert site.log == [f"ERROR SVC {safety_net.refusal_text('svc', action)}"]
@@ -358,14 +333,12 @@ def test_cluster_managed_service_refuses_manual_actions_without_cluster_option(s
 
 
 def test_refused_manual_action_suggests_the_cluster_command_to_use():
-    """The agents' sentence names --cluster alone, which goes past the heartbeat."""
     assert safety_net.refusal_text("web", "start").endswith("the heartbeat does it by: hbmgr on web")
     assert safety_net.refusal_text("web", "stop").endswith("the heartbeat does it by: hbmgr off web")
     assert safety_net.refusal_text("web", "startfs") == safety_net.REFUSAL_TEXT
 
 
 def test_disabled_heartbeat_section_allows_manual_actions_and_refuses_daemon_actions(site):
-    """By hand it may be moved, by the heartbeat not."""
     site.service("svc", FAMILIES + HEARTBEAT + "disable = true\n")
     assert do(site, "svc", "start") == 0
     site.said.clear()
@@ -374,7 +347,6 @@ def test_disabled_heartbeat_section_allows_manual_actions_and_refuses_daemon_act
 
 
 def test_action_timing_out_on_service_lock_reports_pid_of_holder(site):
-    """A time out is an error line with the holder's pid, exit 1."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
     site.said.clear()
@@ -388,7 +360,6 @@ def test_action_timing_out_on_service_lock_reports_pid_of_holder(site):
 
 
 def test_log_lines_contain_date_name_and_level(site):
-    """`YYYY-MM-DD HH:MM:SS,mmm - NAME - LEVEL - message`, and the terminal's line padded."""
     site.service("svc", FAMILIES.replace("ip1", "ip1\nfails = start"))
     do(site, "svc", "startip")
     lines = (site.root.log / "svc.log").read_text().splitlines()
@@ -398,7 +369,6 @@ def test_log_lines_contain_date_name_and_level(site):
 
 
 def test_started_flag_file_is_set_by_full_start_and_removed_by_full_stop(site):
-    """Only whole actions set and remove it; a failed start that was rolled back leaves none."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
     assert not started_flag.is_started(site.root, "svc")
@@ -414,7 +384,6 @@ def test_started_flag_file_is_set_by_full_start_and_removed_by_full_stop(site):
 
 
 def test_started_flag_of_earlier_boot_is_ignored(site):
-    """A mark that names another boot does not hold."""
     started_flag.set_started(site.root, "svc")
     assert started_flag.is_started(site.root, "svc")
     started_flag.flag_path(site.root, "svc").write_text("0 0\n")
@@ -423,7 +392,6 @@ def test_started_flag_of_earlier_boot_is_ignored(site):
 
 @pytest.mark.parametrize("now", [None, "", BASE, "garbage\n"])
 def test_stop_covers_all_started_resources_even_if_file_is_now_broken(site, now):
-    """It is gone, empty, cut, or a page of the web; the heartbeat is told the truth all the same."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     assert adapter.start("svc") == 0
@@ -437,7 +405,6 @@ def test_stop_covers_all_started_resources_even_if_file_is_now_broken(site, now)
 
 
 def test_custom_drivers_prevent_reuse_of_worker_process(site):
-    """A site's may be a copy of ours, with code that changes the directory."""
     launcher = "[app#1]\nscript = /bin/true\nstart = 1\n"
     site.service("ours", BASE + HEARTBEAT + launcher)
     site.service("mixed", BASE + HEARTBEAT + launcher + "[fs#1]\ntype = fake\nfile = FILE:up\n")
@@ -453,7 +420,6 @@ def test_custom_drivers_prevent_reuse_of_worker_process(site):
     ("more", "status", "said"), [("", 0, "is not called"), ("start = 5\n", 1, "app#1 does not exist")]
 )
 def test_start_command_defined_only_for_another_node_gives_clear_error(tmp_path, more, status, said):
-    """The section has no script either: that is said in plain words."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nstart@n2 = /bin/true\n{more}")
     assert EmbeddedAgent(site.root, site.node, site.loader).start("svc") == status
@@ -475,14 +441,12 @@ def test_storage_does_not_stop_under_its_running_application_unless_forced(site,
 
 @pytest.mark.parametrize("rid", ["fs#1", "disk#1"])
 def test_resource_that_mounts_nothing_stops_while_the_application_runs(site, rid):
-    """A site's flag, or a disk that carries no file system of the service."""
     site.service("svc", FAMILIES)
     assert (do(site, "svc", "start"), len(site.journal)) == (0, 5)
     assert (do(site, "svc", "stop", rids=(rid,)), site.journal) == (0, [f"stop {rid}"])
 
 
 def test_failed_repair_keeps_the_service_started_and_its_storage_up(site):
-    """The first container has run all the time."""
     site.service("svc", FAMILIES)
     do(site, "svc", "start")
     do(site, "svc", "stop", rids=("fs#2",), force=True)

@@ -18,7 +18,6 @@ def loader_with(folder, sections):
 
 
 def test_bind_mount_follows_the_disk_with_its_source_whatever_their_names(tmp_path):
-    """What is mounted inside the bind mount follows that."""
     bind = "[fs#2]\ntype = bind\ndev = /var/data/more\nmnt = /srv/a\n"
     inner = "[fs#3]\ntype = ext4\ndev = /dev/sdy\nmnt = /srv/a/inner\n"
     service = loader_with(tmp_path, inner + bind + DISK).service("db")
@@ -32,14 +31,12 @@ def test_bind_mount_follows_the_disk_with_its_source_whatever_their_names(tmp_pa
 def test_disk_without_monitor_is_watched_if_its_application_has_one(
     tmp_path, of_disk, of_application, sections
 ):
-    """A file that says `monitor = false` has decided."""
     loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
     watched = monitoring_of(loader.service("db")).resources
     assert [resource.rid for resource in watched if resource.moves_if_given_up] == sections
 
 
 def test_busy_directory_does_not_displace_a_rare_write(tmp_path):
-    """The record is small."""
     rare = recent_writes.Write("/srv/rare/a", "db")
     busy = [recent_writes.Write(f"/srv/busy/{number}/a", "db") for number in range(300)]
     recent_writes.add(Root(tmp_path), "db", [rare, *busy])

@@ -3,7 +3,14 @@
 from dataclasses import replace
 
 import pytest
-from core_builders import (
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import MonitorAction
+from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State
+from opensvc_hb.core.services.action_results import needs_processing
+from opensvc_hb.core.step import step
+from tests.core_builders import (
     NOW,
     make_beat,
     make_entry,
@@ -14,14 +21,7 @@ from core_builders import (
     receive,
     settled,
 )
-from test_core_monitoring import DOWN, UP, actions, graces, watched_config
-
-from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import MonitorAction
-from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, State
-from opensvc_hb.core.services.action_results import needs_processing
-from opensvc_hb.core.step import step
+from tests.unit.core.services.test_core_monitoring import DOWN, UP, actions, graces, watched_config
 
 CONFIG = watched_config(rids=("fs#1",), restarts=2)
 END = NOW + CONFIG.services["svc1"].monitoring.disk_wait_s

@@ -17,7 +17,7 @@ def reserved_in():
     return module("disk._sg_io")
 
 
-def told(disk, question):
+def reply_to(disk, question):
     """What the disk of two nodes answers, as bytes."""
     kept = disk.registrations
     if question == KEYS:
@@ -44,7 +44,7 @@ class Watcher:
     def _ask(self, path):
         if path in self.fails:
             raise OSError(5, "Input/output error")
-        return reserved_in().read_reservation(path, lambda _path, question: told(self.disk, question))
+        return reserved_in().read_reservation(path, lambda _path, question: reply_to(self.disk, question))
 
 
 @pytest.fixture(params=[("sda",), ("sda", "sdb")], ids=["one path", "two paths"])
@@ -157,7 +157,7 @@ def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
 def test_unknown_key_that_may_be_ours_raises_alarm_but_does_not_count_as_lost_reservation(disk):
     deb1 = Node(disk, "deb1")
     start(deb1)
-    deb1.lent["reservation_key"] = 0x99
+    deb1.context_changes["reservation_key"] = 0x99
     is_taken, what = Watcher(disk, deb1).look()
     assert (is_taken, "is reserved by" in what) == (False, True)
     deb2 = Node(disk, "deb2")

@@ -91,7 +91,6 @@ def disk(tmp_path):
     ],
 )
 def test_only_drbd_primary_is_up_and_replica_problems_give_warning(disk, answer, status, text):
-    """Only the primary is up; what ails the copies is a warning there, and fails nothing."""
     disk.recorder.transcript = [(LOOK, answer)]
     assert disk.status() is status
     assert text in "; ".join(disk.messages)
@@ -99,7 +98,6 @@ def test_only_drbd_primary_is_up_and_replica_problems_give_warning(disk, answer,
 
 
 def test_start_promotes_to_primary_as_soon_as_drbd_allows(disk):
-    """After a boot it waits for the other copy; a refusal in passing is tried again."""
     refused = (11, "", "0: State change failed: (-7) Refusing to be Primary while peer is not outdated\n")
     booted = says(disk="Consistent", **LOST)
     disk.recorder.transcript = [
@@ -115,7 +113,6 @@ def test_start_promotes_to_primary_as_soon_as_drbd_allows(disk):
 
 
 def test_start_never_forces_outdated_replica_to_primary(disk):
-    """A person has to choose: it is not tried again."""
     old = says(disk="Outdated", **LOST)
     disk.recorder.transcript = [
         (ADJUST, DONE),
@@ -129,7 +126,6 @@ def test_start_never_forces_outdated_replica_to_primary(disk):
 
 
 def test_stop_demotes_to_secondary_and_keeps_connection(disk):
-    """Again while something has it open; what is not primary has nothing to give back."""
     disk.stop()
     disk.be(True)
     busy = (11, "", "0: State change failed: (-12) Device is held open by someone\n")
@@ -149,19 +145,17 @@ def test_primary_without_device_node_counts_as_active(disk, tmp_path):
 
 
 def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
-    """The moment of the last look that found both connected is told with the loss."""
     look = replica_check([disk], outdate=False)
     disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
     whole, again, lost, absent = [look() for _ in range(4)]
     assert whole == again, "it is told once"
-    said = json.loads(lost[1])
-    assert said.pop("connected_at") > 0
-    assert said == {"lacks": "", "is_cut": True, "is_behind": True, "is_split": False}
+    report = json.loads(lost[1])
+    assert report.pop("connected_at") > 0
+    assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_split": False}
     assert "drbdadm adjust" in json.loads(absent[1])["lacks"]
 
 
 def test_replica_is_marked_outdated_only_when_disconnected(disk):
-    """A connected one is up to date by that."""
     look = replica_check([disk], outdate=True)
     disk.recorder.transcript = [(LOOK, says())]
     assert json.loads(look()[1])["lacks"] == ""
@@ -180,7 +174,6 @@ def test_replica_is_marked_outdated_only_when_disconnected(disk):
 
 
 def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
-    """DRBD has noted the other one as old then. Not while it is in use here, or they shake hands."""
     forced = {**LOST, "peer": "Outdated"}
     parse = module("disk._drbd").parse
     assert parse(says(**forced)[1]).is_behind
@@ -196,7 +189,6 @@ def test_replica_forced_to_up_to_date_can_still_be_marked_outdated(disk):
 
 
 def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_path):
-    """Again after a while, until they were there; who takes the resource down later means that."""
     (tmp_path / "run/opensvc/web.drbd").unlink()
     begin = ("systemctl start drbd@web.target", DONE)
     disk.recorder.transcript = [(LOOK, ABSENT), begin, (LOOK, ABSENT), (LOOK, ABSENT)]
@@ -211,7 +203,6 @@ def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_p
 
 
 def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
-    """Nobody could connect it: then the look has what to type, and not what went wrong with systemctl."""
     (tmp_path / "run/opensvc/web.drbd").unlink()
     run = disk.context.run
 
@@ -226,7 +217,6 @@ def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
 
 
 def test_unknown_drbd_state_does_not_count_as_up_to_date():
-    """A resource without a disk, or a word of a later release."""
     parse = module("disk._drbd").parse
     assert (
         parse("exists resource name:web role:Secondary suspended:no\nexists -\n").lacks()
@@ -270,7 +260,6 @@ resource web {
     ],
 )
 def test_drbd_configuration_that_may_lose_data_is_refused(before, now, word):
-    """With what to write; the guide's own is right."""
     objections = module("disk._drbd_settings").config_problems
     nodes = ("deb1", "deb2")
     assert list(objections("web", DUMP, nodes)) == []
@@ -281,7 +270,6 @@ def test_drbd_configuration_that_may_lose_data_is_refused(before, now, word):
 
 
 def test_valid_but_suboptimal_configuration_gets_advice():
-    """A start would succeed, later than it could, or on a node of another name."""
     dump = DUMP.replace("on deb2", "on deb2.example.com").replace("ping-int           1;", "")
     texts = [
         text
@@ -310,7 +298,6 @@ def units(*are, wanted=""):
     ],
 )
 def test_check_verifies_that_boot_connects_replica_without_promoting_it(shown, word, prevents):
-    """Each thing in one line, with the command; where there is no systemd nothing is said."""
     at_boot = module("disk._drbd_settings").unit_problems
     assert list(at_boot("web", units())) == list(at_boot("web", "")) == []
     ((text, is_bad),) = at_boot("web", shown)
@@ -325,7 +312,7 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
     disk.context = disk.context._replace(nodes=("deb1", "deb2"), service_resources=lambda: (disk, above))
     settings = module("disk._drbd_settings")
 
-    def said(*scanned):
+    def findings_for(*scanned):
         rows = json.dumps({"report": [{"pv": [{"pv_name": name} for name in scanned]}]})
         lvm = f"pvs --config {REPORT_SETTINGS} --reportformat json -a -o pv_name"
         disk.recorder.transcript = [
@@ -337,7 +324,7 @@ def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
         ]
         return checked(disk)
 
-    (concern,) = said("/dev/drbd0", "/dev/sdb")
+    (concern,) = findings_for("/dev/drbd0", "/dev/sdb")
     assert 'global_filter = [ "r|^/dev/sdb$|" ]' in concern
     assert concern.prevents
-    assert said("/dev/drbd0") == ()
+    assert findings_for("/dev/drbd0") == ()

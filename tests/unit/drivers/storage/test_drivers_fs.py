@@ -73,8 +73,8 @@ class Machine:
 
     def resource(self, name, recorder, around=(), **written):
         kind = driver(name)
-        lent = context(self.tmp_path, recorder, service_resources=lambda: tuple(around))
-        made = kind("fs#1", converted(kind, **written), lent)
+        driver_context = context(self.tmp_path, recorder, service_resources=lambda: tuple(around))
+        made = kind("fs#1", converted(kind, **written), driver_context)
         made.proc_path = self.proc
         made.sys_path = self.sys
         made.machine_path = self.tmp_path
@@ -96,7 +96,6 @@ def image(tmp_path):
 
 @pytest.mark.parametrize(("found", "checks"), [("ext3", True), ("xfs", False), ("", False), ("btrfs", None)])
 def test_file_system_type_is_autodetected_when_not_configured(machine, image, tmp_path, found, checks):
-    """An ext file system is checked as ever; one that is told otherwise than by its disk wants its type."""
     mnt = tmp_path / "m"
     transcript = [(f"blkid -p -o value -s TYPE {image}", (0, f"{found}\n", ""))]
     if checks:
@@ -115,7 +114,6 @@ def test_file_system_type_is_autodetected_when_not_configured(machine, image, tm
 
 
 def test_image_file_is_checked_and_mounted_with_same_log_lines_as_opensvc(machine, image, tmp_path):
-    """An image file is checked and mounted through a loop device, with the agent's log lines."""
     mnt = tmp_path / "svcfail"
     clean = f"{image}: clean, 13/8192 files, 6940/32768 blocks\n"
     recorder = Recorder(
@@ -146,21 +144,18 @@ def test_image_file_is_checked_and_mounted_with_same_log_lines_as_opensvc(machin
 
 @pytest.mark.parametrize(("written", "passed"), [("", "loop"), ("rw", "rw,loop"), ("loop=/dev/loop7", None)])
 def test_loop_option_is_added_when_mounting_image_file(machine, image, written, passed):
-    """`loop` is added to the options of an image file, unless it is there."""
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(image), mnt="/m", mnt_opt=written)
     assert ",".join(made.options_to_mount()) == (passed or written)
 
 
 @pytest.mark.parametrize("code", [0, 1, 32, 33])
 def test_fsck_accepts_same_exit_codes_as_opensvc_agent(machine, image, code):
-    """e2fsck may report a clean or repaired file system."""
     recorder = Recorder([(f"e2fsck -p {image}", (code, "", ""))])
     machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt="/m").check_file_system()
 
 
 @pytest.mark.parametrize("code", [2, 4, 8, -9])
 def test_failed_fsck_fails_start(machine, image, tmp_path, code):
-    """What e2fsck leaves to a person is not mounted."""
     recorder = Recorder([(f"e2fsck -p {image}", (code, "", "UNEXPECTED INCONSISTENCY\n"))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=f"{tmp_path}/m")
     with pytest.raises(ActionError, match=rf"failed with status {code}: UNEXPECTED INCONSISTENCY"):
@@ -169,7 +164,6 @@ def test_failed_fsck_fails_start(machine, image, tmp_path, code):
 
 
 def test_second_start_does_not_mount_again(machine, image):
-    """A mounted file system is not mounted again."""
     machine.loop(image)
     machine.write(TABLE + "40 22 7:0 / /m rw - ext4 /dev/loop0 rw\n")
     recorder = Recorder()
@@ -180,14 +174,12 @@ def test_second_start_does_not_mount_again(machine, image):
 
 
 def test_second_stop_does_not_unmount_again(machine):
-    """A file system that is not mounted is not unmounted, also when its device is gone."""
     recorder = Recorder()
     machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/nosuch", mnt="/m").stop()
     assert recorder.texts() == ["fs(/dev/nosuch /m) is already umounted"]
 
 
 def test_mount_is_still_recognised_after_its_device_node_vanished(machine):
-    """Without its device node a mount is recognised by its source, so that a stop unmounts it."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/mapper/gone rw\n")
     recorder = Recorder([("umount /m", machine.remove("/m"))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/mapper/gone", mnt="/m")
@@ -211,7 +203,6 @@ def test_mount_is_still_recognised_after_its_device_node_vanished(machine):
 def test_read_only_mount_warns_and_counts_as_down_after_kernel_error(
     machine, options, asked, status, messages
 ):
-    """Somebody has made it read-only: a warning, unless asked for. The kernel has: it serves nobody."""
     machine.write(f"{TABLE}40 22 253:9 / /m {options}\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m", mnt_opt=asked)
     assert (made.status(), made.messages) == (status, messages)
@@ -266,7 +257,6 @@ def test_fsck_mount_and_unmount_use_timeouts_of_service(machine):
 
 
 def test_other_device_mounted_on_our_mount_point_is_left_alone(machine):
-    """Another device on our mount point is not ours: down, not mounted over, not unmounted."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/other rw\n")
     recorder = Recorder()
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
@@ -279,7 +269,6 @@ def test_other_device_mounted_on_our_mount_point_is_left_alone(machine):
 
 
 def test_overmounted_file_system_warns_and_stop_unmounts_top_mount_first(machine):
-    """A file system hidden by another is a warning; its stop unmounts the other one first."""
     machine.write(
         TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 253:8 / /m rw - ext4 /dev/other rw\n"
     )
@@ -292,7 +281,6 @@ def test_overmounted_file_system_warns_and_stop_unmounts_top_mount_first(machine
 
 
 def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
-    """What is mounted over a directory above hides it; many others may lie there: a person decides."""
     machine.write(
         TABLE + "40 22 253:9 / /a/m rw - ext4 /dev/gone rw\n41 22 253:8 / /a rw - ext4 /dev/other rw\n"
     )
@@ -304,7 +292,6 @@ def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
 
 
 def test_other_mounts_of_same_device_count_as_active_and_are_unmounted(machine):
-    """Bound, moved: every mount of the device is held, and unmounted."""
     machine.write(
         f"{TABLE}40 22 253:9 /www /b rw - ext4 /dev/gone rw\n41 22 253:9 / /c rw - ext4 /dev/gone rw\n"
     )
@@ -318,7 +305,6 @@ def test_other_mounts_of_same_device_count_as_active_and_are_unmounted(machine):
 
 
 def test_other_mounts_of_system_disk_are_left_alone(machine):
-    """Other mounts of the node's own disk are the node's: only our mount point counts."""
     machine.write(
         "22 1 254:0 / / rw - ext4 /dev/gone rw\n"
         "23 22 254:0 / /home rw - ext4 /dev/gone rw\n"
@@ -332,7 +318,6 @@ def test_other_mounts_of_system_disk_are_left_alone(machine):
 
 @pytest.mark.parametrize("through", ["end", "parent"])
 def test_mount_point_behind_symlink_is_recognised(machine, tmp_path, through):
-    """The mount table has the real name, wherever the link is in the path."""
     (tmp_path / "real/m").mkdir(parents=True)
     (tmp_path / "link").symlink_to("real" if through == "parent" else "real/m")
     mnt = tmp_path / ("link/m" if through == "parent" else "link")
@@ -345,7 +330,6 @@ def test_mount_point_behind_symlink_is_recognised(machine, tmp_path, through):
 
 
 def test_symlinks_in_mount_path_are_resolved_like_kernel_does(tmp_path):
-    """Relative ones, `..`, one behind the other; a circle ends, and a mount point is not asked."""
     (tmp_path / "a/b").mkdir(parents=True)
     for name, target in (("one", "a"), ("two", "./one/b"), ("up", "a/../two"), ("circle", "circle")):
         (tmp_path / name).symlink_to(target)
@@ -358,7 +342,6 @@ def test_symlinks_in_mount_path_are_resolved_like_kernel_does(tmp_path):
 
 @pytest.mark.parametrize("dev", ["LABEL=web", "/dev/disk/by-id/scsi-1"])
 def test_mount_is_recognised_after_its_disk_label_or_udev_link_vanished(machine, dev):
-    """A label or a link of udev goes with the disk; what is still mounted on our mount point is unmounted."""
     machine.write(f"{TABLE}40 22 253:9 / /m rw - ext4 /dev/sdx rw\n")
     looked_up = [(f"{BLKID} LABEL=web", (2, "", ""))] if "=" in dev else []
     recorder = Recorder([*looked_up, ("umount /m", machine.remove("/m"))])
@@ -381,7 +364,6 @@ def test_mount_is_recognised_after_its_disk_label_or_udev_link_vanished(machine,
     ],
 )
 def test_xfs_shut_down_by_kernel_is_detected(machine, answer, status, message):
-    """The mount table has no word of it; its root says so, or does not answer."""
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     recorder = Recorder([("stat -c %i /m", answer)])
     made = machine.resource("fs.xfs", recorder, type="xfs", dev="/dev/gone", mnt="/m")
@@ -389,7 +371,6 @@ def test_xfs_shut_down_by_kernel_is_detected(machine, answer, status, message):
 
 
 def test_start_remounts_file_system_that_kernel_shut_down(machine, image):
-    """A start finds it mounted and useless."""
     machine.loop(image)
     line = "40 22 7:0 / /m rw - xfs /dev/loop0 rw"
     machine.write(f"{TABLE}{line}\n")
@@ -410,7 +391,6 @@ BUSY = (32, "", "umount: /m: target is busy.\n")
 
 
 def test_busy_mount_with_no_process_using_it_gives_error_on_stop(machine):
-    """A busy mount that no process holds ends in an error that says so; the tries are in the log."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     recorder = Recorder([("umount /m", BUSY), ("sync -f /m", (0, "", "")), *[("umount /m", BUSY)] * 4])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
@@ -446,7 +426,6 @@ def test_error_of_a_busy_mount_can_name_the_parent_of_its_holder():
 
 
 def test_hung_write_back_does_not_prevent_unmount(machine):
-    """When writing back does not end in its time, the unmount is tried all the same."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     late = ActionError("'sync -f /m' did not end within 30 s, killed")
     recorder = Recorder(
@@ -457,7 +436,6 @@ def test_hung_write_back_does_not_prevent_unmount(machine):
 
 
 def test_unmount_failure_other_than_busy_kills_no_process(machine):
-    """Only a busy mount starts the ladder."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     recorder = Recorder([("umount /m", (32, "", "umount: /m: must be superuser to unmount.\n"))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
@@ -469,7 +447,6 @@ INNER = TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 0:9 / /m/a\\040b
 
 
 def test_nested_mount_is_unmounted_first(machine):
-    """What somebody has mounted inside ours is unmounted before it, and named."""
     machine.write(INNER)
     recorder = Recorder(
         [("umount /m/a b", machine.remove("/m/a\\040b")), ("umount /m", machine.remove("/m"))]
@@ -487,7 +464,6 @@ class Inner:
 
 
 def test_stopping_outer_file_system_does_not_unmount_nested_resource(machine):
-    """Stopped alone, by --rid, a file system does not take another one of the service with it."""
     machine.write(INNER)
     made = machine.resource("fs.ext4", Recorder(), [Inner()], type="ext4", dev="/dev/gone", mnt="/m")
     with pytest.raises(ActionError, match=r"^/m/a b is mounted on it: stop fs#2 first$"):
@@ -529,7 +505,6 @@ def test_stop_makes_nfs_server_release_file_system(machine, tmp_path):
 
 
 def test_tmpfs_is_mounted_with_same_log_lines_as_opensvc(machine, tmp_path):
-    """A tmpfs is mounted from none, without -o when there are no options."""
     recorder = Recorder(
         [(f"mount -t tmpfs none {tmp_path}", machine.add(f"40 22 0:50 / {tmp_path} rw - tmpfs none rw"))]
     )
@@ -540,13 +515,11 @@ def test_tmpfs_is_mounted_with_same_log_lines_as_opensvc(machine, tmp_path):
 
 
 def test_tmpfs_is_down_if_another_file_system_type_is_mounted_on_its_mount_point(machine):
-    """A mount of another type on a tmpfs's place is not it."""
     made = machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt="/srv")
     assert made.status() is Status.DOWN
 
 
 def test_bind_mount_is_recognised_by_its_source_directory(machine):
-    """A bind mount is up when the mount point shows the directory, and only that one."""
     machine.write(TABLE + "40 22 254:1 /data /m rw - xfs /dev/vdb rw\n")
     statuses = [
         machine.resource("fs.bind", Recorder(), type="bind", dev=dev, mnt="/m").status()
@@ -556,7 +529,6 @@ def test_bind_mount_is_recognised_by_its_source_directory(machine):
 
 
 def test_file_system_label_is_resolved_to_device(machine):
-    """The disks are asked for a label; one that none has is a device that does not exist."""
     recorder = Recorder([(f"{BLKID} LABEL=nosuch", (2, "", ""))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="LABEL=nosuch", mnt="/nosuch/m")
     with pytest.raises(ActionError, match=r"^device does not exist LABEL=nosuch$"):
@@ -564,7 +536,6 @@ def test_file_system_label_is_resolved_to_device(machine):
 
 
 def test_missing_device_fails_start_before_mount_point_is_created(machine, tmp_path):
-    """Without its device a start fails before the mount point is made."""
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev="/dev/nosuch", mnt=f"{tmp_path}/m")
     with pytest.raises(ActionError, match=r"^device does not exist /dev/nosuch$"):
         made.start()
@@ -572,7 +543,6 @@ def test_missing_device_fails_start_before_mount_point_is_created(machine, tmp_p
 
 
 def test_failed_mount_gives_one_line_error(machine, tmp_path):
-    """A mount that fails gives the program, its status and its reason in one line, and no option."""
     recorder = Recorder([(f"mount -t tmpfs none {tmp_path}", (32, "", "mount: denied.\n  dmesg(1) may\n"))])
     made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
     with pytest.raises(ActionError) as caught:
@@ -581,7 +551,6 @@ def test_failed_mount_gives_one_line_error(machine, tmp_path):
 
 
 def test_resource_label_shows_device_and_mount_point_and_outer_mount_sorts_first(machine):
-    """The label is dev@mnt; an outer mount point sorts before an inner one."""
     made = [
         machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt=mnt)
         for mnt in ("/srv/a/b", "/srv/a/")
@@ -592,13 +561,11 @@ def test_resource_label_shows_device_and_mount_point_and_outer_mount_sorts_first
 
 @pytest.mark.parametrize("text", ["srv", "", "/", "//"])
 def test_invalid_mount_points_are_refused(text):
-    """A mount point is an absolute path below the root."""
     with pytest.raises(ValueError, match=r"root of the node|not an absolute path"):
         module("fs._file_system").mount_point(text)
 
 
 def test_mountinfo_optional_fields_and_escapes_are_parsed():
-    """Optional fields of any number and escaped characters are read as proc(5) says."""
     parse = mounts.parse_mountinfo
     (mount,) = parse(
         "30 22 254:1 /x\\040y /srv\\011z rw,noatime shared:3 master:1 - xfs /dev/v\\134b rw,ro_x\n"
@@ -611,7 +578,6 @@ def test_mountinfo_optional_fields_and_escapes_are_parsed():
 
 @given(st.text())
 def test_mountinfo_parser_accepts_any_text_without_crash(text):
-    """Any text is parsed; what is no mount is left out."""
     mounts.parse_mountinfo(text)
 
 
@@ -625,12 +591,10 @@ def test_mountinfo_parser_accepts_any_text_without_crash(text):
     ],
 )
 def test_path_is_located_in_its_containing_file_system(path, expected):
-    """A path is located in the file system that contains it."""
     assert mounts.locate_path(mounts.parse_mountinfo(TABLE), path) == expected
 
 
 def test_our_daemon_and_command_processes_are_recognised_by_their_command_line():
-    """Our daemon and commands are recognised by their command line, run directly or by python."""
     assert is_our_cmd(("/usr/bin/python3", "/usr/bin/hbmgr", "daemon"))
     assert is_our_cmd(("/usr/bin/python3", "-m", "opensvc_hb.runner.process"))
     assert not is_our_cmd(("/usr/bin/vim", "notes"))
@@ -648,7 +612,6 @@ def counted(machine, device, done, waiting):
     [(0, Status.UP, []), (3, Status.WARN, ["/dev/gone does not answer: 3 requests wait for 0.2 s"])],
 )
 def test_hung_disk_gives_warning_status(machine, waiting, status, messages):
-    """Requests that wait while none is done are a disk that hangs; an idle one is left alone."""
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, waiting)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
@@ -657,7 +620,6 @@ def test_hung_disk_gives_warning_status(machine, waiting, status, messages):
 
 
 def test_slow_disk_is_not_reported_as_hung(machine):
-    """One request done is an answer, however many wait."""
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, 3)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
@@ -676,7 +638,6 @@ def test_slow_disk_is_not_reported_as_hung(machine):
     ],
 )
 def test_mount_of_vanished_logical_volume_is_recognised_by_device_mapper_name(machine, device, expected):
-    """A volume that is gone is recognised in the mount table by the name that mount shows."""
     assert disks.mapper_path(device) == expected
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs {expected} rw\n")
     asked = [(f"{BLKID} LABEL=a/b/c/d", (2, "", ""))] if "=" in device else []
@@ -692,13 +653,12 @@ class Disk:
 
 
 def test_start_waits_for_device_node_of_logical_volume_to_appear(machine, tmp_path):
-    """udev makes the node some time after the group is active; a service without disks does not wait."""
     node = tmp_path / "lv"
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(node), mnt="/m")
     assert not made.device_exists()
     kind = driver("fs.xfs")
-    lent = context(tmp_path, Recorder(), service_resources=lambda: (Disk(),))
-    made = kind("fs#1", converted(kind, type="xfs", dev=str(node), mnt="/m"), lent)
+    driver_context = context(tmp_path, Recorder(), service_resources=lambda: (Disk(),))
+    made = kind("fs#1", converted(kind, type="xfs", dev=str(node), mnt="/m"), driver_context)
     made.appear_s = 60.0
     threading.Timer(0.2, node.touch).start()
     assert made.device_exists()
@@ -714,33 +674,30 @@ class Reservation:
     rid = "fs#1pr"
 
     def __init__(self, status):
-        self.told = status
+        self.reported_status = status
         self.messages = ["held by deb2"]
 
     def status(self):
         self.messages = ["held by deb2"]
-        return self.told
+        return self.reported_status
 
 
 def test_file_system_is_not_mounted_without_its_scsi_reservation(machine, image, tmp_path):
-    """Started alone, by --rid, the file system asks for its reservation before it is touched."""
     kind = driver("fs.ext4")
-    lent = context(tmp_path, Recorder(), service_resources=lambda: (Reservation(Status.DOWN),))
-    made = kind("fs#1", converted(kind, type="ext4", dev=str(image), mnt="/m"), lent)
+    driver_context = context(tmp_path, Recorder(), service_resources=lambda: (Reservation(Status.DOWN),))
+    made = kind("fs#1", converted(kind, type="ext4", dev=str(image), mnt="/m"), driver_context)
     made.proc_path = machine.proc
     with pytest.raises(ActionError, match=r"reservation: fs#1pr is down \(held by deb2\)"):
         made.start()
 
 
 def test_file_system_in_image_file_needs_no_scsi_reservation(machine, image):
-    """The file is protected with the file system that it is in."""
     assert (
         machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(image), mnt="/m").reservable_disks() == ()
     )
 
 
 def test_nfs_is_recognised_by_server_and_path(machine, tmp_path):
-    """The mount table alone tells; another server on the mount point is not ours."""
     machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw,addr=10.0.0.1\n")
     recorder = Recorder([("stat -f -c %T /m", (0, "nfs\n", ""))])
     assert machine.resource("fs.nfs", recorder, type="nfs", dev="srv:/data/", mnt="/m").status() is Status.UP
@@ -759,7 +716,6 @@ def test_nfs_is_recognised_by_server_and_path(machine, tmp_path):
     ],
 )
 def test_unresponsive_nfs_server_gives_warning_status(machine, answer, message):
-    """It is asked by a program that can be killed."""
     machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
     made = machine.resource(
         "fs.nfs", Recorder([("stat -f -c %T /m", answer)]), type="nfs", dev="srv:/data", mnt="/m"
@@ -768,7 +724,6 @@ def test_unresponsive_nfs_server_gives_warning_status(machine, answer, message):
 
 
 def test_mount_of_dead_nfs_server_is_unmounted_by_force(machine):
-    """An unmount that hangs on its server is made again with -f."""
     machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
     hanging = ActionError("'umount /m' did not end within 60 s, killed")
     recorder = Recorder([("umount /m", hanging), ("umount -f /m", machine.remove("/m"))])
@@ -808,19 +763,17 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
     ],
 )
 def test_shared_disk_also_listed_in_fstab_gives_warning(machine, image, line, remedy):
-    """Whatever the line calls the disk: each node mounts it at boot, whichever has the service."""
     link = image.with_name("link")
     link.symlink_to(image)
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text(f"/dev/vda1 / ext4 rw 0 1\n{line.format(**locals())}\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    said = "".join(alarms_of(made))
-    assert said.startswith(f"{machine.tmp_path}/etc/fstab:2 has this node mount ") is bool(remedy)
-    assert remedy in said
+    message = "".join(alarms_of(made))
+    assert message.startswith(f"{machine.tmp_path}/etc/fstab:2 has this node mount ") is bool(remedy)
+    assert remedy in message
 
 
 def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
-    """The same words mean the same disk, with udev and without."""
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text('LABEL="my\\040data" /data ext4\n')
     looked_up = Recorder([(f"{BLKID} LABEL=my data", (2, "", ""))])
@@ -831,20 +784,18 @@ def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
 
 @pytest.mark.parametrize("wanted", ["", "m.mount", "m.automount"])
 def test_shared_disk_also_mounted_by_systemd_unit_gives_warning(machine, image, wanted):
-    """A mount unit counts where something wants it at boot, itself or by its automount."""
     units = machine.tmp_path / "etc/systemd/system"
     (units / "local-fs.target.wants").mkdir(parents=True)
     (units / "m.mount").write_text(f"[Mount]\nWhat={image}\nWhere=/m\n")
     if wanted:
         (units / "local-fs.target.wants" / wanted).symlink_to(f"../{wanted}")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
-    said = "".join(alarms_of(made))
-    assert (f"{units}/m.mount:2 " in said) is bool(wanted)
-    assert said.endswith(f"systemctl disable {wanted}" if wanted else "")
+    message = "".join(alarms_of(made))
+    assert (f"{units}/m.mount:2 " in message) is bool(wanted)
+    assert message.endswith(f"systemctl disable {wanted}" if wanted else "")
 
 
 def test_fstab_entry_is_accepted_for_single_node_service(machine, image):
-    """Nobody else could have its disk."""
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
@@ -853,7 +804,6 @@ def test_fstab_entry_is_accepted_for_single_node_service(machine, image):
 
 
 def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_path):
-    """Nobody knows which of them is meant: both are named, and none is mounted."""
     answer = (0, f"{tmp_path}/b\n{tmp_path}/a\n", "")
     for name in "ab":
         (tmp_path / name).touch()
@@ -868,7 +818,6 @@ def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_pa
 
 @pytest.mark.parametrize("begins", ["", r"\x2f"])
 def test_devices_sharing_one_udev_link_name_are_reduced_to_distinct_disks(machine, monkeypatch, begins):
-    """Below a volume or a multipath is the same disk, two paths to it are one, and no disk is read."""
     monkeypatch.setattr(disk_names, "UDEV_CLAIMS", machine.tmp_path)
     claims = machine.tmp_path / rf"{begins}disk\x2fby-label\x2fmy\x5cx20data"
     claims.mkdir()
@@ -883,23 +832,22 @@ def test_devices_sharing_one_udev_link_name_are_reduced_to_distinct_disks(machin
         path.write_text(text)
         (claims / f"b{number}").symlink_to("0:/dev/sdx")
     (claims / "b7:9").touch()  # it is gone
-    lent = context(machine.tmp_path, Recorder())
-    found = disk_names.disks_with(lent.run, disk_names.DiskName("LABEL", "my data"), machine.sys)
+    driver_context = context(machine.tmp_path, Recorder())
+    found = disk_names.disks_with(driver_context.run, disk_names.DiskName("LABEL", "my data"), machine.sys)
     assert found == ("/dev/8:16", "/dev/mapper/vg-data")
 
 
 def test_files_hidden_below_mount_point_are_reported(machine, image, tmp_path):
-    """Who wrote there while nothing was mounted does not find it again."""
     mnt = tmp_path / "mnt"
     mnt.mkdir()
     for name in (".keep", "backup.tar", "log"):
         (mnt / name).touch()
     recorder = Recorder([(f"mount -t xfs -o loop {image} {mnt}", (0, "", ""))])
     made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=str(mnt))
-    told = f"{mnt} hides what lies in the directory itself (backup.tar and 1 more): "
-    assert any(str(line).startswith(told) for line in checked(made))
+    message = f"{mnt} hides what lies in the directory itself (backup.tar and 1 more): "
+    assert any(str(line).startswith(message) for line in checked(made))
     made.start()
-    assert recorder.texts("WARNING")[0].startswith(told)
+    assert recorder.texts("WARNING")[0].startswith(message)
 
 
 def write_ext(image, state=1, mounts=7, mounts_max=-1, checked_s=0, period_s=0, features=4):
@@ -929,13 +877,12 @@ def test_full_fsck_due_at_next_start_is_predicted(image, says, days, reason):
     """e2fsck -p looks at all of it when that is due: minutes in a takeover, which nobody has planned."""
     write_ext(image, checked_s=1_000_000, **says)
     block = module("fs._superblock").read_superblock(str(image))
-    told = block.reason_to_check(1_000_000 + DAY * days + 7200)
-    assert told.startswith(reason)
-    assert bool(reason) is bool(told)
+    reported = block.reason_to_check(1_000_000 + DAY * days + 7200)
+    assert reported.startswith(reason)
+    assert bool(reason) is bool(reported)
 
 
 def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
-    """With the command that does it at a better moment."""
     write_ext(image, mounts=9, mounts_max=9)
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
     assert checked(made)[-1].endswith(f"on one node alone: e2fsck -f {image}")
@@ -953,7 +900,7 @@ def test_fsck_is_skipped_when_journal_replay_suffices(machine, image, says, is_c
 
 
 def test_file_system_error_recorded_only_in_ext4_journal_triggers_fsck(machine, image, tmp_path):
-    """The node that had the file system found it, and died before it could write that anywhere else."""
+    """The previous node found the error, and died before it could record the error anywhere else."""
     mnt = tmp_path / "m"
 
     def replay():
@@ -979,7 +926,6 @@ def test_file_system_error_recorded_only_in_ext4_journal_triggers_fsck(machine, 
 
 
 def test_xfs_mount_failing_on_duplicate_uuid_reports_the_conflicting_mount(machine, image, monkeypatch):
-    """The kernel mounts no two with one UUID, and says "wrong fs type": who has it mounted is named."""
     machine.write(
         TABLE + "40 22 253:9 / /backup rw - xfs /dev/snap rw\n41 22 253:8 / /b rw - xfs /dev/x rw,nouuid\n"
     )
@@ -998,7 +944,6 @@ def test_xfs_mount_failing_on_duplicate_uuid_reports_the_conflicting_mount(machi
 
 
 def test_mount_table_is_scanned_only_once_for_thousands_of_file_systems(machine):
-    """Each resource asks on which of the service's file systems it lies; a mount makes the answer another."""
     asked = []
 
     def resources():
@@ -1010,17 +955,17 @@ def test_mount_table_is_scanned_only_once_for_thousands_of_file_systems(machine)
     ]
 
     place_of = module("_path_mounts").locate
-    lent = context(machine.tmp_path, Recorder(), service_resources=resources)
-    places = [place_of(lent, f"/srv/m{number}/run", machine.proc) for number in range(3)]
+    driver_context = context(machine.tmp_path, Recorder(), service_resources=resources)
+    places = [place_of(driver_context, f"/srv/m{number}/run", machine.proc) for number in range(3)]
     assert [place.unmounted for place in places] == [("/srv/m0",), ("/srv/m1",), ("/srv/m2",)]
     assert len(asked) == 1
     machine.add("31 30 254:2 / /srv/m1 rw - ext4 /dev/vdc rw")()
-    assert place_of(lent, "/srv/m1/run", machine.proc) == ("/srv/m1/run", ("/srv/m1",), ())
+    assert place_of(driver_context, "/srv/m1/run", machine.proc) == ("/srv/m1/run", ("/srv/m1",), ())
     assert len(asked) == 2
 
 
 @pytest.mark.parametrize(
-    ("kind", "options", "given", "said"),
+    ("kind", "options", "given", "message"),
     [
         ("cifs", "username=web,password=s3=cret", "username=web,credentials=", "password=s3=cret\n"),
         ("cifs", 'password="s3,c; ret",username=web', "username=web,credentials=", "password=s3,c; ret\n"),
@@ -1028,8 +973,8 @@ def test_mount_table_is_scanned_only_once_for_thousands_of_file_systems(machine)
         ("ceph", "name=web,secret=AQ==", "name=web,secretfile=", "AQ==\n"),
     ],
 )
-def test_mount_password_is_passed_in_root_only_file(machine, tmp_path, kind, options, given, said):
-    """As long as the mount takes: everybody sees its arguments, and more people its failure."""
+def test_mount_password_is_passed_in_root_only_file(machine, tmp_path, kind, options, given, message):
+    """All users can read the arguments of a command."""
     file = tmp_path / "run/opensvc/svc1.fs.1.secret"
     seen = []
 
@@ -1044,4 +989,4 @@ def test_mount_password_is_passed_in_root_only_file(machine, tmp_path, kind, opt
     )
     with pytest.raises(ActionError, match=r"^mount failed with status 32: denied$"):
         made.start()
-    assert (seen, file.exists()) == ([(said, 0o600)], False)
+    assert (seen, file.exists()) == ([(message, 0o600)], False)

@@ -167,7 +167,7 @@ def test_extra_registered_key_of_another_node_gives_warning(disk):
 
 def test_manual_start_on_node_with_duplicate_key_does_not_take_reservation_from_live_holder(disk):
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
-    one.lent = two.lent = {"reservation_key": 0x99}
+    one.context_changes = two.context_changes = {"reservation_key": 0x99}
     start(one)
     assert two.resources()[0].status() is Status.DOWN
     with pytest.raises(ActionError, match="already reserved"):

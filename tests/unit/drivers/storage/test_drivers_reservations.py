@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 import pytest
-from disk_of_two_nodes import DATA, Node, SharedDisk, start, stop
 from driver_loader import Recorder, checked, context, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
+from tests.unit.disk_of_two_nodes import DATA, Node, SharedDisk, start, stop
 
 ONE, TWO = 0x6F68AAAAAAAAAAAA, 0x6F68BBBBBBBBBBBB
 
@@ -23,7 +23,6 @@ def recorded():
 
 
 def test_recorded_sg_persist_keys_and_reservations_are_parsed():
-    """Keys and holder are read as the tool printed them through a takeover."""
     reservations = module("disk._reservations")
     keys = [
         reservations.parse_keys(text)
@@ -40,7 +39,6 @@ def test_recorded_sg_persist_keys_and_reservations_are_parsed():
 
 
 def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
-    """A conflict is exit status 24, what a preempted node is told first is 6."""
     refused = [(line.split()[2], status) for line, _, status in recorded() if status]
     assert refused == [("--reserve", 24), ("--reserve", 24), ("--in", 6), ("--release", 24)]
     assert module("disk._reservations").UNIT_ATTENTION == 6
@@ -48,21 +46,18 @@ def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
 
 @given(st.text())
 def test_any_sg_persist_output_is_parsed_without_crash(text):
-    """Whatever a tool prints gives keys and a holder, or none."""
     reservations = module("disk._reservations")
     assert all(isinstance(key, int) for key in reservations.parse_keys(text))
     assert len(reservations.parse_reservation(text)) == 2
 
 
 def test_reservation_key_is_derived_from_node_name_and_never_changes():
-    """Made of the name, whatever its case; of eight bytes, never zero, and known to the peers."""
     key_of_node = module("disk._reservations").key_of_node
     assert key_of_node("deb1") == key_of_node("DEB1") == 0x6F68407FDD643BCB
     assert key_of_node("deb1") != key_of_node("deb2")
 
 
 def test_reservation_key_from_node_conf_overrides_derived_key(tmp_path):
-    """`prkey` of node.conf is the node's key where it is given."""
     made = reserving(tmp_path, (), reservation_key=0x99)
     assert made.key == 0x99
 
@@ -119,19 +114,16 @@ def sysfs(tmp_path):
     ],
 )
 def test_device_is_resolved_to_underlying_disks(sysfs, devices, disks, others):
-    """Partitions and volumes lead down to their disks, a multipath device is one; others are named."""
     found = module("disk._scsi_disks").disks_below(devices, sysfs.top)
     assert ([disk.device for disk in found.disks], list(found.unsupported)) == (disks, others)
 
 
 def test_multipath_device_is_resolved_with_its_paths(sysfs):
-    """Commands that change something go to the device, questions to each path."""
     (disk,) = module("disk._scsi_disks").disks_below(["/x/dm-0"], sysfs.top).disks
     assert (disk.paths, disk.is_multipath) == (("/dev/sdb", "/dev/sdc"), True)
 
 
 def test_disk_counts_as_in_use_only_if_topmost_device_stacked_on_it_is_in_use(sysfs):
-    """The top of what is built on a disk tells: a volume that is merely active is not in use."""
     scsi_disks = module("disk._scsi_disks")
     (disk,) = scsi_disks.disks_below(["/x/dm-0"], sysfs.top).disks
     assert scsi_disks.claimed_above(disk, sysfs.top, lambda device: device == "/dev/dm-1") == ("vg-lv",)
@@ -140,11 +132,13 @@ def test_disk_counts_as_in_use_only_if_topmost_device_stacked_on_it_is_in_use(sy
 
 def reserving(tmp_path, devices, recorder=None, **changes):
     """A reservation of the disks of a resource with these devices."""
-    lent = context(tmp_path, recorder or Recorder(), **changes)
+    driver_context = context(tmp_path, recorder or Recorder(), **changes)
     kind = driver("disk.loop")
-    protected = kind("loop#1", {"file": "/nowhere"}, lent)
+    protected = kind("loop#1", {"file": "/nowhere"}, driver_context)
     protected.reservable_disks = lambda: tuple(devices)
-    made = driver("disk.scsireserv")("loop#1pr", {"protects": protected, "no_preempt_abort": False}, lent)
+    made = driver("disk.scsireserv")(
+        "loop#1pr", {"protects": protected, "no_preempt_abort": False}, driver_context
+    )
     made.sys_path = tmp_path / "sys"
     (tmp_path / "tools").mkdir()
     (tmp_path / "tools/sg_persist").write_text("#!/bin/sh\n")
@@ -154,7 +148,6 @@ def reserving(tmp_path, devices, recorder=None, **changes):
 
 
 def test_reservation_status_is_not_applicable_when_there_is_no_disk(tmp_path):
-    """Nothing to reserve is n/a and no error, with the agents' label."""
     made = reserving(tmp_path, ())
     assert made.label == "disks of loop#1"
     assert (made.status(), made.messages, made.label) == (Status.NA, [], "preserv 0 scsi disk")
@@ -163,7 +156,6 @@ def test_reservation_status_is_not_applicable_when_there_is_no_disk(tmp_path):
 
 
 def test_disk_without_reservation_support_warns_and_fails_start(tmp_path, sysfs):
-    """A protection that is asked for and cannot be given is a warning, and fails the start."""
     made = reserving(tmp_path, ["/x/vda"])
     assert (made.status(), made.messages) == (Status.WARN, ["/dev/vda (virtio) takes no reservations"])
     with pytest.raises(ActionError, match=r"/dev/vda \(virtio\): no disk that takes reservations"):
@@ -171,7 +163,6 @@ def test_disk_without_reservation_support_warns_and_fails_start(tmp_path, sysfs)
 
 
 def test_start_is_refused_when_sg_persist_tool_is_missing(tmp_path, sysfs):
-    """Without sg_persist the status is n/a and says so; a start is refused."""
     made = reserving(tmp_path, ["/x/sda"])
     made.tools_path = ""
     assert (made.status(), made.messages) == (
@@ -189,7 +180,6 @@ def disk(tmp_path):
 
 
 def test_start_reserves_and_stop_releases_disk(disk):
-    """Registered, reserved, proved; released and removed; nothing is left on the disk."""
     node = Node(disk, "deb1")
     start(node)
     assert (disk.keys, disk.holder) == ([node.key], node.key)
@@ -212,7 +202,6 @@ def test_start_reserves_and_stop_releases_disk(disk):
 
 
 def test_manual_start_is_refused_when_another_node_holds_reservation(disk):
-    """Without --force and --cluster the agents' sentence; nothing is registered."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
     sentence = "^/dev/sda is already reserved. use --force to override this safety net$"
@@ -223,7 +212,6 @@ def test_manual_start_is_refused_when_another_node_holds_reservation(disk):
 
 
 def test_takeover_preempts_reservation_and_old_holder_sees_it_down(disk):
-    """The old owner cannot write, sees the reservation down, and is not let in while it uses the disk."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
     one.in_use = True
@@ -244,7 +232,7 @@ def test_takeover_preempts_reservation_and_old_holder_sees_it_down(disk):
 
 
 def test_preempted_node_does_not_reregister_even_after_other_node_has_left(disk):
-    """What it wrote late would destroy what the other wrote; only force lets a running service have a key."""
+    """A late write of that node would destroy the data of the other node."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
     one.in_use = True
@@ -257,7 +245,6 @@ def test_preempted_node_does_not_reregister_even_after_other_node_has_left(disk)
 
 
 def test_volume_group_is_not_activated_without_its_reservation(disk):
-    """Started alone, by --rid, the group asks for the reservation, before anything is changed."""
     node = Node(disk, "deb1")
     group = node.resources(force=True)[1]
     with pytest.raises(ActionError, match=r"^not started without its reservation: vg#1pr is down$"):
@@ -266,7 +253,6 @@ def test_volume_group_is_not_activated_without_its_reservation(disk):
 
 
 def test_failed_volume_group_start_releases_reservation(disk):
-    """A start that fails behind the reservation leaves no key on the disk."""
     disk.tags = ["deb3"]
     node = Node(disk, "deb1")
     with pytest.raises(ActionError, match="has the tag of deb3"):
@@ -275,8 +261,6 @@ def test_failed_volume_group_start_releases_reservation(disk):
 
 
 def test_endlessly_repeated_scsi_unit_attention_gives_warning_status(disk):
-    """A disk that only ever has something else to tell is neither up nor down."""
-
     def again(_argv):
         disk.attention.update(node.nexuses)
 
@@ -287,7 +271,6 @@ def test_endlessly_repeated_scsi_unit_attention_gives_warning_status(disk):
 
 
 def test_unreachable_disk_does_not_block_service_move(disk):
-    """This node cannot give it back; the other one, which reaches it, takes it over."""
     node = Node(disk, "deb1")
     start(node)
 
@@ -306,7 +289,6 @@ def test_unreachable_disk_does_not_block_service_move(disk):
 
 
 def test_check_reports_disk_without_reservation_support(tmp_path, sysfs):
-    """A disk of another bus is named, with the way out."""
     assert checked(reserving(tmp_path, ["/x/vda"])) == (
         "/dev/vda (virtio) takes no reservations: set scsireserv = false",
     )

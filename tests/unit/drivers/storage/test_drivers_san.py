@@ -2,7 +2,6 @@
 
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
-from recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -15,6 +14,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.node.comparison_records import Description, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.ownership import UsedDisk
+from tests.unit.recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
 
 VOLUME = "/dev/mapper/data-web--root"
 MAP = "/dev/mapper/mpatha"

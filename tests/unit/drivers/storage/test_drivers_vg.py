@@ -6,13 +6,13 @@ import contextlib
 import re
 
 import pytest
-from disk_of_two_nodes import Node, SharedDisk, recording, start, stop, without_settings
 from driver_loader import Recorder, checked, context, converted, driver
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, HoldingKind, Status, ToolMissingError
 from opensvc_hb.linux.storage import lvm
+from tests.unit.disk_of_two_nodes import Node, SharedDisk, recording, start, stop, without_settings
 
 GROUP = "vg-data"
 
@@ -25,8 +25,8 @@ def answering(name):
 
 def vg(tmp_path, run, recorder=None, node="deb1.opensvc.com", **changes):
     kind = driver("disk.vg")
-    lent = context(tmp_path, recorder or Recorder(), node=node, run=run, **changes)
-    made = kind("vg#1", converted(kind, vgname=GROUP), lent)
+    driver_context = context(tmp_path, recorder or Recorder(), node=node, run=run, **changes)
+    made = kind("vg#1", converted(kind, vgname=GROUP), driver_context)
     made.sys_path = tmp_path / "sys"
     made.tools_path = ""
     return made
@@ -45,13 +45,11 @@ def vg(tmp_path, run, recorder=None, node="deb1.opensvc.com", **changes):
     ],
 )
 def test_status_matches_recorded_lvm_reports(tmp_path, name, status, messages):
-    """Up when the group is there and has no volume, or one that is active."""
     made = vg(tmp_path, answering(name))
     assert (made.status(), made.messages) == (status, messages)
 
 
 def test_volume_group_of_another_system_id_warns_with_lvm_message(tmp_path):
-    """A group that LVM refuses to this host is neither up nor down; each line of the reason stands once."""
     made = vg(tmp_path, answering("foreign_system"))
     assert made.status() is Status.WARN
     assert made.messages == [
@@ -61,15 +59,12 @@ def test_volume_group_of_another_system_id_warns_with_lvm_message(tmp_path):
 
 
 def test_volume_group_active_under_tag_of_another_node_gives_warning(tmp_path):
-    """What is active here while its tag is another node's must not be."""
     made = vg(tmp_path, answering("active"), node="deb2.opensvc.com")
     assert made.status() is Status.WARN
     assert made.messages == ["active here, though it has the tag of deb1.opensvc.com"]
 
 
 def test_missing_lvm_tools_give_one_line_error(tmp_path):
-    """Without LVM a status is a warning and a start an error, each naming the tool."""
-
     def absent(argv, _timeout_s):
         raise ToolMissingError(argv[0])
 
@@ -89,20 +84,17 @@ def test_missing_lvm_tools_give_one_line_error(tmp_path):
     ],
 )
 def test_absent_incomplete_or_exported_group_is_refused(tmp_path, name, reason):
-    """A group that is not there, not whole, or exported is not touched, under --cluster neither."""
     with pytest.raises(ActionError, match=reason):
         vg(tmp_path, answering(name), cluster=True, force=True).start()
 
 
 def test_disks_to_reserve_are_physical_volumes_of_group(tmp_path):
-    """Found while it is not active; a missing one is left out, an absent group has none."""
     assert vg(tmp_path, answering("inactive")).reservable_disks() == ("/dev/loop0", "/dev/vmlab-shared0")
     assert vg(tmp_path, answering("disk_missing")).reservable_disks() == ("/dev/vmlab-shared0",)
     assert vg(tmp_path, answering("absent")).reservable_disks() == ()
 
 
 def test_volume_group_is_included_in_resources_that_self_fencing_checks(tmp_path):
-    """The guardian looks for the group, whatever became of the service."""
     held = vg(tmp_path, answering("absent")).holds()
     assert [(holding.kind, holding.name) for holding in held] == [(HoldingKind.VOLUME_GROUP, GROUP)]
 
@@ -126,7 +118,6 @@ LIST = {"event_activation": "1"}
     ],
 )
 def test_volume_group_that_boot_would_activate_gives_warning(settings, tags, by_itself):
-    """A group that the system would activate at boot is mentioned, unless only this node's tag lets it in."""
     group = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": "enabled"}, ())
     assert bool(lvm.boot_warning(group, settings, "n1", has_generator=False)) is by_itself
     own = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": ""}, ())
@@ -134,7 +125,6 @@ def test_volume_group_that_boot_would_activate_gives_warning(settings, tags, by_
 
 
 def test_activation_by_lvm_systemd_generator_at_boot_is_reported():
-    """LVM's generator for systemd does at boot what event_activation = 0 leaves undone; some LVM have it."""
     group = lvm.parse_group({"vg_name": GROUP}, ())
     settings = {"event_activation": "0"}
     assert lvm.boot_warning(group, settings, "n1", has_generator=False) == ""
@@ -172,7 +162,6 @@ LOCAL_SETTINGS = {
 
 @pytest.mark.parametrize("name", ["inactive", "active", "not_by_itself"])
 def test_local_lvm_conf_settings_do_not_affect_status(tmp_path, name):
-    """An lvm.conf that changes all that reports look like: the command's own settings hold."""
     answer = answering(name)
 
     def run(argv, timeout_s):
@@ -188,7 +177,6 @@ def test_local_lvm_conf_settings_do_not_affect_status(tmp_path, name):
 
 
 def test_disks_excluded_by_lvm_devices_file_are_reported(tmp_path):
-    """LVM sees what its devices file lists: a group that is there for everybody else is not found."""
     absent, there = answering("absent"), answering("inactive")
 
     def run(argv, timeout_s):
@@ -237,13 +225,11 @@ DEB1 = ["deb1.opensvc.com"]
     ],
 )
 def test_check_reports_volume_group_problems_that_would_fail_takeover(tmp_path, name, nodes, concerns):
-    """One line each, with what to do about it."""
     made = vg(tmp_path, answering(name), node=nodes[0], nodes=tuple(nodes))
     assert list(checked(made)) == concerns
 
 
 def test_recorded_lvmconfig_output_is_parsed():
-    """lvmconfig's output gives names and values; the sections' braces do not matter."""
     settings = lvm.parse_settings(recording("settings")["lvmconfig --type full activation global"][1])
     assert settings["event_activation"] == "0"
     assert settings["udev_sync"] == "1"
@@ -252,14 +238,12 @@ def test_recorded_lvmconfig_output_is_parsed():
 
 @given(st.text() | st.recursive(st.none() | st.text(), st.lists, max_leaves=5).map(str))
 def test_any_text_is_parsed_as_lvm_report_or_refused(text):
-    """What is no report is refused in one way, whatever it is."""
     with contextlib.suppress(ValueError):
         assert isinstance(lvm.parse_report(text, "vg"), tuple)
 
 
 @pytest.mark.parametrize("text", ["", "-vg", "a/b", "a b", "..", "v" * 128, "vg\n"])
 def test_names_that_lvm_forbids_are_refused(text):
-    """A name is checked before it stands in any command line."""
     with pytest.raises(ValueError, match="is not the name of a volume group"):
         converted(driver("disk.vg"), vgname=text)
 
@@ -270,7 +254,6 @@ def disk(tmp_path):
 
 
 def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk):
-    """Tag, read back, activate; deactivate, remove the tag; a second time says so."""
     node = Node(disk, "deb1", reserve=False)
     start(node)
     assert (disk.tags, node.active) == (["deb1"], True)
@@ -293,7 +276,6 @@ def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk):
 
 
 def test_lvm_tag_of_other_node_blocks_manual_start_and_is_replaced_in_takeover(disk):
-    """Whose tag it was stands in the log; both tags change in one command."""
     disk.tags = ["deb2"]
     node = Node(disk, "deb1", reserve=False)
     with pytest.raises(ActionError, match=r"vg1 has the tag of deb2: it may be active there\. use --force"):
@@ -306,7 +288,6 @@ def test_lvm_tag_of_other_node_blocks_manual_start_and_is_replaced_in_takeover(d
 
 
 def test_returning_node_cannot_activate_volume_group_after_takeover(disk):
-    """A power cut leaves the tag; the other node replaces it; the first one is refused when it returns."""
     one, two = Node(disk, "deb1", reserve=False), Node(disk, "deb2", reserve=False)
     start(one)
     one.power_cut()
@@ -319,8 +300,6 @@ def test_returning_node_cannot_activate_volume_group_after_takeover(disk):
 
 
 def test_lvm_tag_of_other_node_appearing_before_activation_aborts_start(disk):
-    """A tag that appears beside ours before the activation: ours is removed, nothing is activated."""
-
     def other_node_writes_first(argv):
         if "--addtag" in argv:
             disk.tags.append("deb2")
@@ -332,8 +311,6 @@ def test_lvm_tag_of_other_node_appearing_before_activation_aborts_start(disk):
 
 
 def test_lvm_tag_replaced_by_peer_while_node_was_stalled_aborts_start(disk):
-    """A takeover between our check and our activation is seen after it: deactivated again."""
-
     def takeover(argv):
         if argv[:3] == ["vgchange", "-a", "y"]:
             disk.tags[:] = ["deb2"]
@@ -359,7 +336,6 @@ def test_volume_group_activated_at_boot_is_deactivated_before_takeover(disk):
 
 
 def test_stop_of_volume_group_in_use_fails_after_three_tries(disk):
-    """The tag stays with what stays active."""
     node = Node(disk, "deb1", reserve=False)
     start(node)
     node.in_use = True
@@ -393,7 +369,6 @@ def kernel_with_volumes(tmp_path, in_use=()):
 
 
 def test_stop_succeeds_when_volume_group_vanished_with_its_disks(tmp_path):
-    """The other node may see the disks: what the kernel still has here is removed without them."""
     made = vg(tmp_path, answering("absent"))
     made.stop()
     made = vg(tmp_path, kernel_with_volumes(tmp_path))
@@ -403,7 +378,6 @@ def test_stop_succeeds_when_volume_group_vanished_with_its_disks(tmp_path):
 
 
 def test_stop_fails_when_vanished_volume_group_has_open_volume(tmp_path):
-    """Somebody has a volume open: that one is named, with the kernel's reason."""
     made = vg(tmp_path, kernel_with_volumes(tmp_path, in_use=["vg--data-lv--one"]))
     reason = "vg-data cannot be found on any disk, and is active: vg--data-lv--one.*: Device or resource busy"
     with pytest.raises(ActionError, match=reason):
@@ -411,7 +385,6 @@ def test_stop_fails_when_vanished_volume_group_has_open_volume(tmp_path):
 
 
 def test_active_logical_volumes_count_as_still_in_use(tmp_path):
-    """Told by the kernel, each volume once, whatever LVM sees; another group's are not ours."""
     made = vg(tmp_path, answering("absent"))
     assert made.held() == ()
     for number, name in enumerate(["vg--data-lv--one", "vg--data-lv--one-real", "vg-data"]):

@@ -5,7 +5,6 @@ import shlex
 
 import pytest
 from driver_loader import module
-from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -18,6 +17,7 @@ from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import Kind
+from tests.unit.fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
 
 class Node:
@@ -76,7 +76,6 @@ def test_compose_project_name_is_asked_from_compose_when_no_containers_exist(nod
 
 @pytest.mark.parametrize("state", ["running", "exited"])
 def test_compose_arguments_are_derived_from_existing_containers(node, state):
-    """Also if they are stopped."""
     labels = {"project.working_dir": "/srv", "project.environment_file": "/srv/prod.env"}
     node.add("db", files=f"{node.file},/etc/prod.yaml", labels=labels, state=state)
     assert containers.running_applications("compose") == [node.file] * (state == "running")
@@ -117,7 +116,6 @@ def test_two_compose_projects_from_one_file_are_refused(node):
 
 
 def test_differences_between_compose_file_and_running_containers_are_listed(node):
-    """Nothing differs while nothing runs, or the files give the same containers."""
     section = {"file": node.file, "project": "shop"}
     assert containers.compose_differences(section) == []
     node.services["db"] = {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
@@ -138,7 +136,6 @@ def test_differences_between_compose_file_and_running_containers_are_listed(node
 
 
 def test_compose_version_1_services_are_read_from_yaml(tmp_path):
-    """It prints those of all profiles, and has no name in its output."""
     text = "networks:\n  net: {}\nservices:\n  db:\n    scale: 2\n"
     text += "  tool:\n    profiles:\n    - debug\nversion: '3'\n"
 
@@ -177,7 +174,6 @@ def inspected(config=(), **host):
 
 
 def test_run_options_are_reconstructed_from_existing_docker_container():
-    """What it has from its image is left out; the driver accepts the rest."""
     container = inspected(
         {"Env": ["PATH=/bin", "A=b c"], "Cmd": ["db", "--fast"]},
         Binds=["/srv/db:/data"],

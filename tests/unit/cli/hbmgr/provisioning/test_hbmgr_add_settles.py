@@ -3,8 +3,6 @@
 from pathlib import Path
 
 import pytest
-from fake_systemd import SPECIAL, FakeSystemd
-from test_hbmgr_add import EXT4, NODES, Cluster
 
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.add import dialogue
@@ -16,6 +14,8 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking.application import Application
 from opensvc_hb.linux.tracking.belongings import Belongings
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster
+from tests.unit.fake_systemd import SPECIAL, FakeSystemd
 
 GOLDEN = Path(__file__).parents[4] / "golden/hbmgr"
 TRIGGER = {"Triggers": "cups.service", "PartOf": "cups.service", "ActiveState": "active"}

@@ -4,9 +4,6 @@ import json
 import os
 
 import pytest
-from fake_engine import FakeEngine, short_directory
-from test_hbmgr_add import NODES, Terminal
-from test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
 
 from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.service.loader import Loader
@@ -21,6 +18,9 @@ from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork, encode_stack
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.data_paths import DataPlace
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES, Terminal
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
+from tests.unit.fake_engine import FakeEngine, short_directory
 
 __all__ = ["cluster"]
 HEAD = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\n"
@@ -333,8 +333,8 @@ def test_stack_leaves_with_its_newest_data_and_can_join_again(running, killed_at
 def test_directory_that_another_stack_uses_stays_on_the_disk(running, host):
     running.join()
     host.add("blog", mounts=[{"Source": f"{running.pages}/sub"}])
-    said = json.dumps(running.type("remove", "--compose", "wiki").output)
-    assert f"{running.pages} stays with web" in said
+    output = json.dumps(running.type("remove", "--compose", "wiki").output)
+    assert f"{running.pages} stays with web" in output
     assert files_in(running.copy) == PAGES
     assert all(
         f"mnt = {running.pages}\n" in text and "wiki" not in text.split("[fs")[0] for text in running.texts()

@@ -3,9 +3,6 @@
 import json
 
 import pytest
-from recorded_sysfs import RecordedSysfs
-from test_hbmgr_add import EXT4, NODES
-from test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
 
 from opensvc_hb.cli.hbmgr.add.shared_disk import common_disks
 from opensvc_hb.cli.hbmgr.procedure import StepsFailed
@@ -13,6 +10,9 @@ from opensvc_hb.cli.hbmgr.provisioning import volume_groups
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import DiskFacts, GroupFacts
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
+from tests.unit.recorded_sysfs import RecordedSysfs
 
 GROUP = {"name": "data", "is_active": True, "activates_at_boot": True}
 VOLUME = {**EXT4, "lasting_id": "LVM-1/web", "group": GROUP}
