@@ -57,7 +57,6 @@ from ._last_disk import DiskMemory
 
 CACHE_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
 DEVICE_POLL_S = 0.05
-SYSFS_FOLDERS = ("ext4", "xfs", "btrfs/*/devices")  # where /sys/fs lists the devices of open file systems
 LOOP_MAJOR = "7:"
 # The errors of a mount point whose file system was shut down, or has lost its device for good.
 SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint is not connected")
@@ -114,7 +113,8 @@ class DeviceFileSystem(FileSystem):
     def held(self) -> tuple[str, ...]:
         """Return every mount of the device, and the device itself while the kernel reports it as in use."""
         uses = super().held() or self._uses(self.mount_lock.is_claimed)
-        if not uses and self._search_error:
+        # A volume has no label after its stop, and the proof of its own resource covers it.
+        if not uses and self._search_error and not self._has_volumes():
             raise ActionError(f"it is unknown which disk has {self.dev}: {self._search_error}")
         return uses
 
@@ -373,6 +373,10 @@ class DeviceFileSystem(FileSystem):
         """Tell whether the service has disk resources, which may have to provide the device."""
         return any(sibling.group == "disk" for sibling in self.context.service_resources())
 
+    def _has_volumes(self) -> bool:
+        kinds = {sibling.type_name for sibling in self.context.service_resources()}
+        return not kinds.isdisjoint(("disk.vg", "disk.md"))
+
     def _is_of_vanished_disk(self, mount: Mount) -> bool:
         """Tell whether a mount may belong to `dev` after the disk has vanished with its label."""
         is_alias = "=" in self.dev or self.dev.startswith("/dev/disk/")
@@ -407,11 +411,8 @@ class DeviceFileSystem(FileSystem):
         The device is probed only if sysfs lists its file system, so a status never claims a free device.
         """
         name = disk_name(self.dev)
-        number = device_number(self.dev if name is None else name.link)
-        if not number or self.own_mounts(self.mounts()):
-            return []
-        kernel_name = (self.sys_path / "dev/block" / number).resolve().name
-        if not any(any(self.sys_path.glob(f"fs/{folder}/{kernel_name}")) for folder in SYSFS_FOLDERS):
+        disk = disk_at(self.dev if name is None else name.link, self.sys_path)
+        if disk is None or self.own_mounts(self.mounts()) or not disk.has_open_file_system(self.sys_path):
             return []
         try:
             uses = self._uses(self.mount_lock.is_claimed)

@@ -7,17 +7,28 @@ every device that claimed the link. If udev knows the name, no disk is read: one
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import Callable, Iterable, NamedTuple, Optional
 
-from opensvc_hb.linux.kernel_files import names_in, write_to
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.kernel_files import names_in, text_of, write_to
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.linux.storage.disks import Disk, disk_at, disk_numbered, through_multipath
+from opensvc_hb.linux.storage.disks import (
+    Disk,
+    all_disks,
+    disk_at,
+    disk_numbered,
+    multipath_devices,
+    no_path_text,
+    through_multipath,
+)
 
 FIND_TIMEOUT_S = 10.0
 DEV_DISK = Path("/dev/disk")
 UDEV_CLAIMS = Path("/run/udev/links")
+UDEV_DATA = Path("/run/udev/data")
 _TAG_DIRS = {"UUID": "by-uuid", "LABEL": "by-label", "PARTUUID": "by-partuuid", "PARTLABEL": "by-partlabel"}
 
 
@@ -57,8 +68,27 @@ def disks_with(run: Callable[..., CommandResult], name: DiskName, sys_path: Path
     disks = [disk for disk in claiming if disk is not None]
     if disks:
         return tuple(disk.path for disk in _meant_disks(disks))
-    argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
+    argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name), *_disks_to_scan(sys_path)]
     return distinct_disks(run(argv, FIND_TIMEOUT_S).stdout.splitlines(), sys_path)
+
+
+def _disks_to_scan(sys_path: Path) -> list[str]:
+    """Return nothing, for all disks; but no scan may read a device without a path, for it would never end.
+
+    Raises ActionError if such a device has an open file system whose names udev does not know.
+    """
+    if all(disk.usable_paths() for disk in multipath_devices(sys_path)):
+        return []
+    paths = [os.devnull]  # without any path, blkid would read all disks
+    for disk in all_disks(sys_path):
+        pathless_maps = through_multipath(disk).pathless_maps()
+        if not pathless_maps:
+            paths.append(disk.path)
+        elif disk.has_open_file_system(sys_path) and "ID_FS_UUID=" not in text_of(
+            UDEV_DATA / f"b{disk.number}"
+        ):
+            raise ActionError(f"the names of {disk.path} cannot be read: {no_path_text(pathless_maps)}")
+    return paths
 
 
 def distinct_disks(paths: Iterable[str], sys_path: Path) -> tuple[str, ...]:

@@ -29,6 +29,7 @@ _FRIENDLY_NAME = re.compile(r"/dev/(mapper/|disk/by-id/dm-name-)mpath[a-z]{1,3}(
 # multipath writes the number of a SCSI designator in place of its name. The other designators are a vendor's
 # text, which the disks of different virtual machines often share.
 _DESIGNATOR_NUMBERS = {"naa": "3", "eui": "2"}
+_FILE_SYSTEM_FOLDERS = ("ext4", "xfs", "btrfs/*/devices")  # where /sys/fs lists the devices of open ones
 _DEAD_PATH_STATES = ("offline", "transport-offline", "blocked", "cancel", "deleted")
 
 
@@ -134,6 +135,10 @@ class Disk(NamedTuple):
             return True
         needs_lower = self.kind in (DiskKind.PARTITION, DiskKind.VOLUME, DiskKind.MAPPING)
         return needs_lower and bool(self.below) and all(lower.is_lost for lower in self.below)
+
+    def has_open_file_system(self, sys_path: Path) -> bool:
+        """Tell whether an ext, xfs or btrfs on this device is alive, mounted here or not."""
+        return any(any(sys_path.glob(f"fs/{folder}/{self.name}")) for folder in _FILE_SYSTEM_FOLDERS)
 
     def usable_paths(self) -> list[Disk]:
         """Return the paths of a multipath device that neither the kernel nor multipathd has given up."""

@@ -146,6 +146,26 @@ def test_label_that_udev_does_not_know_is_sought_on_the_disks(sysfs, monkeypatch
     assert disks_with(scan, DiskName("LABEL", "web"), sysfs.top) == (VOLUME,)
 
 
+def test_search_for_a_label_reads_no_device_without_a_path(sysfs, monkeypatch, tmp_path):
+    """If such a device is in use, only udev can know that it has another label."""
+    monkeypatch.setattr(disk_names, "UDEV_CLAIMS", tmp_path / "links")
+    monkeypatch.setattr(disk_names, "UDEV_DATA", tmp_path)
+    sysfs.set_paths("transport-offline")
+    scanned = []
+
+    def scan(argv, _limit_s):
+        scanned.extend(argv)
+        return CommandResult(tuple(argv), 2, "", "")
+
+    (sysfs.top / "fs/ext4/dm-3").mkdir(parents=True)
+    with pytest.raises(ActionError, match=f"the names of {VOLUME} cannot be read"):
+        disks_with(scan, DiskName("LABEL", "db"), sysfs.top)
+    (tmp_path / "b253:3").write_text("E:ID_FS_UUID=2ef40c0e\nE:ID_FS_LABEL=web\n")
+    assert disks_with(scan, DiskName("LABEL", "db"), sysfs.top) == ()
+    assert "/dev/mapper/mpatha" in scanned
+    assert {MAP, VOLUME, "/dev/sdc", "/dev/md127"}.isdisjoint(scanned)
+
+
 @pytest.mark.parametrize(
     ("path", "is_friendly"),
     [(MAP, True), ("/dev/disk/by-id/dm-name-mpathab-part1", True), ("/dev/mapper/mpath_web", False)],
