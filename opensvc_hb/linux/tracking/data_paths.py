@@ -195,7 +195,7 @@ class DataFinder:
             yield from self._of_unnamed_volume(path, container_path, user)
         elif volume and self.is_on_local_disk(path):
             yield DataPlace(path, f"volume {volume} of {user.name}")
-        elif not re.match(_NODE_PLACES, path):
+        elif not re.match(_NODE_PLACES, path) and not _ENGINE_FOLDER.match(path):
             yield from self._of_path(path, f"{container_path} of {user.name}")
 
     def _of_unnamed_volume(self, path: str, container_path: str, user: MountUser) -> Iterator[DataPlace]:

@@ -54,7 +54,11 @@ def test_add_command_moves_docker_volume_to_shared_disk_and_remove_command_leave
     )
     add = f"hbmgr add shop --container shop --disk {DATA} --mount /srv/shop --mkfs --start"
     refused = n1.run(["bash", "-c", add], 180)
-    assert (refused.status, "(volume rows)" in refused.out, "--move-data" in refused.err) == (5, True, True)
+    assert (refused.status, "(volume rows of " in refused.out, "--move-data" in refused.err) == (
+        5,
+        True,
+        True,
+    )
 
     readers.type(n1, f"{add} --move-data")
     assert "nothing to do" in readers.type(n1, f"{add} --move-data")
@@ -68,7 +72,7 @@ def test_add_command_moves_docker_volume_to_shared_disk_and_remove_command_leave
     readers.type(n1, "hbmgr off shop && svcmgr -s shop delete --rid fs#2 && hbmgr reload && hbmgr on shop")
     assert "warning: shop: data that will not move" in n1.run(["bash", "-c", "hbmgr check"]).out
     readers.wait(
-        lambda: any("(volume rows)" in note for note in n1.status()["notes"]), "the status tells", 90
+        lambda: any("(volume rows of " in note for note in n1.status()["notes"]), "the status tells", 90
     )
 
 

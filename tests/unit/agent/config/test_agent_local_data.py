@@ -68,6 +68,15 @@ def test_volume_without_a_name_can_move_if_each_start_attaches_it_again():
     ]
 
 
+@pytest.mark.parametrize(
+    ("path", "is_data"),
+    [("/opt/flow/logs", True), ("/var/log/flow", False), ("/var/lib/containers/storage/c/userdata", False)],
+)
+def test_writable_directory_is_data_unless_it_is_the_nodes_or_the_engines(monkeypatch, path, is_data):
+    monkeypatch.setattr(data_paths.Path, "is_dir", lambda _path: True)
+    assert bool(list(DataFinder(parse_mountinfo(NODE), []).of_mount([path], "/var/log/flow"))) is is_data
+
+
 def test_volume_without_a_name_stays_accepted_by_its_path_in_the_container():
     finder = DataFinder(parse_mountinfo(NODE), ["/data"], node_paths=["/data"])
     assert not list(finder.of_mount([UNNAMED], "/data", MountUser("cache", keeps_volumes=True)))
