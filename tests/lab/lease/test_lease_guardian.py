@@ -53,6 +53,7 @@ SLACK_S = 0.5
     ],
     ids=lambda value: getattr(value, "name", value),
 )
+@pytest.mark.any_agent
 def test_guardian_process_stops_services_when_daemon_stays_dead(lab, number, lease):
     """n1's daemon is killed, or paused, for good: the guardian ends web there, then n2 starts it.
 
@@ -116,6 +117,7 @@ def test_spare_node_without_a_guardian_is_not_ready(lab):
     assert len(lab.spans("web")) == 1
 
 
+@pytest.mark.any_agent
 def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
     """web ignores SIGTERM and its stop script hangs; n1 is cut off: killed by 0.9 T, then n2 starts it."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))

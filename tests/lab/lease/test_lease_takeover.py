@@ -49,6 +49,7 @@ def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
     assert len(lab.spans("web")) == 1
 
 
+@pytest.mark.any_agent
 def test_isolated_node_stops_service_before_peer_starts_it(lab):
     """n1's networks and its disk are cut: web ends there by 0.9 T, and begins on n2 after T.
 
