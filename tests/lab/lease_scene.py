@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 
+from opensvc_hb.node.paths import Root
 from tests.lab.lab import LATE_S, BaseLab, Node
 from tests.lab.lab_config import ProbeService
 from tests.lab.probe_log import Span
@@ -122,5 +123,5 @@ def guardian_pid(node: Node) -> int:
 
 def guardian_log(node: Node) -> str:
     """Return what the node's guardians wrote."""
-    log = node.root / "var/log/opensvc/guardian.log"
+    log = Root(node.root).log / "guardian.log"
     return log.read_text(errors="replace") if log.exists() else ""

@@ -16,6 +16,8 @@ import released
 from stock_clients import CLIENTS, UPLOAD_PAGE
 from stock_site import REINSTALL, Server, StockSite
 
+from tests.waiting import poll
+
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 LIMIT_S = 600.0
@@ -45,13 +47,17 @@ def read_recipes() -> dict[str, Recipe]:
 
 
 def wait_until_none(problem: Callable[[], str]) -> None:
-    deadline = time.monotonic() + LIMIT_S
-    while True:
+    """Print each new problem, because the test's own time limit may end the wait."""
+    texts = [""]
+
+    def has_ended() -> bool:
         text = problem()
-        if not text:
-            return
-        assert time.monotonic() < deadline, text
-        time.sleep(3)
+        if text != texts[-1]:
+            print(f"{time.strftime('%T')} {text or 'the wait has ended'}")
+            texts.append(text)
+        return not text
+
+    assert poll(has_ended, LIMIT_S, pause_s=3), texts[-1]
 
 
 class Story:
