@@ -36,6 +36,9 @@ def test_briefly_invalid_service_file_does_not_disturb_running_service(lab):
             lab.wait(lambda node=node: "it stays as it was" not in alarms(node), "the file is back")
     for node in lab.nodes:
         node.write(f"etc/opensvc/backup-web{suffix}", right)
+        link = node.root / "etc/opensvc/web"
+        if link.is_symlink():  # agent 1.8 knows a service only by its link
+            link.with_name("backup-web").symlink_to(link.readlink())
         lab.wait(lambda node=node: "web goes on as ever; backup-web" in alarms(node), "the copy is named")
     assert len(lab.spans("web")) == 1
     assert n1.hbmgr("status", "wbe").status == 3
