@@ -43,12 +43,14 @@ class DiskMemory(NamedTuple):
         last_disks.write_last_disk(self._path, LastDisk(used, self.dev))
 
     def last_disk(self) -> Optional[UsedDisk]:
-        """Return the disk that `dev` has to mean; None if that is unknown, or the file itself says so."""
+        """Return the disk that `dev` has to mean; None if that is unknown, or the file itself settles it."""
         name = disk_name(self.dev)
         if name is not None and name.kind == "UUID":
             return None
         last = last_disks.read_last_disk(self._path)
-        return last.disk if last is not None and last.own_dev == self.dev else None
+        if last is None or last.own_dev != self.dev or self.context.has_disk_on_each_node(self.rid):
+            return None
+        return last.disk
 
     def refusal(self, last: UsedDisk, disk: Disk) -> str:
         """Return why a device must not be mounted, and what to do; "" if it may be."""

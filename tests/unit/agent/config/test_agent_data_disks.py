@@ -1,10 +1,14 @@
 """A service's file systems start in a possible order, and their disks are watched."""
 
 import pytest
+from recorded_sysfs import OTHER_WWID, RecordedSysfs
 
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.storage.last_disks import LastDisk, record_path, write_last_disk
 from opensvc_hb.linux.tracking import recent_writes
+from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
 
 DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdx\nmnt = /var/data\n"
@@ -34,6 +38,35 @@ def test_disk_without_monitor_is_watched_if_its_application_has_one(
     loader = loader_with(tmp_path, f"{DISK}{of_disk}\n[app#1]\nunit = db\n{of_application}\n")
     watched = monitoring_of(loader.service("db")).resources
     assert [resource.rid for resource in watched if resource.moves_if_given_up] == sections
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_refused"),
+    [
+        ("", True),
+        ("accept_differences = /etc/motd fs#1\n", False),
+        ("accept_differences = fs#2\n", True),
+        ("[sync#1]\nsrc = /var/data/\ndst = /var/data\ntarget = nodes drpnodes\n", False),
+        ("[sync#1]\nsrc = /etc/db /var/data/rows/*\ndst = /var/data/rows\ntarget = nodes\n", False),
+        ("[sync#1]\nsrc = /var/data/\ndst = /var/data\ntarget = drpnodes\n", True),
+        ("[sync#1]\nsrc = /etc/db/\ndst = /etc/db\ntarget = nodes\n", True),
+    ],
+)
+def test_node_starts_on_its_own_disk_if_the_file_declares_a_copy_or_accepts_the_difference(
+    tmp_path, monkeypatch, lines, is_refused
+):
+    """The note of the running node's disk exists already."""
+    sysfs = RecordedSysfs(tmp_path, monkeypatch)
+    sysfs.numbers["/dev/sdx"] = sysfs.numbers["/dev/mapper/mpatha"]
+    loader = loader_with(tmp_path, lines + DISK)
+    running_disk = UsedDisk("/dev/sdx", OTHER_WWID, "bbbb", "")
+    write_last_disk(record_path(str(loader.root.var), "db", "fs#1"), LastDisk(running_disk, "/dev/sdx"))
+    (member,) = loader.service("db").of_group("fs")
+    member.resource.sys_path = sysfs.top
+    member.resource.context = member.resource.context._replace(
+        run=lambda argv, _limit_s: CommandResult(tuple(argv), 0, "aaaa\n", "")
+    )
+    assert (member.resource.may_start() is not None) is is_refused
 
 
 def test_busy_directory_does_not_displace_a_rare_write(tmp_path):
