@@ -10,6 +10,7 @@ import pytest
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr import drill
 from opensvc_hb.cli.hbmgr.drill import drill_outages, last_moves
+from opensvc_hb.cli.hbmgr.history import move_outcome
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.errors import HbError
@@ -181,6 +182,20 @@ def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place,
     monkeypatch.setattr(drill, "_answers", lambda *_: daemon.states["n1"] == "STARTED")
     daemon.findings.append(finding_on_n2("service-rule", "O9", "app#1 is down"))
     with pytest.raises(HbError, match="web did not stay up on n2: app#1 is down"):
+        drill.run_drill("web", True, place, daemon.run)
+    assert daemon.switched == ["n2", "n1"]
+
+
+def test_drill_fails_and_moves_back_if_the_service_has_started_without_one_of_its_stacks(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    place.etc.mkdir(parents=True, exist_ok=True)
+    stack = "[container#blog]\ntype = compose\nfile = /opt/blog/compose.yaml\ntags = independent\n"
+    (place.etc / "web.env").write_text(f"[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n{stack}")
+    monkeypatch.setattr(move_outcome, "node_name", lambda: "n1")
+    monkeypatch.setattr(move_outcome, "ALARM_LIMIT_S", 0.0)
+    alarm = finding_on_n2("resource-failed", "container#blog M4", "container#blog is down")
+    monkeypatch.setattr(move_outcome, "findings_of", lambda _: [alarm] * (daemon.states["n2"] == "STARTED"))
+    with pytest.raises(HbError, match=r"(?s)not all stacks have started on n2.*container#blog is down"):
         drill.run_drill("web", True, place, daemon.run)
     assert daemon.switched == ["n2", "n1"]
 
