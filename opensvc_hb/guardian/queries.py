@@ -6,19 +6,23 @@ An engine or a disk may hang, and the guardian must not. Runs in: the guardian p
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import pickle
 import select
 import selectors
 from dataclasses import dataclass
-from typing import Callable, Generic, Mapping, NamedTuple, Sequence, TypeVar
+from typing import TYPE_CHECKING, Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.process.bounded_io import CommandResult, TooLongError
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock
-from opensvc_hb.node.ownership import Holding
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+if TYPE_CHECKING:
+    from opensvc_hb.linux.containers.docker_engine import Container
 
 QUERY_INTERVAL_S = 0.1  # the shortest time between the starts of two queries
 _LOCK_WAIT_S = 0.02  # short, because the devices of other services wait meanwhile
@@ -49,10 +53,23 @@ def _run_command(argv: Sequence[str], timeout_s: float) -> CommandResult:
         raise ValueError(f"{argv[0]} {error}") from error
 
 
-def find_containers(holding: Holding) -> Sequence[Found]:
-    from opensvc_hb.linux.containers.declared import Containers  # only the child needs it
+@functools.lru_cache(maxsize=1)
+def _containers_in_files() -> Optional[Sequence[Container]]:
+    """Read docker's files once for each child; the guardian itself never calls this."""
+    from opensvc_hb.linux.containers.direct_stop import containers_in_files
 
-    containers = Containers([holding], _run_command).existing()
+    return containers_in_files()
+
+
+def find_containers(holding: Holding) -> Sequence[Found]:
+    """For a compose project, docker's files answer first: the daemon is slow after many containers end."""
+    from opensvc_hb.linux.containers.declared import Containers, includes  # only the child needs them
+
+    stored = _containers_in_files() if holding.kind is HoldingKind.PROJECT else None
+    if stored is None:
+        containers = Containers([holding], _run_command).existing()
+    else:
+        containers = [each for each in stored if includes(holding, "docker", each.name, each.labels)]
     return [
         Found(container.id, container.engine == "docker" and container.restart_policy != "no")
         for container in containers

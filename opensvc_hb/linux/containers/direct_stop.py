@@ -2,7 +2,7 @@
 
 The daemon needs seconds to clear up after dozens of containers, and answers nobody meanwhile. Their mounts go
 with their processes, so an unmount need not wait for it. The daemon's files tell whose containers they are.
-Runs in: the process of an urgent stop.
+Runs in: the process of an urgent stop; a child of the guardian.
 """
 
 from __future__ import annotations
@@ -17,19 +17,21 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import PROJECT, processes_of
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import Container, parse_entry
-from opensvc_hb.linux.kernel_files import all_pids, bytes_of, names_in, text_of
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, text_of
 from opensvc_hb.linux.process.table import Process, signal_process
 from opensvc_hb.linux.process.terminate import wait_for_exit
 
 DAEMON_JSON = "/etc/docker/daemon.json"
+PID_FILE = "/run/docker.pid"
 GRACE_S = 1.0  # one container that ignores its signal must not use up the time of all unmounts
 KILL_LIMIT_S = 2.0
+_ROOT_OPTIONS = ("--data-root", "--graph", "-g", "--config-file")  # they may choose another data directory
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 
 
 def end_projects(projects: Collection[str]) -> bool:
     """End the projects' containers; False means that the daemon has to stop them."""
-    containers = _containers_in_files()
+    containers = containers_in_files()
     if containers is None:
         return False
     own = {each.id: each for each in containers if each.labels.get(PROJECT) in projects}
@@ -49,8 +51,10 @@ def end_projects(projects: Collection[str]) -> bool:
         wait_for_exit(processes, give_up_at - boottime())
 
 
-def _containers_in_files() -> Optional[list[Container]]:
+def containers_in_files() -> Optional[list[Container]]:
     """Return all containers of the system's daemon; None unless its files name each one that runs."""
+    if not _has_usual_data_root():
+        return None
     containers = []
     try:
         with parsing_docker_reply():
@@ -66,7 +70,15 @@ def _containers_in_files() -> Optional[list[Container]]:
         return None
     known_ids = {container.id for container in containers}
     running_ids = set(filter(None, map(_container_id_of, all_pids())))
-    return containers if running_ids <= known_ids else None  # the daemon may have another data directory
+    return containers if running_ids <= known_ids else None
+
+
+def _has_usual_data_root() -> bool:
+    """Tell whether the daemon runs, and only daemon.json can have moved its data."""
+    pid_text = text_of(PID_FILE)
+    argv = command_line(int(pid_text)) if pid_text.isdigit() else []
+    is_daemon = bool(argv) and argv[0].endswith("dockerd")
+    return is_daemon and not any(argument.startswith(_ROOT_OPTIONS) for argument in argv)
 
 
 def _container_id_of(pid: int) -> Optional[str]:

@@ -6,9 +6,11 @@ import subprocess
 
 import pytest
 
+from opensvc_hb.guardian import queries
 from opensvc_hb.linux.containers import direct_stop
 from opensvc_hb.linux.containers.declared import PROJECT
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 class Node:
@@ -19,6 +21,11 @@ class Node:
         self.children = {}
         (top / "daemon.json").write_text(json.dumps({"data-root": str(top)}))
         monkeypatch.setattr(direct_stop, "DAEMON_JSON", str(top / "daemon.json"))
+        (top / "docker.pid").write_text("77\n")
+        self.daemon_argv = ["/usr/sbin/dockerd", "-H", "fd://"]
+        monkeypatch.setattr(direct_stop, "PID_FILE", str(top / "docker.pid"))
+        monkeypatch.setattr(direct_stop, "command_line", lambda _pid: self.daemon_argv)
+        monkeypatch.setattr(queries, "_containers_in_files", direct_stop.containers_in_files)
         monkeypatch.setattr(direct_stop, "GRACE_S", 0.2)
         monkeypatch.setattr(direct_stop, "processes_of", self.processes_of)
         monkeypatch.setattr(direct_stop, "_container_id_of", self.container_id_of)
@@ -61,3 +68,19 @@ def test_container_that_would_restart_or_is_unknown_leaves_the_stop_to_the_daemo
     children = [node.run("blog"), node.run("wiki", **odd)]
     assert not direct_stop.end_projects({"blog", "wiki"})
     assert [child.poll() for child in children] == [None, None]
+
+
+@pytest.mark.parametrize("argv", [["/usr/sbin/dockerd", "--data-root=/srv/docker"], ["/bin/sleep"], []])
+def test_files_do_not_count_unless_the_running_daemon_uses_them(node, argv):
+    node.run("blog")
+    node.daemon_argv = argv
+    assert direct_stop.containers_in_files() is None
+
+
+def test_guardian_finds_the_containers_of_a_project_and_their_policies_without_the_engine(node):
+    node.run("blog")
+    node.run("wiki")
+    node.run("blog", policy="always")
+    first, _, third = node.children
+    found = queries.find_containers(Holding(HoldingKind.PROJECT, "blog"))
+    assert sorted(found) == [(first, False), (third, True)]
