@@ -136,7 +136,7 @@ class Play:
         evaluate = options.pop("evaluate", "2" if "monitor" in options else None)
         fence_s = float(options.pop("fence", 0))
         watch_s = float(options.pop("watch", 0))
-        has_twins = options.pop("twins", "no") == "yes"
+        has_clones = options.pop("twins", "no") == "yes"
         monitoring = self._monitoring(options)
         self._openha = options.pop("openha", "").split(",")
         assert not options, f"what is {options}?"
@@ -149,7 +149,7 @@ class Play:
             made = [replace(config, fenced=frozenset(config.peers), power_off_s=fence_s) for config in made]
         nature = SimSettings(evaluate_every_s=float(evaluate), reboot_s=12.0) if evaluate else SimSettings()
         self._begin(
-            World(tuple(made), replace(nature, fence_s=fence_s, watch_s=watch_s, has_twins=has_twins))
+            World(tuple(made), replace(nature, fence_s=fence_s, watch_s=watch_s, has_twins=has_clones))
         )
 
     @staticmethod
