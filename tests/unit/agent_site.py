@@ -88,7 +88,7 @@ class Site:
         self.top = top
         self.node = node
         self.root = Root(top)
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.commands: list[list[str]] = []
         self.answers: dict[str, Mapping[str, Any]] = {}
         self.results: dict[str, CommandResult] = {}
@@ -108,7 +108,9 @@ class Site:
     @property
     def loader(self) -> Loader:
         """A loader that keeps log lines, commands, and asks the test instead of a daemon."""
-        return Loader(self.root, self.node, run=self.run, send_request=self.ask, write_log=self.said.append)
+        return Loader(
+            self.root, self.node, run=self.run, send_request=self.ask, write_log=self.messages.append
+        )
 
     def run(
         self, argv: Any, timeout_s: float = 0.0, environment: Optional[Mapping[str, str]] = None
@@ -140,8 +142,10 @@ class Site:
     @property
     def log(self) -> list[str]:
         """Log lines without their time; read once."""
-        lines = [" ".join(line.split()) for line in re.split(r"(?m)^\d\d:\d\d:\d\d ", "".join(self.said))[1:]]
-        self.said.clear()
+        lines = [
+            " ".join(line.split()) for line in re.split(r"(?m)^\d\d:\d\d:\d\d ", "".join(self.messages))[1:]
+        ]
+        self.messages.clear()
         return lines
 
 

@@ -4,10 +4,10 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from driver_loader import RECORDERS
 
 from opensvc_hb.linux.managers import package_manager
 from tests import etcd_bed
+from tests.unit.driver_loader import RECORDERS
 
 FAILED = pytest.StashKey()
 

@@ -13,9 +13,8 @@ import re
 from pathlib import Path
 from typing import Callable, Optional, Sequence
 
-from driver_loader import context, converted, driver
-
 from opensvc_hb.agent.resource import CommandResult
+from tests.unit.driver_loader import context, converted, driver
 from tests.unit.persistent_reservations import TYPES, Answer, Registrations
 
 DATA = Path(__file__).resolve().parents[1] / "data"

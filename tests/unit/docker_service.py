@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import contextlib
 
-from driver_loader import Recorder, context, converted, driver
-
 from opensvc_hb.agent.resource import Resource
+from tests.unit.driver_loader import Recorder, context, converted, driver
 from tests.unit.fake_engine import FakeContainer, FakeEngine, SilentEngine
 
 DATA = "/nowhere/data"

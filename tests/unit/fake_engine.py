@@ -1,6 +1,6 @@
 """A docker daemon for tests: the few requests of the Engine API that the driver makes, on a socket.
 
-It has containers with a state, and does what it is told to them; the shapes of its answers are those
+It has containers with a state, and changes them on request; the shapes of its answers are those
 of a daemon of version 20.10. Nothing runs in its containers.
 """
 
@@ -150,7 +150,7 @@ class FakeEngine:
                 engine.answer(self, "GET")
 
             def do_POST(self):
-                engine.told = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+                engine.request_body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 engine.answer(self, "POST")
 
             def do_DELETE(self):
@@ -227,7 +227,7 @@ class FakeEngine:
         if verb == "rename":
             found[0].name = query.partition("=")[2]
         elif verb == "update":
-            found[0].policy = json.loads(self.told)["RestartPolicy"]["Name"]
+            found[0].policy = json.loads(self.request_body)["RestartPolicy"]["Name"]
         elif verb == "kill" and query:
             found[0].signals += parse_qs(query)["signal"]
             self.act(found[0], verb)
@@ -252,7 +252,7 @@ class FakeEngine:
                 return 403, {"message": f"network {name} has active endpoints"}
             self.networks = [network for network in self.networks if network["Name"] != name]
             return 204, None
-        network = json.loads(self.told)
+        network = json.loads(self.request_body)
         taken = [ip_network(subnet) for subnet in self.subnets().values()]
         pool = (ip_network(f"172.{number}.0.0/16") for number in range(18, 32))
         free = next(subnet for subnet in pool if not any(map(subnet.overlaps, taken)))
@@ -266,7 +266,7 @@ class FakeEngine:
 
     def volume_reply(self, name):
         if name == "create":
-            self.volumes.add(json.loads(self.told)["Name"])
+            self.volumes.add(json.loads(self.request_body)["Name"])
             return 201, {}
         if name in self.volumes:
             return 200, {"Mountpoint": volume_path(name)}

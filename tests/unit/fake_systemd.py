@@ -7,9 +7,8 @@ import re
 import shlex
 from pathlib import Path
 
-from driver_loader import Recorder
-
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from tests.unit.driver_loader import Recorder
 
 REVERSE = {
     "Requires": "RequiredBy",

@@ -87,8 +87,8 @@ def test_failed_start_rolls_back_only_resources_it_activated(site):
 def test_rollback_uses_start_result_reported_by_driver_without_checking_status(site):
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
-    told = "def start(self):\n        self.activated = not self.options['file'].exists()"
-    text = text.replace("def start(self):", told)
+    source = "def start(self):\n        self.activated = not self.options['file'].exists()"
+    text = text.replace("def start(self):", source)
     driver.write_text(text)
     (site.top / "up").touch()
     text = BASE + "".join(
@@ -106,8 +106,8 @@ def test_partly_started_resource_is_stopped_when_its_start_fails(site):
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
     start = "def start(self):"
-    told = f"{start}\n        self.activated = True\n        self.options['file'].touch()\n        1 / 0\n"
-    driver.write_text(text.replace(start, told))
+    source = f"{start}\n        self.activated = True\n        self.options['file'].touch()\n        1 / 0\n"
+    driver.write_text(text.replace(start, source))
     site.service("svc", f"{BASE}[fs#1]\ntype = fake\nfile = FILE:new\n")
     assert do(site, "svc", "start") == 1
     assert (site.journal, (site.top / "new").exists()) == (["stop fs#1"], False)
@@ -341,7 +341,7 @@ def test_refused_manual_action_suggests_the_cluster_command_to_use():
 def test_disabled_heartbeat_section_allows_manual_actions_and_refuses_daemon_actions(site):
     site.service("svc", FAMILIES + HEARTBEAT + "disable = true\n")
     assert do(site, "svc", "start") == 0
-    site.said.clear()
+    site.messages.clear()
     assert do(site, "svc", "stop", cluster=True) == 1
     assert site.log == [f"ERROR SVC {safety_net.MAINTENANCE_REFUSAL}"]
 
@@ -349,7 +349,7 @@ def test_disabled_heartbeat_section_allows_manual_actions_and_refuses_daemon_act
 def test_action_timing_out_on_service_lock_reports_pid_of_holder(site):
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
-    site.said.clear()
+    site.messages.clear()
     with (site.root.locks / "svc").open("r+") as holder:
         fcntl.flock(holder, fcntl.LOCK_EX)
         assert do(site, "svc", "startip", wait_lock_s=0.05) == 1
@@ -365,7 +365,7 @@ def test_log_lines_contain_date_name_and_level(site):
     lines = (site.root.log / "svc.log").read_text().splitlines()
     assert lines[0][4::3][:2] == "--"
     assert lines[0][23:] == " - SVC.IP#1 - ERROR - cannot start ip#1"
-    assert site.said[0][8:] == " ERROR   SVC.IP#1    cannot start ip#1\n"
+    assert site.messages[0][8:] == " ERROR   SVC.IP#1    cannot start ip#1\n"
 
 
 def test_started_flag_file_is_set_by_full_start_and_removed_by_full_stop(site):
@@ -417,13 +417,13 @@ def test_custom_drivers_prevent_reuse_of_worker_process(site):
 
 
 @pytest.mark.parametrize(
-    ("more", "status", "said"), [("", 0, "is not called"), ("start = 5\n", 1, "app#1 does not exist")]
+    ("more", "status", "message"), [("", 0, "is not called"), ("start = 5\n", 1, "app#1 does not exist")]
 )
-def test_start_command_defined_only_for_another_node_gives_clear_error(tmp_path, more, status, said):
+def test_start_command_defined_only_for_another_node_gives_clear_error(tmp_path, more, status, message):
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nstart@n2 = /bin/true\n{more}")
     assert EmbeddedAgent(site.root, site.node, site.loader).start("svc") == status
-    assert said in "".join(site.said)
+    assert message in "".join(site.messages)
 
 
 @pytest.mark.parametrize(("action", "rids"), [("stopfs", ()), ("stopdisk", ()), ("restart", ("fs#1",))])
@@ -466,7 +466,6 @@ def independent_stacks(subset, *fails, more=""):
 
 @pytest.mark.parametrize("subset", ["a", "b"])
 def test_service_starts_without_an_independent_resource_that_fails(site, subset):
-    """The daemon is told that the start has succeeded, and by the status that one resource is down."""
     site.service("svc", independent_stacks(subset, "start", ""))
     assert do(site, "svc", "start") == 0
     assert site.journal == ["start fs#1", "start container#2"]

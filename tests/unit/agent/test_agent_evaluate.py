@@ -352,9 +352,9 @@ def test_daemon_can_start_and_stop_service_and_announce_its_addresses_through_ag
     assert (adapter(site).stop("svc"), (site.top / "up").exists()) == (0, False)
     assert site.journal == ["start fs#1", "announce fs#1", "stop fs#1"]
     site.service("svc", BASE + HEARTBEAT + FS + "monitor = 5\n")
-    site.said.clear()
+    site.messages.clear()
     assert (adapter(site).start("svc"), adapter(site).announce("svc")) == (1, 1)
-    assert all("fs#1.monitor: '5' is not a boolean" in line for line in site.said)
+    assert all("fs#1.monitor: '5' is not a boolean" in line for line in site.messages)
 
 
 def test_services_with_enabled_heartbeat_section_are_listed_for_daemon(site):

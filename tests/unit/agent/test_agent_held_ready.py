@@ -18,7 +18,7 @@ FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 HELD = '''
     def held(self):
-        """Each line of the file NAME.held is a thing; `?` alone cannot be told."""
+        """Each line of the file NAME.held is a thing; `?` alone means unknown."""
         path = self.options["file"].with_suffix(".held")
         lines = path.read_text().splitlines() if path.exists() else []
         if lines == ["?"]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 
 import pytest
-from driver_loader import driver
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
 from tests.unit.agent_site import APP, BASE, Site
+from tests.unit.driver_loader import driver
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:mounted\n"

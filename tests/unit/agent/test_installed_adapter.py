@@ -6,14 +6,9 @@ import shutil
 import subprocess
 import sys
 import threading
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
-
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters import installed_commands
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
@@ -39,6 +34,7 @@ from opensvc_hb.node.installed_agent import find_agent
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.protocol.status_codec import resource_reports
+from tests.lab.agents.trees import make_tree
 
 WEB = """[DEFAULT]
 nodes = n1 N2
@@ -100,7 +96,7 @@ class Site:
 
 @pytest.mark.parametrize(("version", "wrong", "right"), [("1.5", "conf", "env"), ("2.1", "env", "conf")])
 def test_service_file_suffix_that_installed_agent_ignores_is_an_error(tmp_path, version, wrong, right):
-    """Ours reads both endings: after a change of agents the service could never be taken over here."""
+    """The embedded agent reads both suffixes, so the fault would appear only after a change of agents."""
     site = Site(tmp_path, version)
     text = WEB.format(more="").replace("[vg#1]", "[disk#1]\ntype = vg")
     (site.root.etc / f"web.{wrong}").write_text(text)
@@ -131,7 +127,7 @@ def test_service_id_added_by_agent_does_not_count_as_file_difference(tmp_path):
 
 
 def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
-    """1.6 and 1.7 keep statuses on the disk; 1.5 keeps none, and knows no such option."""
+    """Agents 1.6 and 1.7 keep statuses on the disk. Agent 1.5 keeps none."""
     agent = Site(tmp_path, "1.5").agent
     assert installed_commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
     (agent.library / "rcDocker.py").touch()
@@ -139,7 +135,6 @@ def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
 
 
 def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_path):
-    """With the time in which the agent looks for its address, and what it holds as far as the file says."""
     site = Site(tmp_path, "1.8")
     site.write()
     (declared,) = NodeAdapter(site.root, "n1").declare().services
@@ -155,7 +150,6 @@ def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_pat
 
 
 def test_agent_2_1_service_with_orchestrate_set_to_ha_is_an_error(tmp_path):
-    """Said with file, line and keyword; the service is not cared for."""
     site = Site(tmp_path, "2.1")
     site.write("orchestrate = ha")
     declared = site.adapter.declare()
@@ -165,7 +159,6 @@ def test_agent_2_1_service_with_orchestrate_set_to_ha_is_an_error(tmp_path):
 
 
 def test_agent_1_5_service_with_autostart_node_keyword_is_an_error(tmp_path):
-    """It does so whatever the heartbeat says; those behind it leave a service with an hb resource alone."""
     site = Site(tmp_path, "1.5")
     site.write("autostart_node = n1")
     declared = site.adapter.declare()
@@ -177,7 +170,6 @@ def test_agent_1_5_service_with_autostart_node_keyword_is_an_error(tmp_path):
 
 
 def test_agent_services_under_opt_are_reported_if_their_directory_is_not_symlinked(tmp_path):
-    """Agents 1.5 to 1.7 in /opt have a directory that must be linked."""
     site = Site(tmp_path, "1.5")
     assert site.adapter.declare().errors == ()
     site.root.etc.unlink()
@@ -187,7 +179,6 @@ def test_agent_services_under_opt_are_reported_if_their_directory_is_not_symlink
 
 
 def test_services_are_not_forgotten_when_installed_agent_is_removed(tmp_path):
-    """The daemon keeps the services that it knows: they may run."""
     site = Site(tmp_path, "1.8")
     site.agent.command.unlink()
     with pytest.raises(AgentGone, match="is gone"):
@@ -203,7 +194,6 @@ def test_config_section_that_agent_2_1_ignores_is_reported_as_error(tmp_path):
 
 
 def test_agent_being_upgraded_is_not_mistaken_for_older_version(tmp_path):
-    """During an upgrade the daemon keeps what it knows, and has nobody rename a service's file."""
     site = Site(tmp_path / "node", "1.8")
     site.write()
     shutil.copytree(make_tree(tmp_path / "later", "2.1"), site.root.top, symlinks=True, dirs_exist_ok=True)
@@ -223,7 +213,6 @@ def test_agent_being_upgraded_is_not_mistaken_for_older_version(tmp_path):
 def test_service_is_started_through_agent_and_stopped_even_if_agent_has_it_frozen(
     tmp_path, version, start, stop
 ):
-    """What must end here ends although the agent has it frozen; its flag is there again afterwards."""
     site = Site(tmp_path, version)
     assert site.adapter.start("web") == 0
     site.agent.service_flag("web").parent.mkdir(parents=True, exist_ok=True)
@@ -257,7 +246,7 @@ def test_permission_to_start_is_checked_after_other_agent_actions_finish(tmp_pat
 
 
 def test_start_result_is_decided_by_service_status_and_not_by_agent_exit_code(tmp_path, capsys):
-    """An agent ends with 0 after a failed launcher, and with 1 after something that does not matter."""
+    """An agent may exit with 0 after a failed start script, and with 1 after a harmless error."""
     site = Site(tmp_path, "1.8")
     site.status = {"ip#1": "up", "app#1": "down"}
     look = site.adapter.examine("web", was_started=True)
@@ -274,7 +263,7 @@ def test_start_result_is_decided_by_service_status_and_not_by_agent_exit_code(tm
 
 @pytest.mark.parametrize(("says", "avail"), [(0, Avail.MIXED), (3, Avail.DOWN), (5, Avail.MIXED)])
 def test_app_script_is_probed_directly_after_failed_stop(tmp_path, says, avail):
-    """The agent goes on, ends with 0, and asks it no more: its address is down, so it calls the rest n/a."""
+    """The agent exits with 0, and reports the script as n/a because the address is down."""
     site = Site(tmp_path, "1.8")
     script = tmp_path / "db"
     script.touch()
@@ -307,7 +296,6 @@ def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, mo
 
 @pytest.mark.parametrize("version", ["1.8", "2.1"])
 def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_path, version):
-    """A wrong check is an error, and the probe after a start leaves the results as they are."""
     site = Site(tmp_path, version)
     checks = "[check#a]\ncheck = /bin/false\n[check#b]\ncheck = /bin/true\ntimeout = 99\n"
     (site.root.etc / "web.conf").write_text(
@@ -323,7 +311,6 @@ def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_pat
 
 
 def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
-    """A script on the disk of the service's leader is not missing, also in a namespace."""
     site = Site(tmp_path, "2.1")
     text = "[DEFAULT]\nnodes = n1 n2\nhard_affinity = db\n[app#1]\nscript = /nowhere/run\n"
     (site.root.etc / "web.conf").write_text(text)
@@ -338,7 +325,6 @@ def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
 
 
 def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(tmp_path):
-    """A volume that this node lacks is an error."""
     site = Site(tmp_path, "2.1")
 
     def evaluate(argv, *_):
@@ -373,7 +359,6 @@ def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
 
 
 def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):
-    """References, a volume's own file, a host name and containers; and only a stop proves their end."""
     site = Site(tmp_path, "2.1")
     (site.root.etc / "vol").mkdir()
     (site.root.etc / "vol/web-vol-1.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[fs#1]\nmnt = /srv/{fqdn}\n")
@@ -411,7 +396,6 @@ def test_killed_or_failed_stop_at_lease_expiry_does_not_count_as_stopped(tmp_pat
 
 
 def test_slow_reply_from_agent_is_reported_as_slowness_and_not_as_failure(tmp_path):
-    """Its services run, and it may start others: only one that tells of none can start nothing."""
     site = Site(tmp_path, "1.8")
     site.write()
 
@@ -419,11 +403,11 @@ def test_slow_reply_from_agent_is_reported_as_slowness_and_not_as_failure(tmp_pa
         raise TimedOutError("svcmgr did not end within 50 s, killed")
 
     site.adapter._run_query = late
-    with pytest.raises(NoStatus) as told:
+    with pytest.raises(NoStatus) as raised:
         site.adapter.status("web")
     known = NodeAgent(site.root, lambda _flags: None)
     slow = "web: OpenSVC agent 1.8-0 needs more than 50 s to tell its status"
-    assert (known.failure_text(str(told.value)), known.slow_status_text(str(told.value))) == ("", slow)
+    assert (known.failure_text(str(raised.value)), known.slow_status_text(str(raised.value))) == ("", slow)
     assert known.failure_text("web: svcmgr: command not found")
     state = SimpleNamespace(config=SimpleNamespace(links=()), peers={})
     [alarm] = degraded_node_alarms(SimpleNamespace(problems=DaemonProblems(slow_agent=slow), state=state))
@@ -431,7 +415,6 @@ def test_slow_reply_from_agent_is_reported_as_slowness_and_not_as_failure(tmp_pa
 
 
 def test_status_output_of_every_agent_version_is_parsed():
-    """1.5 marks a message with #, 1.8 names the service around it, 2.1 has a list of messages."""
     early = 'send web.env OK\n{"avail": "up", "resources": {"app": {"status": "up", "log": "# old\\n"}}}'
     later = '{"web": {"frozen": true, "resources": {"app#1": {"status": "down", "log": "warn: a: b\\n"}}}}'
     newest = '{"frozen": 0, "resources": {"app#1": {"status": "up", "log": ["info: x", "warn: y"]}}}'
@@ -469,7 +452,6 @@ def test_service_found_already_running_gets_started_flag(tmp_path):
 
 @pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])
 def test_failed_resource_is_restarted_through_installed_agent(tmp_path, monkeypatch, rid, verbs):
-    """Only a program stops first. The agent's status decides on the result."""
     monkeypatch.setattr("opensvc_hb.agent.adapters.installed_loader.READY_TIMEOUT_S", 0.0)
     site = _monitored(tmp_path)
     site.status = {rid: "up"}

@@ -8,11 +8,11 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver, module
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 LAUNCHER = """#!/bin/sh

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 
 import pytest
-from driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
-from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
@@ -15,6 +13,8 @@ from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.containers import compose, declared
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.process.table import read_pid
+from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
+from tests.unit.fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 OWN = {"com.docker.compose.project": "svc1-1"}
 PLUGIN = ("docker compose version", (0, "", ""))
@@ -69,8 +69,10 @@ def shop():
 
         def make(transcript=(), **written):
             recorder = Recorder(transcript)
-            lent = context(top, recorder, runtime=str(top / "run"), default=lambda _: None)
-            resource = kind("container#1", converted(kind, type="compose", file=str(file), **written), lent)
+            driver_context = context(top, recorder, runtime=str(top / "run"), default=lambda _: None)
+            resource = kind(
+                "container#1", converted(kind, type="compose", file=str(file), **written), driver_context
+            )
             resource.socket = str(engine.path)
             return resource
 
@@ -79,7 +81,6 @@ def shop():
 
 
 def test_compose_project_is_up_while_at_least_one_container_runs_and_none_has_failed(shop):
-    """One that has done its work, and ended well, is missed by nobody."""
     engine, make, file = shop
     assert make().status() is Status.DOWN
     engine.named("web").state = "running"
@@ -92,7 +93,6 @@ def test_compose_project_is_up_while_at_least_one_container_runs_and_none_has_fa
 
 
 def test_stopped_container_of_another_compose_profile_is_not_a_failure(shop):
-    """Compose is asked only in this case."""
     engine, make, file = shop
     engine.named("web").state, engine.named("db").exit_code = "running", 137
     resource = make([PLUGIN, config(file, "web")])
@@ -128,7 +128,6 @@ def test_compose_is_called_with_configured_files_and_options(shop, present, writ
 
 @pytest.mark.parametrize("keyword", ["overrides", "env_files"])
 def test_missing_compose_file_prevents_start(shop, keyword):
-    """The project would be another one."""
     resource = shop[1](**{keyword: "prod"})
     assert [each.prevents for each in checked(resource)] == [True]
     with pytest.raises(ActionError, match="/prod does not exist"):
@@ -173,7 +172,6 @@ def test_database_container_is_stopped_after_application_that_depends_on_it(shop
     ("code", "answer"), [(143, ProbeStatus.UPGRADING), (1, ProbeStatus.DOWN), (137, ProbeStatus.DOWN)]
 )
 def test_containers_stopped_by_docker_upgrade_do_not_count_as_failed(shop, monkeypatch, code, answer):
-    """One that died meanwhile has failed. What is down behind the upgrade is started again where it was."""
     engine, make, _ = shop
     monkeypatch.setattr(module("container.compose"), "busy_packager", lambda: "dpkg")
     engine.named("web").exit_code = code
@@ -267,7 +265,6 @@ def test_stop_works_without_compose_file(shop):
 
 
 def test_container_is_stopped_with_stop_signal_of_its_image(shop):
-    """A plus sign in a query is a blank, and a signal that there is not would end in a kill."""
     engine, make, _ = shop
     engine.named("web").state = "running"
     engine.named("web").stop_signal = "SIGRTMIN+3"
@@ -276,7 +273,6 @@ def test_container_is_stopped_with_stop_signal_of_its_image(shop):
 
 
 def test_running_containers_are_found_from_files_without_docker_daemon(shop, monkeypatch, tmp_path):
-    """Another project's container is not ours; a container that nobody can name makes the answer unknown."""
     engine, make, _ = shop
     resource = make()
     resource.socket = f"{engine.path}.gone"
@@ -323,7 +319,6 @@ def test_each_run_of_a_container_gets_one_stop_signal(shop, monkeypatch):
     ],
 )
 def test_stop_signal_that_somebody_else_has_sent_is_not_repeated(shop, stop_signal, earlier, is_sent):
-    """A unit's docker client passes SIGTERM on. Another signal, such as that of a reload, does not count."""
     engine, make, _ = shop
     web = engine.named("web")
     web.state = "running"
@@ -334,7 +329,6 @@ def test_stop_signal_that_somebody_else_has_sent_is_not_repeated(shop, stop_sign
 
 
 def test_grace_period_of_a_database_follows_that_of_its_application(shop):
-    """Independent containers stop side by side. The check names a period that the service would cut short."""
     engine, make, file = shop
     engine.containers.append(FakeContainer("cache", 4, labels=of("cache"), stop_timeout=40))
     engine.named("web").stop_timeout = 20
@@ -346,7 +340,6 @@ def test_grace_period_of_a_database_follows_that_of_its_application(shop):
 
 @pytest.mark.parametrize(("code", "database_s"), [(1, 20), (0, 20), (0, 100), (1, 100)])
 def test_start_restarts_an_application_that_exits_until_its_database_answers(shop, clock, code, database_s):
-    """That takes at most ready_timeout. A job without a policy and another project's container stay down."""
     engine, make, file = shop
     web = engine.named("web")
     engine.containers.append(FakeContainer("job", 4, state="exited", labels=of("job")))
@@ -393,7 +386,6 @@ def test_monitor_restarts_a_crashed_container_through_the_engine(shop, monkeypat
 
 @pytest.mark.parametrize(("name", "has_policy"), [("web", True), ("db", False)])
 def test_container_with_a_restart_policy_is_restarted_without_a_stop_of_the_others(shop, name, has_policy):
-    """Its exit just after the start is the monitor's matter, and does not fail that start."""
     engine, make, file = shop
     engine.named("web").state = engine.named("db").state = "running"
     make([PLUGIN, config(file, "web", "db")]).protect()

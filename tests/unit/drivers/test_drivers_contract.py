@@ -3,14 +3,14 @@
 import re
 import runpy
 
-import driver_loader
 import pytest
-from driver_loader import DRIVERS, Recorder, context, converted
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
 from opensvc_hb.linux.managers.systemd_unit import show_argv
 from opensvc_hb.linux.managers.unit_graph import graph_argv
+from tests.unit import driver_loader
 from tests.unit.disk_of_two_nodes import recording, without_settings
+from tests.unit.driver_loader import DRIVERS, Recorder, context, converted
 
 OURS = ("app", "container", "disk", "fs", "ip", "share")
 NAMES = sorted(

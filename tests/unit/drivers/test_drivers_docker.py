@@ -8,13 +8,13 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from driver_loader import alarms_of, checked, module
 
 from opensvc_hb.agent.resource import ActionError, Occasion, Status
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.kernel_files import command_line
 from tests.unit.docker_service import DATA, FileSystem, Service, engine, label, named
+from tests.unit.driver_loader import alarms_of, checked, module
 from tests.unit.fake_engine import FakeContainer, SilentEngine, image_id, short_directory
 from tests.waiting import LIMIT_S, wait_for
 

@@ -7,9 +7,9 @@ import subprocess
 from ipaddress import IPv4Network
 
 import pytest
-from driver_loader import Recorder, context, module
 
 from opensvc_hb.agent.resource import ActionError
+from tests.unit.driver_loader import Recorder, context, module
 
 network = module("container._network")
 settings = module("container._settings")

@@ -7,12 +7,12 @@ import socket
 import threading
 
 import pytest
-from driver_loader import checked, module
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.containers.start_obstacles import Port, published_ports
 from opensvc_hb.linux.process.table import Process
 from tests.unit.docker_service import Service, engine, named
+from tests.unit.driver_loader import checked, module
 from tests.unit.fake_engine import SilentEngine, image_id, short_directory
 
 

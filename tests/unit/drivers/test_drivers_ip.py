@@ -8,13 +8,13 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver, module, obstacle_of
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.adapters.address_proof import PROOF_VARIABLE, proof_in_environment
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
 from opensvc_hb.linux.network.addresses import Interface, InterfaceAddress, IpRecord, NetState
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module, obstacle_of
 
 MAC = bytes.fromhex("020000000001")
 ADDRESS = ipaddress.ip_address("37.59.71.26")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from driver_loader import Recorder, alarms_of, context, converted, driver, obstacle_of
 
 from opensvc_hb.agent.resource import CommandResult, PersonNeededError, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
+from tests.unit.driver_loader import Recorder, alarms_of, context, converted, driver, obstacle_of
 
 VIRSH = "virsh --connect qemu:///system"
 GONE = (1, "", "error: failed to connect to the hypervisor\n")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from types import MappingProxyType
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, obstacle_of
 
 from opensvc_hb.agent.resource import ActionError, Status
 from tests.unit.agent_site import BASE, Site
+from tests.unit.driver_loader import Recorder, context, converted, driver, obstacle_of
 
 AGENT = """#!/bin/sh
 # <parameter name="stateFile" unique="1" required="1">

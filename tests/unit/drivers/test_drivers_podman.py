@@ -6,12 +6,12 @@ import json
 import subprocess
 
 import pytest
-from driver_loader import Recorder, alarms_of, context, converted, driver, module
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.process.table import read_pid
+from tests.unit.driver_loader import Recorder, alarms_of, context, converted, driver, module
 
 LOOK = "podman container inspect svc1.container.1"
 NONE = (125, "[]\n", "Error: inspecting object: no such container svc1.container.1\n")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 
 ETAB = (
     "/srv/web\tclient1.example.com(rw,sync,wdelay,hide,nocrossmnt,insecure,root_squash,no_all_squash,"

@@ -11,9 +11,6 @@ from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
-from fake_engine import FakeContainer, FakeEngine, InstantTime, short_directory, volume_mount, volume_path
-from waiting import wait_for
 
 from opensvc_hb.agent.adapters.comparison import stacks
 from opensvc_hb.agent.monitoring import hung_resources
@@ -23,6 +20,16 @@ from opensvc_hb.linux.containers import declared, restart_policies
 from opensvc_hb.linux.containers.docker_networks import Network, Subnet
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork
 from opensvc_hb.linux.kernel_files import command_line
+from tests.unit.driver_loader import Recorder, context, converted, driver, module
+from tests.unit.fake_engine import (
+    FakeContainer,
+    FakeEngine,
+    InstantTime,
+    short_directory,
+    volume_mount,
+    volume_path,
+)
+from tests.waiting import wait_for
 
 UNNAMED = "a" * 64
 CONFIG = {

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Peer, Status
 from opensvc_hb.agent.run_tool import run
+from tests.unit.driver_loader import Recorder, context, converted, driver
 
 DOCKER = """#!/bin/sh
 # docker [-H URL] image inspect --format F IMAGE | save IMAGE | load

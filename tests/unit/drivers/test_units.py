@@ -12,7 +12,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
 
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status
@@ -46,6 +45,7 @@ from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.status_codec import resource_reports
 from tests.unit.agent_site import BASE, Site
+from tests.unit.driver_loader import Recorder, context, converted, driver, module
 from tests.unit.fake_systemd import SYSTEMCTL, FakeSystemd
 from tests.waiting import LIMIT_S
 

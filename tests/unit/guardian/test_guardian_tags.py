@@ -3,7 +3,6 @@
 import os
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
@@ -20,6 +19,7 @@ from opensvc_hb.node.ownership import (
     action_tags,
 )
 from tests.unit.agent_site import BASE, Site
+from tests.unit.driver_loader import Recorder, context, converted, driver
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -104,7 +104,7 @@ def test_service_definition_lists_resources_for_guardian_to_watch(site):
     declared = EmbeddedAgent(site.root, "n1", site.loader).declare()
     groups = {d.svcname: [str(holding) for holding in d.holds] for d in declared.services}
     assert groups == {"a": ["volume group vg1", "volume group vg4"], "b": ["work of vg#1"], "c": []}
-    assert any("what is still active here is unknown: 'NoneType' object" in line for line in site.said)
+    assert any("what is still active here is unknown: 'NoneType' object" in line for line in site.messages)
 
 
 def resource(name, tmp_path, **written):

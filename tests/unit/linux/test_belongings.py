@@ -8,9 +8,6 @@ from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import pytest
-from driver_loader import alarms_of, checked, context, converted, driver
-from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
-from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 from opensvc_hb.linux.containers import declared as declared_containers
@@ -22,6 +19,9 @@ from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.application import Application, container_list
 from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.escaped import EscapedProcess
+from tests.unit.driver_loader import alarms_of, checked, context, converted, driver
+from tests.unit.fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
+from tests.unit.fake_systemd import SPECIAL, FakeSystemd, shown_command
 
 NODE = {
     "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},
@@ -53,7 +53,7 @@ class Node:
 
     def app(self, unit="app", **written):
         kind = driver("app.unit")
-        lent = context(
+        driver_context = context(
             self.top,
             self.systemd,
             runtime=self.runtime,
@@ -62,7 +62,7 @@ class Node:
             ask_daemon=lambda _: self.daemon_reply,
             service_resources=lambda: [HEARTBEAT],
         )
-        resource = kind("app#1", converted(kind, unit=unit, **written), lent)
+        resource = kind("app#1", converted(kind, unit=unit, **written), driver_context)
         resource.stop_by = float("inf")
         return resource
 
@@ -99,7 +99,6 @@ def node(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("how", ["Requires", "Wants", "BindsTo", "Upholds"])
 def test_systemd_dependencies_of_service_unit_are_treated_as_part_of_service(node, how):
-    """Also through a target, and although the service's own unit is enabled."""
     boot = {**SPECIAL, "Wants": "app.service"}
     units = {"app.service": {how: "workers.target"}, "workers.target": {"Wants": "queue.service"}}
     node.has({**units, "multi-user.target": boot})
@@ -120,7 +119,6 @@ def test_systemd_dependencies_of_service_unit_are_treated_as_part_of_service(nod
     ],
 )
 def test_service_stop_leaves_systemd_units_that_belong_to_node_running(node, unit):
-    """The queue next to it is stopped."""
     node.has({"app.service": {"Wants": f"{unit} queue.service"}})
     node.app().start()
     before = node.systemd.active
@@ -129,7 +127,6 @@ def test_service_stop_leaves_systemd_units_that_belong_to_node_running(node, uni
 
 
 def test_unit_listed_in_node_units_keyword_is_not_treated_as_part_of_service(node):
-    """It gets no drop-in and no stop."""
     node.has({"app.service": {"Requires": "queue.service"}})
     assert node.app(node_units="queue").belongings.holdings == (Holding(HoldingKind.UNIT, "app.service"),)
 
@@ -146,7 +143,6 @@ def test_service_start_does_not_allow_starting_unit_that_belongs_to_another_serv
 
 
 def test_unit_needed_by_two_services_stops_with_the_last_of_them(node):
-    """So does its container; the first stop succeeds, and holds nothing."""
     needs = {"Requires": "common.service"}
     common = runs("/usr/bin/docker run --name common work")
     node.has({"e.service": needs, "f.service": needs, "common.service": common}, FakeContainer("common", 1))
@@ -160,7 +156,6 @@ def test_unit_needed_by_two_services_stops_with_the_last_of_them(node):
 
 
 def test_stop_finds_dependency_units_even_if_start_did_not_save_their_list(node):
-    """An earlier release has started it, or the unit was changed since."""
     node.has({"app.service": {"Requires": "queue.service"}})
     node.systemd.run(["systemctl", "start", "--", "app.service", "redis.service"], 1)
     node.app().stop()
@@ -182,7 +177,6 @@ def test_dependency_unit_keeps_its_restart_setting_but_may_start_only_while_serv
 @pytest.mark.parametrize("how", ["Requires", "BindsTo", "PartOf", "Requisite", "StopPropagatedFrom"])
 @pytest.mark.parametrize(("needed", "line"), [("app", "report.service"), ("queue", "queue.service")])
 def test_unit_of_the_node_that_a_stop_would_take_along_is_reported(node, how, needed, line):
-    """The line in the alarm ends it. A unit that only wants ours, or that nobody uses, is no tie."""
     node.has(
         {
             "app.service": {"Requires": "queue.service"},
@@ -208,7 +202,6 @@ def test_unit_of_the_node_that_a_stop_would_take_along_is_reported(node, how, ne
     ],
 )
 def test_other_service_that_a_stop_would_hit_is_reported(node, other, queue, remedy):
-    """That also holds through a unit that both services need."""
     node.has({"app.service": {"Requires": "queue.service"}, "other.service": other, "queue.service": queue})
     DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "other.service"): "other"}, bool)
     alarms = alarms_of(node.app())
@@ -216,7 +209,6 @@ def test_other_service_that_a_stop_would_hit_is_reported(node, other, queue, rem
 
 
 def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
-    """It runs on both nodes, although nobody has enabled it. The enabled units next to it are no alarm."""
     node.has({"app.service": {"Wants": "collector.service redis.service rotate.service queue.service"}})
     (alarm,) = alarms_of(node.app())
     assert "collector.service runs on each node, as the node's monitor.service" in alarm
@@ -225,7 +217,6 @@ def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
 
 
 def test_stop_fails_when_systemd_does_not_answer(node):
-    """The stop fails, so no other node starts the service."""
     node.has({"app.service": {}})
     resource = node.app()
     resource.belongings.graph._run_command = lambda *_: (
@@ -263,7 +254,6 @@ def test_stop_fails_when_systemd_does_not_answer(node):
     ],
 )
 def test_container_is_attributed_to_unit_only_if_its_command_line_literally_starts_it(node, line, declared):
-    """A word that is merely mentioned declares nothing."""
     node.has({"app.service": runs(line)})
     assert " ".join(thing.name for thing in node.app().belongings.own_containers) == declared
 
@@ -293,7 +283,6 @@ def test_without_dbus_a_command_line_declares_nothing_and_causes_an_alarm(node):
     ],
 )
 def test_compose_tells_which_project_a_command_line_means(node, command, reported, name):
-    """A name that somebody has chosen holds in any folder."""
     folder = node.top / "My.Shop"
     folder.mkdir()
     (folder / "compose.yaml").touch()
@@ -307,7 +296,6 @@ def test_compose_tells_which_project_a_command_line_means(node, command, reporte
     "missing", ["all files", "the compose file", "an environment file", "a link's target", "COMPOSE_FILE's"]
 )
 def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(node, missing):
-    """The service's disk is not mounted. That is no alarm, and the node's own project is left alone."""
     folder = node.top / "shop"
     folder.mkdir()
     (node.top / "compose.yaml").touch()
@@ -330,7 +318,6 @@ def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(no
 
 
 def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
-    """Compose runs as the unit does. Without its answer there is an alarm that names the line to write."""
     file = node.top / "compose.yaml"
     file.touch()
     lines = f"WorkingDirectory={node.top}\nUser=app\nEnvironment=A=b\nEnvironmentFile=-/absent"
@@ -352,8 +339,6 @@ def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
 
 
 def test_stop_covers_only_containers_of_own_compose_file(node):
-    """Another file of the folder has the same project name; another project may use the same file."""
-
     def labels(project, file):
         return {PROJECT: project, f"{PROJECT}.working_dir": str(node.top), f"{PROJECT}.config_files": file}
 
@@ -401,7 +386,6 @@ def test_job_of_compose_run_stops_with_the_service_whose_timer_has_started_it(no
 
 
 def test_declared_container_is_stopped_by_name_even_after_replacement(node):
-    """It was replaced since the start. A query changes nothing, and neither does a start elsewhere."""
     node.has({"app.service": runs("/usr/bin/docker run --name ${NAME} work")}, FakeContainer("shop", 1))
     node.app(containers="docker:shop").start()
     node.engine.containers[1:] = [FakeContainer("shop", 2, policy="always"), FakeContainer("shop2", 3)]
@@ -415,7 +399,6 @@ def test_declared_container_is_stopped_by_name_even_after_replacement(node):
 
 
 def test_container_dropped_from_deployment_is_stopped_by_next_stop(node):
-    """And only with that one: afterwards the names are free for others."""
     before = {**runs("/usr/bin/docker run -d --name v1 work"), "Wants": "queue.service"}
     node.has({"app.service": before}, FakeContainer("v1", 1))
     node.app().start()
@@ -439,13 +422,11 @@ def test_container_dropped_from_deployment_is_stopped_by_next_stop(node):
     ],
 )
 def test_cluster_restarts_container_itself_if_its_unit_had_a_restart_policy(node, line, more, is_restarted):
-    """The last `Restart=no` is that of our drop-in."""
     node.has({"app.service": runs(line, more)})
     assert node.app().belongings.restarts_container is is_restarted
 
 
 def test_enabled_dependency_unit_is_reported_as_starting_at_boot(node):
-    """It runs on both nodes, which the operator may not expect."""
     node.has({"app.service": {"Wants": "redis.service queue.service docker.service time-sync.target"}})
     assert node.app().belongings.boot_units() == ["redis.service"]
     assert node.app(node_units="redis").belongings.boot_units() == []
@@ -460,7 +441,6 @@ def test_each_alarm_suggests_complete_config_line_including_existing_values(node
 
 
 def test_invalid_container_list_value_is_refused():
-    """The message names the forms."""
     assert [each.name for each in container_list("a, podman:b compose:c")] == ["a", "podman:b", "c"]
     with pytest.raises(ValueError, match=r"'web\*' is not NAME, docker:NAME"):
         container_list("web*")
@@ -472,7 +452,6 @@ def test_invalid_container_list_value_is_refused():
     ("minutes", "code", "status"), [(1, 137, Status.DOWN), (1, 0, Status.UP), (-1, 137, Status.UP)]
 )
 def test_a_container_that_crashes_makes_its_oneshot_unit_down(node, minutes, code, status):
-    """Not so a job that has finished, or a container that ended before the service's start."""
     own = {PROJECT: "shop"}
     ended = FakeContainer("db", 2, state="exited", labels=own)
     ended.exit_code = code
@@ -524,7 +503,6 @@ SU = runs("/usr/bin/su - app -c /srv/dbstart")
 def test_processes_outside_service_cgroup_count_as_gone_only_after_successful_stop(
     node, result, status, at_once, is_proof
 ):
-    """An empty control group says nothing of a login session. A unit without such work has ended anyway."""
     state = "inactive" if result == "success" else "failed"
     ends = {
         "ActiveState": "active",
@@ -579,7 +557,6 @@ def test_failed_stop_of_untracked_work_fails_each_automatic_retry(node, unit, en
 
 
 def test_stop_that_failed_without_us_is_a_failed_stop(node):
-    """An administrator has typed systemctl stop, or our stop was killed. A crash is no failed stop."""
     node.has({f"{name}.service": SU for name in ("typed", "killed", "crashed")})
     for name in ("typed", "killed", "crashed"):
         node.app(name, untracked="su").start()
@@ -609,7 +586,6 @@ STARTED = {"ActiveState": "active", "InactiveExitTimestampMonotonic": 10, "Activ
     ],
 )
 def test_preparation_that_has_ended_is_no_untracked_work(node, line, untracked, session, is_left):
-    """It counts until the start is over. An administrator's session is not the unit's."""
     node.has({"app.service": runs("/bin/work", line)})
     node.systemd.sessions["c1"] = session
     assert node.app(untracked=untracked).belongings.unseen(tuple)

@@ -3,8 +3,6 @@
 import threading
 
 import pytest
-from recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
-from waiting import wait_for
 
 from opensvc_hb.errors import ActionError, TimedOutError
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -22,6 +20,8 @@ from opensvc_hb.linux.storage.disks import (
 )
 from opensvc_hb.linux.storage.queueing import Queues, maps_of
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from tests.unit.recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
+from tests.waiting import wait_for
 
 VOLUME = "/dev/mapper/data-web--root"
 SNAPSHOT = "/dev/mapper/data-backup"

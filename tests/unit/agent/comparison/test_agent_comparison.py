@@ -8,7 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.adapters.comparison import differences, facts, probes, sources, stacks
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
@@ -23,6 +22,7 @@ from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking import settings
 from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
+from tests.unit.fake_systemd import FakeSystemd
 
 DRIVER = """
 from pathlib import Path
@@ -100,7 +100,6 @@ def nodes(tmp_path, monkeypatch):
 
 
 def test_config_files_differing_between_nodes_give_warning_with_config_hint(nodes):
-    """A changed, a missing and a further file count; backup copies and generated keys do not."""
     changed, gone, key = (nodes.write(f"conf/{it}", "1") for it in ("a.conf", "d/b.conf", "ssl-snakeoil.key"))
     nodes.configure(f"config_paths = {nodes.top}/conf/")
     nodes.describe()
@@ -128,7 +127,6 @@ def test_data_sent_for_config_comparison_between_nodes_does_not_reveal_password_
 
 
 def test_directory_too_large_to_compare_gives_warning(nodes, monkeypatch):
-    """The description stays small."""
     patch_comparison(monkeypatch, "FILES_MAX", 2)
     nodes.write("conf/a"), nodes.write("conf/b"), nodes.write("conf/c")
     nodes.configure(f"config_paths = {nodes.top}/conf")
@@ -140,7 +138,6 @@ def test_directory_too_large_to_compare_gives_warning(nodes, monkeypatch):
 
 @pytest.mark.parametrize(("mode", "kind"), [(0o700, "errors"), (0o755, "warnings")])
 def test_data_owner_with_different_uid_on_peer_is_reported(nodes, monkeypatch, mode, kind):
-    """It is an error if only that user can enter the data; no keyword accepts an error."""
     data, numbers = nodes.write("disk/data/rows").parent, {"shop": os.getuid() or 801}
     os.chown(data, numbers["shop"], -1), data.chmod(mode), data.parent.chmod(0o755)
     monkeypatch.setattr(pwd, "getpwuid", lambda _uid: SimpleNamespace(pw_name="shop"))
@@ -156,7 +153,6 @@ def test_data_owner_with_different_uid_on_peer_is_reported(nodes, monkeypatch, m
 
 
 def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes, monkeypatch):
-    """Optional commands, files on the service's disk and our own drop-ins are left out."""
     program, shared, optional = map(nodes.write, ("bin/shop", "disk/prepare", "bin/optional"))
     lines = f"User=root\nExecStartPre={shared}\nExecStartPre=-{optional}\nExecStart={program} --password=x"
     patch_comparison(monkeypatch, "run", nodes.has_unit(f"[Service]\n{lines}\n"))
@@ -174,7 +170,6 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
 
 
 def test_check_reports_missing_program_and_user_of_systemd_unit_that_never_ran(nodes, monkeypatch):
-    """No description is needed for that."""
     run = nodes.has_unit(f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
     nodes.configure("[app#1]\nunit = shop")
     errors = [each.line for each in node_findings(Loader(nodes.root, "n1", run)) if each.prevents]
@@ -184,7 +179,6 @@ def test_check_reports_missing_program_and_user_of_systemd_unit_that_never_ran(n
 
 @pytest.mark.skipif(not Path("/var/lib/dpkg/status").exists(), reason="needs dpkg")
 def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, monkeypatch):
-    """The package manager names the configuration files."""
     settings, version = nodes.write("shop.conf", "1"), ["1.0"]
 
     def dpkg(argv, *_):
@@ -216,7 +210,6 @@ def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, mo
 def test_compose_project_images_are_compared_between_nodes_without_compose_file(
     nodes, monkeypatch, status, image, kind, text
 ):
-    """The containers on the running node name them. An engine that does not answer is no equal node."""
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
     monkeypatch.setattr(Containers, "existing", lambda _self: [running])
     patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, 0, "abc", ""))
@@ -269,7 +262,6 @@ def test_spare_node_keeps_the_description_of_a_stack_and_compares_what_it_names(
 
 
 def test_custom_driver_can_add_values_to_config_comparison_between_nodes(nodes):
-    """If the driver fails on the running node, the other node reports that."""
     nodes.write("node/etc/opensvc/drivers/resource/disk/licence.py", DRIVER)
     licence = nodes.write("licence", "sesame")
     nodes.configure(f"[disk#1]\ntype = licence\npath = {licence}")
@@ -295,7 +287,6 @@ def test_custom_driver_can_add_values_to_config_comparison_between_nodes(nodes):
 def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     nodes, monkeypatch, name, value, kind, text, below
 ):
-    """Each node looks at its own `dev`; a logical volume is not there before the start, but its disks are."""
     files = {
         it: nodes.write(f"sys/dev/block/8:0/{it}", first)
         for it, first in (("ro", "0"), ("size", "100"), ("uuid", "a"))
@@ -332,7 +323,6 @@ def test_running_node_and_spare_node_both_note_the_disk_that_is_in_use(nodes, mo
 
 
 def test_config_paths_are_guessed_from_unit_name_and_command_lines(monkeypatch):
-    """`hbmgr add` proposes these paths."""
     argv = ["postgres", "-c", "config_file=/etc/postgresql/17/main/postgresql.conf", "-f", "/etc/shop.conf"]
     monkeypatch.setattr(settings, "command_line", lambda _pid: argv)
     monkeypatch.setattr(Path, "is_file", lambda _path: True)
@@ -353,7 +343,6 @@ def test_permissions_of_a_file_or_its_directory_are_compared(nodes, changed):
 
 
 def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
-    """No keyword may accept that."""
     patch_comparison(monkeypatch, "run", nodes.has_unit(""))
     unit = nodes.write("units/shop.service", "[Service]\n")
     nodes.held = [("unit", "shop.service")]

@@ -7,7 +7,6 @@ import socket
 from types import SimpleNamespace
 
 import pytest
-from test_agent_comparison import Nodes, patch_comparison
 
 from opensvc_hb.agent.resource import CommandResult, Fact
 from opensvc_hb.agent.service import ports
@@ -18,6 +17,7 @@ from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import recent_writes, used_files
 from opensvc_hb.linux.tracking.named_data import NamedDataFinder
 from opensvc_hb.linux.tracking.used_files import UsedFiles
+from tests.unit.agent.comparison.test_agent_comparison import Nodes, patch_comparison
 
 ADDRESS = "192.0.2.5"
 

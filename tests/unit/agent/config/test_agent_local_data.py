@@ -6,7 +6,6 @@ import re
 import shutil
 
 import pytest
-from driver_loader import checked
 
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
@@ -20,6 +19,7 @@ from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, MountUse
 from opensvc_hb.node.comparison_records import RoundTasks, decode_results, encode_tasks
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
+from tests.unit.driver_loader import checked
 
 NODE = """\
 1 0 8:1 / / rw - ext4 /dev/sda1 rw

@@ -2,15 +2,8 @@
 
 import json
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
-
-from agent_site import BASE, Site
-from agents.trees import make_tree
 
 from opensvc_hb.agent.adapters.comparison import probes
 from opensvc_hb.agent.adapters.node import NodeAdapter
@@ -25,6 +18,8 @@ from opensvc_hb.agent.service.relations import ServiceIndex, validate_with_relat
 from opensvc_hb.cli.keywords_text import all_tables
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.node.paths import Root
+from tests.lab.agents.trees import make_tree
+from tests.unit.agent_site import BASE, Site
 
 HEARTBEAT = "[hb#0]\ntype = openha\n"
 MEMORY = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = FILE:data\n"
@@ -73,7 +68,6 @@ def test_our_drivers_report_through_findings_only(hook):
     ],
 )
 def test_trigger_is_an_error_only_if_it_certainly_fails(site, command, expected):
-    """A program on the service's own file system comes with the start."""
     findings = found(site, f"{MEMORY}blocking_post_start = {command}")
     assert findings == ([f"{expected} fs#1.blocking_post_start"] if expected else [])
 
@@ -105,7 +99,6 @@ def test_script_without_first_line_runs_only_in_a_shell(site):
     ],
 )
 def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site, text, expected):
-    """A trigger that runs later, or cannot run, provides nothing."""
     assert found(site, text)[-1] == expected
     is_error = expected.startswith("error")
     assert bool(Prerequisites(site.loader, site.loader.service("svc")).first_obstacle()) == is_error
@@ -121,7 +114,6 @@ def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site,
     ],
 )
 def test_warning_is_advisory_unless_something_would_fail(site, text, is_advisory):
-    """A stop that would fail is a fault."""
     found(site, text)
     (finding,) = round_document(site.loader, "svc")
     assert (finding.severity.value, finding.is_advisory) == ("warning", is_advisory)
@@ -138,7 +130,6 @@ def test_useless_relation_is_refused_only_when_it_is_written(site):
 
 
 def test_what_an_earlier_resource_or_a_followed_service_brings_is_not_missing(site):
-    """A disk of the hardware is not among these things."""
     site.service("base", BASE + MEMORY + HEARTBEAT)
     application = "[app#1]\nscript = FILE:data/run\nstart = 1"
     assert found(site, application) == ["error app#1.script"]
@@ -150,7 +141,6 @@ def test_what_an_earlier_resource_or_a_followed_service_brings_is_not_missing(si
 
 
 def test_resource_that_only_the_other_node_starts_is_unknown(site):
-    """Nodes that each have their own section for the same purpose are fine."""
     only_there = f"{MEMORY}disable_on = n1\n"
     assert found(site, only_there) == ["unknown fs#1.disable"]
     assert found(site, f"{only_there}{MEMORY.replace('#1', '#2')}disable_on = n2") == []
@@ -158,7 +148,6 @@ def test_resource_that_only_the_other_node_starts_is_unknown(site):
 
 
 def test_only_warnings_can_be_accepted(site):
-    """The warning gives the line that accepts it."""
     triggers = f"{MEMORY}post_stop = /nowhere/a\nblocking_pre_start = /nowhere/b"
     assert found(site, triggers) == ["warning fs#1.post_stop", "error fs#1.blocking_pre_start"]
     assert " accept_differences = fs#1.post_stop " in round_findings(site.loader, "svc")[0].cause
@@ -167,7 +156,6 @@ def test_only_warnings_can_be_accepted(site):
 
 @pytest.mark.parametrize(("content", "mode"), [(b"#!/bin/sh\n", 0o644), (b"#!/bin/sh\r\n", 0o755)])
 def test_worker_reports_what_the_status_lacks_with_a_fix_that_works(site, content, mode):
-    """The worker adds the line of the file."""
     script = site.top / "launcher"
     script.write_bytes(content)
     script.chmod(mode)
@@ -192,7 +180,6 @@ def test_worker_reports_what_the_status_lacks_with_a_fix_that_works(site, conten
     ],
 )
 def test_released_hooks_of_a_site_driver_become_findings(site, method, expected):
-    """A driver that fails has checked nothing."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     driver.write_text(f"{driver.read_text()}\n    def {method}\n")
     assert found(site, "[fs#1]\ntype = fake\nfile = FILE:up") == expected
@@ -226,7 +213,6 @@ def test_installed_agents_sections_are_checked_or_unknown(tmp_path, version):
 
 
 def test_script_of_the_services_file_is_checked(site):
-    """Such a service has no file of its own."""
     site.root.hb.mkdir(parents=True)
     (site.root.hb / "services").write_text("old /nowhere/run n1 n2 /bin/true\n")
     assert summary(site.loader, "old") == ["error script"]
@@ -262,7 +248,6 @@ def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):
     ],
 )
 def test_validation_covers_relations(site, line, error, notice, of_daemon):
-    """The daemon has its own alarm for circles and unknown names, because it hears all nodes."""
     site.root.hb.mkdir(parents=True)
     (site.root.hb / "nodes").write_text("n1\nn2\n")
     site.service("db", f"{BASE}children = svc\n{HEARTBEAT}")

@@ -166,13 +166,13 @@ def test_action_runner_main_process_does_not_import_custom_drivers(site, tmp_pat
 
 
 def test_ip_addresses_of_running_service_are_announced_on_network_at_each_status_check(site, tmp_path):
-    told = tmp_path / "told"
-    loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(told)!r}).touch()\n")
+    record = tmp_path / "told"
+    loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(record)!r}).touch()\n")
     background_status(loader, "site")
-    assert not told.exists()
+    assert not record.exists()
     assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 0
     background_status(loader, "site")
-    assert told.exists()
+    assert record.exists()
 
 
 @pytest.mark.parametrize(("state", "is_protected"), [("STARTED", True), ("STOPPED", False)])

@@ -4,10 +4,10 @@ import os
 import stat
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.agent.run_tool import run
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver
 
 
 @pytest.fixture

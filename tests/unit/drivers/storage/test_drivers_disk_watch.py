@@ -6,9 +6,9 @@ import ctypes
 import struct
 
 import pytest
-from driver_loader import module
 
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
+from tests.unit.driver_loader import module
 
 KEYS, RESERVATION = 0, 1
 

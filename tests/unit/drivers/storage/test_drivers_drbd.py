@@ -3,11 +3,11 @@
 import json
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver, module
 
 from opensvc_hb.agent.disk_watch import replica_check
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 from opensvc_hb.linux.storage.lvm import REPORT_SETTINGS
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 
 LOOK = "drbdsetup events2 --now --statistics web"
 ADJUST, PRIMARY, SECONDARY = "drbdadm adjust web", "drbdadm primary web", "drbdadm secondary web"

@@ -7,13 +7,13 @@ import subprocess
 import threading
 
 import pytest
-from driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.process.terminate import is_our_cmd
 from opensvc_hb.linux.storage import disk_names, disks, mount_users, mounts
+from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
 BLKID = "blkid -c /dev/null -o device -t"

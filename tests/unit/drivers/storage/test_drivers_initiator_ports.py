@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from driver_loader import checked
 
 from opensvc_hb.agent.resource import ActionError, Status
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
+from tests.unit.driver_loader import checked
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
 """The loop device driver, by transcript and a sysfs of files."""
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Status
+from tests.unit.driver_loader import Recorder, context, converted, driver
 
 
 @pytest.fixture

@@ -1,10 +1,10 @@
 """md RAID arrays: their state in the kernel, udev's names, and mdadm's output."""
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver
 
 UUID = "c9b9b3c4:00d1e2f3:0a1b2c3d:4e5f6071"
 ASSEMBLE, STOP = f"mdadm --assemble /dev/md/c9b9b3c400d1e2f3 --uuid={UUID}", "mdadm --stop /dev/md127"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 import pytest
-from driver_loader import Recorder, checked, context, driver, module
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
 from tests.unit.disk_of_two_nodes import DATA, Node, SharedDisk, start, stop
+from tests.unit.driver_loader import Recorder, checked, context, driver, module
 
 ONE, TWO = 0x6F68AAAAAAAAAAAA, 0x6F68BBBBBBBBBBBB
 

@@ -1,7 +1,6 @@
 """File systems and groups on a SAN: the right disk, a disk without paths, and a volume on two nodes."""
 
 import pytest
-from driver_loader import Recorder, context, converted, driver, module
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -14,6 +13,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.node.comparison_records import Description, NodeDocument, decode_document, encode_document
 from opensvc_hb.node.ownership import UsedDisk
+from tests.unit.driver_loader import Recorder, context, converted, driver, module
 from tests.unit.recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
 
 VOLUME = "/dev/mapper/data-web--root"

@@ -6,13 +6,13 @@ import contextlib
 import re
 
 import pytest
-from driver_loader import Recorder, checked, context, converted, driver
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, HoldingKind, Status, ToolMissingError
 from opensvc_hb.linux.storage import lvm
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, recording, start, stop, without_settings
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver
 
 GROUP = "vg-data"
 

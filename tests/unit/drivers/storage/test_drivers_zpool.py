@@ -1,9 +1,9 @@
 """ZFS pools, from OpenZFS's own output. No test has a real pool: few kernels support them."""
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, HoldingKind, Status
+from tests.unit.driver_loader import Recorder, context, converted, driver
 
 FOREIGN = (
     "cannot import 'tank': pool was previously in use from another system.\n"

@@ -1,13 +1,13 @@
 """`scsireserv = true`: the protection that it asks for is given, or nothing starts."""
 
 import pytest
-from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.node.paths import Root
 from tests.unit.disk_of_two_nodes import Node, SharedDisk
+from tests.unit.driver_loader import Recorder, context, converted, driver
 
 UUID = "3aaa0122:29827cfa:5331ad66:ca767371"
 EXAMINED = f"""\

@@ -4,7 +4,6 @@ import json
 import shlex
 
 import pytest
-from driver_loader import module
 
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -17,6 +16,7 @@ from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import Kind
+from tests.unit.driver_loader import module
 from tests.unit.fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
 
