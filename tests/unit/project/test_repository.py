@@ -477,6 +477,50 @@ def test_no_new_public_name_uses_a_banned_word():
     assert found == {name for line in lines for name in line.partition("#")[0].split()}
 
 
+RETIRED_IN_TESTS = re.compile(r"\b(said|(un)?told|wish(e[sd])?|twins?|lent)\b", re.IGNORECASE)
+QUOTED = re.compile(r"`[^`]*`|\w+=\w+")
+"""Prose may quote a key or an option."""
+
+
+def _retired_words_in(source):
+    """The retired words in the comments and docstrings of a module, and in the names that it defines."""
+    if not re.search("said|told|wish|twin|(?<!si)lent", source, re.IGNORECASE):
+        return []  # to parse all tests would take seconds
+    texts = re.findall(r"(?:^|\s)# .*", source)
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            texts.append(str(node.value.value))
+        elif isinstance(node, (ast.FunctionDef, ast.ClassDef)):
+            texts += _words(node.name)
+        elif isinstance(node, ast.arg):
+            texts += _words(node.arg)
+        elif isinstance(node, (ast.Name, ast.Attribute)) and isinstance(node.ctx, ast.Store):
+            texts += _words(node.id if isinstance(node, ast.Name) else node.attr)
+    return [found[0] for text in texts for found in RETIRED_IN_TESTS.finditer(QUOTED.sub("", text))]
+
+
+NOT_YET_REWORDED = ("tests/lab/lease/test_lease_guardian.py", "tests/vm/")
+
+
+def test_tests_use_no_retired_word():
+    found = {_name(path): _retired_words_in(path.read_text(encoding="utf-8")) for path in _sources("tests")}
+    assert {
+        name: words for name, words in found.items() if words and not name.startswith(NOT_YET_REWORDED)
+    } == {}
+
+
+@pytest.mark.parametrize(
+    ("source", "found"),
+    [
+        ("def is_told(wish): self.said = twinOf = 1", ["said", "told", "twin", "wish"]),
+        ('"""What it said."""\nx = 1  #' + " lent", ["lent", "said"]),
+        ('"""The key `wish`."""\nsilent = status["wish"], figures.told', []),
+    ],
+)
+def test_retired_word_counts_in_own_names_and_prose_but_not_in_keys(source, found):
+    assert sorted(_retired_words_in(source)) == found
+
+
 EDGE_MODULES = (
     "opensvc_hb/core/model/edge.py",
     "opensvc_hb/daemon/journal/old_entries.py",
