@@ -163,6 +163,7 @@ class _InspectionBuilder(ServiceBuilder):
         program.application = application_of(self.config, section)
         if program.application is not None:
             program.holdings = tuple(Holding(HoldingKind.UNIT, unit) for unit in program.application.units)
+        program.script = value_of(self.config, section, "script")
         program.user = value_of(self.config, section, "user")
         program.stop_command = command_of(self.config, section, "stop")
         if is_set(self.config, section, "check"):

@@ -15,6 +15,7 @@ class ForeignResource(Resource):
     """The reader of the agent's file sets `holdings` to all that the section names."""
 
     holdings: tuple[Holding, ...] = ()
+    script = ""  # the start script, as the section names it
 
     @property
     def label(self) -> str:

@@ -55,6 +55,8 @@ class Claimant(NamedTuple):
     claims: tuple[ExclusiveUse, ...]
     is_managed: bool
     standing: ConflictRank = NEVER_RAN
+    # An installed agent lets services share a start script, so one that has run there is no copy.
+    may_share_script: bool = False
 
     @property
     def rank(self) -> tuple[bool, ConflictRank]:
@@ -102,12 +104,16 @@ def make_claimant(
         if not member.standby:
             claims.append(ExclusiveUse(role, value, locator.describe(member.rid, keyword)))
     claims += [claim for claim in _foreign_claims(service, locator) if claim not in claims]
+    may_share_script = False
     for member in service.of_group("app"):
         script = str(member.resource.options.get("script") or "")
+        if isinstance(member.resource, ForeignResource):
+            script = member.resource.script
+            may_share_script = standing.generation > NEVER_RAN.generation
         if script.startswith("/") and not member.disable:  # a relative path is in the service's own directory
             claims.append(ExclusiveUse(SCRIPT_ROLE, script, locator.describe(member.rid, "script")))
     starts_at_boot = service.node in [name.lower() for name in service.autostart_nodes]
-    return Claimant(svcname, tuple(claims), hb_name is not None or starts_at_boot, standing)
+    return Claimant(svcname, tuple(claims), hb_name is not None or starts_at_boot, standing, may_share_script)
 
 
 def _foreign_claims(service: Service, locator: Locator) -> Iterator[ExclusiveUse]:
@@ -219,6 +225,8 @@ def _make_conflict(text: str, senior: Claimant, junior: Claimant) -> Conflict:
 
 def _are_distinguishable(senior: Claimant, junior: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
+    if junior.may_share_script:
+        return True
     for claimant in (senior, junior):
         if not any(claim.role in _DISTINGUISHING_ROLES for claim in claimant.claims):
             return False

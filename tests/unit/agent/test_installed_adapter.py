@@ -549,6 +549,15 @@ def test_copy_of_a_service_is_not_started_and_owns_nothing(tmp_path, section, ro
     assert {row[0] for row in json.loads((site.root.run / "hb.claims").read_text())} == {"web"}
 
 
+@pytest.mark.parametrize(("have_run", "refused"), [({"web"}, {"blog"}), ({"web", "blog"}, set())])
+def test_service_with_only_the_script_of_another_is_a_copy_unless_it_has_run(tmp_path, have_run, refused):
+    site = Site(tmp_path, "2.1")
+    for name in ("web", "blog"):
+        _write(site, name, "[app#1]\nscript = /opt/run")
+    run_history.record_runs(site.root, have_run)
+    assert {service.name for service in site.adapter.declare().services if service.obstacle} == refused
+
+
 def test_services_that_have_run_with_one_script_and_nested_mounts_still_start(tmp_path):
     site = Site(tmp_path, "1.8")
     for name, place in (("web", "/a"), ("blog", "/a/b")):
