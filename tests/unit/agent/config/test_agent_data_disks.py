@@ -1,7 +1,6 @@
 """A service's file systems start in a possible order, and their disks are watched."""
 
 import pytest
-from recorded_sysfs import OTHER_WWID, RecordedSysfs
 
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from opensvc_hb.agent.service.loader import Loader
@@ -10,6 +9,7 @@ from opensvc_hb.linux.storage.last_disks import LastDisk, record_path, write_las
 from opensvc_hb.linux.tracking import recent_writes
 from opensvc_hb.node.ownership import UsedDisk
 from opensvc_hb.node.paths import Root
+from tests.unit.recorded_sysfs import OTHER_WWID, RecordedSysfs
 
 DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdx\nmnt = /var/data\n"
 
