@@ -6,10 +6,10 @@ import functools
 import gc
 
 import pytest
-from evidence import Evidence
 from hypothesis import settings
 
 from tests import released
+from tests.evidence import Evidence
 
 GC_THRESHOLD = 20_000
 """New objects between two collections. With Python's 700, the simulator causes many that find nothing."""

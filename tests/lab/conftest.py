@@ -9,8 +9,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from evidence import copy_files, on_failure
 
+from tests.evidence import copy_files, on_failure
 from tests.lab.agent_lab import RealAgentLab
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import SUITE

@@ -22,8 +22,8 @@ import subprocess
 from pathlib import Path
 from typing import Mapping, Optional
 
-from image import Image
-from vm import BOOT_LIMIT_S, Vm, VmError, wait
+from tests.vm.image import Image
+from tests.vm.vm import BOOT_LIMIT_S, Vm, VmError, wait
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
 NETWORKS: Mapping[str, str] = {
@@ -162,7 +162,7 @@ class Bed:
                     "journalctl --no-pager -q -n 60 -o short-precise -u opensvc-hb",
                     "tail -n 40 /var/log/opensvc/*.log",
                 ):
-                    parts.append(f"--- {_said(machine, command)}")
+                    parts.append(f"--- {_output_of(machine, command)}")
         return "\n".join(parts)
 
     def save_evidence(self, folder: Path) -> None:
@@ -234,7 +234,7 @@ class Bed:
         )
 
 
-def _said(machine: Vm, command: str) -> str:
+def _output_of(machine: Vm, command: str) -> str:
     """Return what a command says on a machine, or that nothing does: it may stand still."""
     try:
         return str(machine.run(command, 30))

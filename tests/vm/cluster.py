@@ -6,9 +6,9 @@ import os
 import subprocess
 import sys
 
-from bed import NETWORKS, NODES, Bed
-from services import LAUNCHER, LAUNCHER_PLACE
-from vm import File, Vm, wait
+from tests.vm.bed import NETWORKS, NODES, Bed
+from tests.vm.services import LAUNCHER, LAUNCHER_PLACE
+from tests.vm.vm import File, Vm, wait
 
 TIMEOUT_S = 10
 MONITOR = """\

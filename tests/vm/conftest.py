@@ -14,21 +14,19 @@ import contextlib
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
 import pytest
-from bed import NODES, Bed
-from evidence import on_failure
-from image import CACHE, digest_of, ensure_image, locked
-from vm import File
+
+from tests.evidence import on_failure
+from tests.vm.bed import NODES, Bed
+from tests.vm.image import CACHE, digest_of, ensure_image, locked
+from tests.vm.vm import File
 
 HERE = Path(__file__).resolve().parent
 TREE = HERE.parent.parent
-sys.path += [str(TREE / "tests"), str(TREE / "tests/lab")]
-"""The replay of the tutorial is the lab's, too."""
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
 LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
@@ -74,8 +72,8 @@ def pytest_unconfigure(config):
 @pytest.fixture(scope="session")
 def vm_workdir(pytestconfig):
     """The directory for what the machines write; gone after the tests."""
-    told = getattr(pytestconfig, "workerinput", {}).get("vm_workdir")
-    return Path(told) if told else pytestconfig.stash[WORKDIR]
+    given = getattr(pytestconfig, "workerinput", {}).get("vm_workdir")
+    return Path(given) if given else pytestconfig.stash[WORKDIR]
 
 
 @pytest.fixture(scope="session")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cluster import STATE_LIMIT_S, Cluster
-from services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
-from vm import wait
+from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
+from tests.vm.vm import wait
 
 OTHER_DISK = "/dev/shared-busybox"
 UUID = "3aaa0122:29827cfa:5331ad66:ca767371"

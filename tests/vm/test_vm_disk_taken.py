@@ -5,9 +5,9 @@ The array is Linux's own target, which refuses the writes of a node whose key wa
 
 from __future__ import annotations
 
-from cluster import ETC, STATE_LIMIT_S, Cluster
-from services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
-from vm import File, wait
+from tests.vm.cluster import ETC, STATE_LIMIT_S, Cluster
+from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
+from tests.vm.vm import File, wait
 
 SERVICE = f"""\
 {APP_ONLY}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 
-from vm import File
+from tests.vm.vm import File
 
 DISK_MIB = 320  # mkfs.xfs refuses less than 300
 SERVICE = "[DEFAULT]\nservice_type = DEV\n[fs#1]\ntype = {}\ndev = /dev/mapper/data\nmnt = /srv/db\n"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cluster import STATE_LIMIT_S, Cluster
-from services import IMAGE_PLACE, MOUNT_POINT, ON_AN_IMAGE, WEB
-from vm import File, wait
+from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.services import IMAGE_PLACE, MOUNT_POINT, ON_AN_IMAGE, WEB
+from tests.vm.vm import File, wait
 
 MAKE_IMAGE = f"truncate -s 16M {IMAGE_PLACE} && mkfs.ext4 -q -F {IMAGE_PLACE}"
 HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inner"

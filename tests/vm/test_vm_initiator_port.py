@@ -6,8 +6,8 @@ port as long as one of them is registered, as others do not.
 
 from __future__ import annotations
 
-from cluster import Cluster
-from services import MAKE_STACK_DISK, STACK_DISK, WEB
+from tests.vm.cluster import Cluster
+from tests.vm.services import MAKE_STACK_DISK, STACK_DISK, WEB
 
 GROUP = """\
 [DEFAULT]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cluster import Cluster
-from services import APP_ONLY, WEB
-from vm import File, wait
+from tests.vm.cluster import Cluster
+from tests.vm.services import APP_ONLY, WEB
+from tests.vm.vm import File, wait
 
 WRONG_MONITOR = """\
 deb1.opensvc.com net eth1 239.131.50.10 5010 ten

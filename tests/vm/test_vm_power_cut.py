@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import time
 
-from cluster import TIMEOUT_S, Cluster
-from services import (
+from tests.vm.cluster import TIMEOUT_S, Cluster
+from tests.vm.services import (
     LVM_LOCAL,
     MAKE_STACK_DISK,
     MOUNT_POINT,
@@ -16,7 +16,7 @@ from services import (
     STACK_VOLUME,
     WEB,
 )
-from vm import File, wait
+from tests.vm.vm import File, wait
 
 WRITE_TO_THE_DISK = f"dd if=/dev/zero of={STACK_DISK} bs=4096 count=1 seek=100000 oflag=direct conv=notrunc"
 """Far behind the volume group's only volume."""

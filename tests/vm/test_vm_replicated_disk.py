@@ -9,9 +9,10 @@ from __future__ import annotations
 import re
 
 import pytest
-from cluster import STATE_LIMIT_S, Cluster
-from services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
-from vm import File, wait
+
+from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
+from tests.vm.vm import File, wait
 
 RESOURCE = """\
 resource web { device /dev/drbd0; disk /dev/vdb; meta-disk internal;

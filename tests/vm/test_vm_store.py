@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 import time
 
-from cluster import Cluster
-from services import APP_ONLY, WEB
-from vm import File
+from tests.vm.cluster import Cluster
+from tests.vm.services import APP_ONLY, WEB
+from tests.vm.vm import File
 
 STATES = {"STOPPED", "FROZEN_STOP"}
 LOOP = f"#!/bin/sh\nwhile :; do hbmgr freeze-stop {WEB}; hbmgr unfreeze {WEB}; done\n"

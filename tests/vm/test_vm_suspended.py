@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cluster import STATE_LIMIT_S, Cluster
-from services import ON_AN_IMAGE, WEB
-from test_vm_guardian import MAKE_IMAGE
-from vm import wait
+from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.services import ON_AN_IMAGE, WEB
+from tests.vm.test_vm_guardian import MAKE_IMAGE
+from tests.vm.vm import wait
 
 TIMEOUT_S = 30
 BY_WATCHDOG = "watchdog = /dev/watchdog0\n"

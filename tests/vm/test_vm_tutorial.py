@@ -17,8 +17,6 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, hosts_file
-from vm import File, wait
 
 from tests.lab.docker_node import write_image
 from tests.lab.lab import TREE
@@ -26,6 +24,8 @@ from tests.lab.programs import attach_and_detach
 from tests.lab.tutorial_replay import COMMAND_LIMIT_S, EZ, groups
 from tests.lab.tutorial_services import TEXT, Services
 from tests.openha_transcript import read_transcript
+from tests.vm.cluster import Cluster, hosts_file
+from tests.vm.vm import File, wait
 
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"
 PLACE = "/root/tutorial"

@@ -26,9 +26,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
-from image import Image
-
 from opensvc_hb import client
+from tests.vm.image import Image
+from tests.waiting import poll
 
 GREETING = b'{"execute": "qmp_capabilities"}\n'
 """qemu tells nothing before it."""
@@ -73,8 +73,8 @@ class Result:
         return self
 
     def __str__(self) -> str:
-        said = f"stdout:\n{self.out}stderr:\n{self.err}"
-        return f"{self.where}# {self.command}\nexit status {self.status}\n{said}"
+        message = f"stdout:\n{self.out}stderr:\n{self.err}"
+        return f"{self.where}# {self.command}\nexit status {self.status}\n{message}"
 
 
 @dataclass(frozen=True)
@@ -99,17 +99,12 @@ def wait(
     A question takes processor time from the machine, so a slow one is followed by a longer pause.
 
     Args:
-        shown: what else is told when it does not come true.
+        shown: what else is shown when it does not come true.
     """
-    deadline = time.monotonic() + limit_s
-    while True:
-        asked_at = time.monotonic()
-        answer = condition()
-        if answer:
-            return answer
-        if time.monotonic() > deadline:
-            raise VmError(f"not within {limit_s:g} s: {what}\n{shown()}")
-        time.sleep(min(max(PAUSE_MIN_S, 2 * (time.monotonic() - asked_at)), PAUSE_MAX_S))
+    answer = poll(condition, limit_s, PAUSE_MIN_S, PAUSE_MAX_S)
+    if not answer:
+        raise VmError(f"not within {limit_s:g} s: {what}\n{shown()}")
+    return answer
 
 
 class Vm:
@@ -239,9 +234,9 @@ class Vm:
         if not self.written.exists():
             words = ("create", "-q", "-f", "qcow2", "-F", "raw", "-b", self.image.disk, self.written)
             subprocess.run(["qemu-img", *words], check=True)
-        told = self.folder / "events"
+        events_file = self.folder / "events"
         while self._is_wanted:
-            with open(told, "wb") as events:
+            with open(events_file, "wb") as events:
                 self._kernel = subprocess.Popen(
                     self._argv(), stdin=subprocess.PIPE, stdout=events, stderr=events, start_new_session=True
                 )
@@ -252,7 +247,7 @@ class Vm:
             self._kernel.wait()
             with contextlib.suppress(BrokenPipeError):
                 self._kernel.stdin.close()
-            if WAS_RESET not in told.read_bytes():
+            if WAS_RESET not in events_file.read_bytes():
                 return
 
     def _argv(self) -> list[str]:
@@ -295,8 +290,10 @@ class Vm:
         try:
             ended = subprocess.run(argv, input=data, capture_output=True, timeout=timeout_s)
         except subprocess.TimeoutExpired as expired:
-            said = b"".join(part or b"" for part in (expired.stdout, expired.stderr)).decode(errors="replace")
-            raise VmError(f"{self.name}: still running after {timeout_s:g} s: {line}\n{said}") from None
+            output = b"".join(part or b"" for part in (expired.stdout, expired.stderr)).decode(
+                errors="replace"
+            )
+            raise VmError(f"{self.name}: still running after {timeout_s:g} s: {line}\n{output}") from None
         return Result(
             self.name,
             line,
@@ -392,7 +389,7 @@ class Vm:
         disk.unlink()
 
     def console_tail(self) -> str:
-        """Return the end of what its kernel said."""
+        """Return the end of its kernel's log."""
         try:
             lines = self.console.read_text(errors="replace").splitlines()
         except FileNotFoundError:

@@ -6,9 +6,10 @@ import signal
 import sys
 
 import pytest
-from lab import LATE_S
-from lab_config import ProbeService
-from lease_scene import (
+
+from tests.lab.lab import LATE_S
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import (
     RELEASED_SHARE,
     alarms,
     assert_handed_over,
@@ -55,11 +56,6 @@ SLACK_S = 0.5
 )
 @pytest.mark.any_agent
 def test_guardian_process_stops_services_when_daemon_stays_dead(lab, number, lease):
-    """n1's daemon is killed, or paused, for good: the guardian ends web there, then n2 starts it.
-
-    So it is without a lease, too, where the guardian only watches that the daemon lives. The daemon
-    that comes back finds web stopped here and running there.
-    """
     ready(lab, TIMEOUT_S, more=f"lease = {lease}\n")
     n1, n2 = lab.nodes
     gone_at = now()
@@ -77,10 +73,6 @@ def test_guardian_process_stops_services_when_daemon_stays_dead(lab, number, lea
 
 
 def test_killed_guardian_process_is_replaced_without_moving_services(lab):
-    """The guardian of n1 is killed: the daemon starts another, says so, and web runs on.
-
-    The new one holds the deadline: with the daemon killed for good after it, never two instances.
-    """
     ready(lab, TIMEOUT_S)
     n1 = lab.node("n1")
     before = guardian_pid(n1)
@@ -119,7 +111,6 @@ def test_spare_node_without_a_guardian_is_not_ready(lab):
 
 @pytest.mark.any_agent
 def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
-    """web ignores SIGTERM and its stop script hangs; n1 is cut off: killed by 0.9 T, then n2 starts it."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))
     n1 = lab.node("n1")
     begun_at = now()
@@ -133,7 +124,6 @@ def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
 
 
 def test_service_that_fails_to_stop_when_node_leaves_is_killed_and_starts_on_peer(lab):
-    """web does not stop when n1 leaves: the guardian kills it there, and n2 starts it behind the lease."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True), more="leave_within = 1\n")
     n1 = lab.node("n1")
     begun_at = now()
@@ -163,7 +153,6 @@ esac
 
 @pytest.mark.nightly
 def test_service_that_stops_slowly_after_brief_isolation_never_runs_on_two_nodes(lab):
-    """n1 is cut off for a moment, and lets go after T: n2 cannot start web before that."""
     script = lab.workdir / "one-place"
     script.write_text(ONE_PLACE.format(held=lab.workdir / "held", stop_s=0.6 * LONG_TIMEOUT_S))
     script.chmod(0o755)
@@ -201,7 +190,6 @@ def make_it_busy(lab, node):
 
 
 def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(lab):
-    """web's file system cannot be unmounted; n1 is cut off: reset by 0.9 T, it tells of that later."""
     ready(lab, LONG_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")
     make_it_busy(lab, n1)
@@ -221,18 +209,15 @@ def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(la
     assert_handed_over(lab, LONG_TIMEOUT_S, begun_at, done_at)
     lab.boot("n1")
     n1.start_daemon()
-    told = lab.wait(
+    reported = lab.wait(
         lambda: [e["text"] for e in n1.events() if "was reset" in e["text"]], "n1 tells of its reset"
     )
-    assert "mount point /srv/web of web" in told[0]
+    assert "mount point /srv/web of web" in reported[0]
 
 
 @pytest.mark.nightly
 def test_paused_node_that_cannot_unmount_file_system_resets_itself_on_resume(lab):
-    """All of n1 is paused, guardian included, and web's file system cannot be unmounted: gone on waking.
-
-    The overlap is outside the guarantee (see `test_pause`), measured, and ends with the node.
-    """
+    """The guardian is paused too, so the overlap is outside the guarantee. The test only measures it."""
     ready(lab, SHORT_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")
     make_it_busy(lab, n1)

@@ -6,8 +6,9 @@ Each test says what is cut, or who dies; never two instances, by the services' o
 from __future__ import annotations
 
 import pytest
-from lab import LATE_S
-from lease_scene import (
+
+from tests.lab.lab import LATE_S
+from tests.lab.lease_scene import (
     RELEASED_SHARE,
     alarms,
     assert_handed_over,
@@ -28,7 +29,6 @@ SHORT_TIMEOUT_S = 2.0
 
 
 def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
-    """Both networks are cut for three timeouts, the disk lives: nothing moves, no service has an alarm."""
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
     for cable in lab.interfaces:
@@ -51,10 +51,6 @@ def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
 
 @pytest.mark.any_agent
 def test_isolated_node_stops_service_before_peer_starts_it(lab):
-    """n1's networks and its disk are cut: web ends there by 0.9 T, and begins on n2 after T.
-
-    Both journals say why, with evidence. When the links are back, web stays on n2.
-    """
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     begun_at = now()
@@ -77,10 +73,6 @@ def test_isolated_node_stops_service_before_peer_starts_it(lab):
 
 @pytest.mark.nightly
 def test_last_node_stops_its_service_when_lease_disk_fails(lab):
-    """n2 is dead and n1's disk fails: nobody can tell n1 that its lease holds, so web ends there.
-
-    Status says why. When the disk is mended, n1 claims the dead node's lease and starts web again.
-    """
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     n2.kill()
@@ -100,7 +92,6 @@ def test_last_node_stops_its_service_when_lease_disk_fails(lab):
 
 
 def test_node_booting_alone_starts_service_as_soon_as_peer_lease_expires(lab):
-    """Only n2 gets its power back. The lease of n1, unchanged for T, settles it: no waiting for 90 s."""
     ready(lab, SHORT_TIMEOUT_S, wait_for_peer_s=90.0)
     n2 = lab.node("n2")
     for node in lab.nodes:
@@ -118,7 +109,6 @@ def test_node_booting_alone_starts_service_as_soon_as_peer_lease_expires(lab):
 
 @pytest.mark.nightly
 def test_takeover_waits_for_operator_confirmation_when_takeover_option_is_ask(lab):
-    """takeover = ask: n1 dies and n2 waits, with an alarm. `hbmgr start` claims the lease and starts."""
     ready(lab, SHORT_TIMEOUT_S, more="takeover = ask\n")
     n1, n2 = lab.nodes
     n1.kill()
@@ -131,10 +121,6 @@ def test_takeover_waits_for_operator_confirmation_when_takeover_option_is_ask(la
 
 @pytest.mark.nightly
 def test_confirm_dead_command_allows_takeover_when_disk_lease_cannot_be_acquired(lab):
-    """n1 dies and n2's disk fails: n2 cannot claim n1's lease, says so, and waits.
-
-    `hbmgr confirm-dead` is the way around: web starts on n2, and goes on there without a disk.
-    """
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
     lab.disk.fail("n2")
@@ -151,7 +137,6 @@ def test_confirm_dead_command_allows_takeover_when_disk_lease_cannot_be_acquired
 
 @pytest.mark.nightly
 def test_service_in_maintenance_keeps_running_while_daemon_is_stopped(lab):
-    """Freeze-start, daemon stopped for ten timeouts, daemon started, unfreeze: web never noticed."""
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
     runs = [span.run for span in lab.living("web")]

@@ -8,10 +8,10 @@ import subprocess
 from pathlib import Path
 from typing import Iterable
 
-import released
-from installed_lab import CleanSystem
-from shared_disk import set_connected
-from systemd_node import SystemdNode
+from tests import released
+from tests.lab.installed_lab import CleanSystem
+from tests.lab.shared_disk import set_connected
+from tests.lab.systemd_node import SystemdNode
 
 SERVERS = """
 postgresql-17 mariadb-server redis-server nginx php8.4-fpm apache2 postfix dovecot-core dovecot-imapd samba

@@ -12,10 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, NamedTuple
 
 import pytest
-import released
-from stock_clients import CLIENTS, UPLOAD_PAGE
-from stock_site import REINSTALL, Server, StockSite
 
+from tests import released
+from tests.lab.stock.stock_clients import CLIENTS, UPLOAD_PAGE
+from tests.lab.stock.stock_site import REINSTALL, Server, StockSite
 from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -247,7 +247,6 @@ STEPS = (
 
 @pytest.mark.timeout(2400)
 def test_stock_applications_keep_all_that_they_have_acknowledged(workdir, needs_root):
-    """The verdict is green before each fault that is survived, and not green while a node is unfit."""
     with StockSite() as site:
         site.boot(workdir, DISKS)
         story = Story(site)

@@ -7,9 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-import evidence
 import pytest
 
+from tests import evidence
 from tests.waiting import LIMIT_S
 
 TESTS = Path(__file__).resolve().parents[2]

@@ -499,14 +499,9 @@ def _retired_words_in(source):
     return [found[0] for text in texts for found in RETIRED_IN_TESTS.finditer(QUOTED.sub("", text))]
 
 
-NOT_YET_REWORDED = ("tests/lab/lease/test_lease_guardian.py", "tests/vm/")
-
-
 def test_tests_use_no_retired_word():
     found = {_name(path): _retired_words_in(path.read_text(encoding="utf-8")) for path in _sources("tests")}
-    assert {
-        name: words for name, words in found.items() if words and not name.startswith(NOT_YET_REWORDED)
-    } == {}
+    assert {name: words for name, words in found.items() if words} == {}
 
 
 @pytest.mark.parametrize(
