@@ -14,12 +14,18 @@ from typing import Callable, NamedTuple
 import pytest
 
 from tests import released
+from tests.lab.server_site import Server, Site
 from tests.lab.stock.stock_clients import CLIENTS, UPLOAD_PAGE
-from tests.lab.stock.stock_site import REINSTALL, Server, StockSite
 from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
+SERVERS = """
+postgresql-17 mariadb-server redis-server nginx php8.4-fpm apache2 postfix dovecot-core dovecot-imapd samba
+winbind mosquitto bind9 haproxy rabbitmq-server cups cups-daemon
+"""
+PACKAGES = f"postgresql php-fpm smbclient mosquitto-clients bind9-dnsutils cups-bsd python3-pika {SERVERS}"
+REINSTALL = f"apt-get install -qq --no-install-recommends --reinstall {' '.join(SERVERS.split())}"
 LIMIT_S = 600.0
 TIMEOUT_S = 20
 DISKS = [name for name in CLIENTS if name != "proxy"]
@@ -63,7 +69,7 @@ def wait_until_none(problem: Callable[[], str]) -> None:
 class Story:
     """What happens to the site, step by step."""
 
-    def __init__(self, site: StockSite) -> None:
+    def __init__(self, site: Site) -> None:
         self.client = site.client
         self.n1, self.n2 = site.nodes
         self.recipes = read_recipes()
@@ -247,7 +253,7 @@ STEPS = (
 
 @pytest.mark.timeout(2400)
 def test_stock_applications_keep_all_that_they_have_acknowledged(workdir, needs_root):
-    with StockSite() as site:
+    with Site("twelve-servers", PACKAGES, f"apt-get update -qq; {REINSTALL} --download-only") as site:
         site.boot(workdir, DISKS)
         story = Story(site)
         for step in STEPS:

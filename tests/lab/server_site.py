@@ -1,4 +1,4 @@
-"""Two Debian 13 nodes with twelve servers, their shared disks, and a client that is also their switch."""
+"""Two Debian 13 nodes with systemd and sshd, their shared disks, and a client that is also their switch."""
 
 from __future__ import annotations
 
@@ -13,21 +13,14 @@ from tests.lab.installed_lab import CleanSystem
 from tests.lab.shared_disk import set_connected
 from tests.lab.systemd_node import SystemdNode
 
-SERVERS = """
-postgresql-17 mariadb-server redis-server nginx php8.4-fpm apache2 postfix dovecot-core dovecot-imapd samba
-winbind mosquitto bind9 haproxy rabbitmq-server cups cups-daemon
-"""
-PACKAGES = f"""
+BASE_PACKAGES = """
 systemd-sysv dbus libpam-systemd iproute2 procps e2fsprogs openssh-server openssh-client curl netbase rsync
-python3-cryptography python3-psutil python3-lxml postgresql php-fpm smbclient mosquitto-clients bind9-dnsutils
-cups-bsd python3-pika {SERVERS}
+python3-cryptography python3-psutil python3-lxml
 """
-REINSTALL = f"apt-get install -qq --no-install-recommends --reinstall {' '.join(SERVERS.split())}"
 DISK_BYTES = 512 << 20
 HOSTS = "127.0.0.1 localhost\n192.0.2.1 n1\n192.0.2.2 n2\n192.0.2.100 client\n"
-INSTALL = f"""
+INSTALL = """
 dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb
-apt-get update -qq; {REINSTALL} --download-only
 mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
 cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
 echo "n1,n2 $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
@@ -56,7 +49,7 @@ mkdir -p /dev/disk/by-id
 class Server(SystemdNode):
     """A node with a cable to the client's bridge, and its own loop device for each shared disk."""
 
-    wait_limit_s = 300.0  # its first boot starts all servers
+    wait_limit_s = 300.0  # its first boot starts all that is installed
 
     def __init__(self, root: Path, switch: SystemdNode, disks: dict[str, str]) -> None:
         super().__init__(CleanSystem(root), root.name, [Path(device).name for device in disks.values()])
@@ -78,6 +71,10 @@ class Server(SystemdNode):
             with Path(self.disks[name]).open("rb") as device:
                 set_connected(device.fileno(), are_connected)
 
+    def set_cable(self, is_connected: bool) -> None:
+        """Have the switch forward the node's frames, or drop them; the node keeps its link."""
+        self._switch.run(f"ip link set {self.name} {'master lan' if is_connected else 'nomaster'}")
+
     def cut_power(self) -> None:
         """End the node so that it says nothing more, and its cached files never reach the shared disks."""
         self._switch.run(f"ip link delete {self.name}")
@@ -89,13 +86,27 @@ class Server(SystemdNode):
         self.__enter__()
 
 
-class StockSite(contextlib.ExitStack):
-    """The machines; they run from `boot` until the context is closed."""
+class Site(contextlib.ExitStack):
+    """The machines; they run from `boot` until the context is closed.
+
+    Args:
+        label: the name under which the system with these `packages` is kept.
+        preparation: lines of shell for that system, which may use this machine's network.
+    """
+
+    def __init__(self, label: str, packages: str, preparation: str = "") -> None:
+        super().__init__()
+        self._label = label
+        self._packages = packages
+        self._preparation = preparation
+
+    def build_packages(self, folder: Path) -> None:
+        subprocess.run([released.TOP / "packaging/build-deb", folder], check=True)
 
     def boot(self, workdir: Path, disk_names: Iterable[str]) -> None:
-        first = CleanSystem(workdir / "n1", "trixie", PACKAGES, "twelve-servers")
-        subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
-        first.run(INSTALL)
+        first = CleanSystem(workdir / "n1", "trixie", BASE_PACKAGES + self._packages, self._label)
+        self.build_packages(first.root / "today")
+        first.run(self._preparation + INSTALL)
         (first.root / "etc/hosts").write_text(HOSTS)
         for name in ("n2", "client"):
             subprocess.run(["cp", "--archive", first.root, workdir / name], check=True)

@@ -1,0 +1,98 @@
+"""Two nodes with docker, of which n1 runs compose stacks, and a client that stores words in them."""
+
+from __future__ import annotations
+
+import json
+from typing import Callable, Mapping
+
+from tests.lab.server_site import Server, Site
+from tests.lab.stacks.stack_files import PREPARE_IMAGES, PROGRAMS, write_files, write_stacks
+from tests.waiting import poll
+
+PACKAGES = "iptables docker.io docker-cli docker-compose busybox-static"
+SERVICE = "stacks"
+ADDRESS = "192.0.2.10"
+LIMIT_S = 600.0
+TIMEOUT_S = 20
+
+
+def docker_site() -> Site:
+    return Site("docker-host", PACKAGES)
+
+
+def wait_until_none(problem: Callable[[], str]) -> None:
+    assert poll(lambda: not problem(), LIMIT_S, pause_s=1.0), problem()
+
+
+class StackHost:
+    """The nodes of a site, and what its client has stored."""
+
+    def __init__(self, site: Site) -> None:
+        self.client = site.client
+        self.n1, self.n2 = site.nodes
+        self.folders: dict[str, list[str]] = {}  # the folders in the answer of each host behind the proxy
+        self.words: dict[str, list[str]] = {}  # the words that each host has acknowledged
+
+    def set_up(self) -> None:
+        self.n1.run(f"hbmgr setup n2 --disk /dev/disk/by-id/scsi-hb --timeout {TIMEOUT_S}", LIMIT_S)
+        write_files(self.n1.system.root, PROGRAMS, 0o755)
+        self.n1.run(PREPARE_IMAGES, LIMIT_S)
+
+    def deploy(self, node: Server, stacks: Mapping[str, object], folders: Mapping[str, list[str]]) -> None:
+        write_stacks(node.system.root, stacks)
+        for name in stacks:
+            node.run(f"cd /opt/{name}; docker compose --progress quiet up --detach", LIMIT_S)
+        self.folders.update(folders)
+        self.words.update({host: [] for host in folders})
+
+    def ask(self, host: str, word: str = "", address: str = ADDRESS) -> str:
+        url = f"http://{address}/cgi-bin/rows/{host}?{word}"
+        return self.client.status(f"curl --silent --connect-timeout 2 --max-time 30 '{url}'")
+
+    def missing_words(self, address: str = ADDRESS) -> str:
+        for host, folders in self.folders.items():
+            answer = self.ask(host, address=address)
+            rows = {line.split()[0]: line.split()[2:] for line in answer.splitlines() if line.strip()}
+            for folder in ("proxy:/certificates", *folders):
+                if folder not in rows or not set(self.words[host]) <= set(rows[folder]):
+                    return f"{folder} has acknowledged {self.words[host]}, and {host} answers: {answer}"
+        return ""
+
+    def store(self, word: str, address: str = ADDRESS) -> None:
+        for host in self.folders:
+            self.ask(host, word, address)
+            self.words[host].append(word)
+        assert not self.missing_words(address)
+
+    def state_on(self, node: Server) -> str:
+        status = json.loads(node.status("hbmgr status --format json") or "{}")
+        return (
+            status.get("services", {}).get(SERVICE, {}).get("instances", {}).get(node.name, {}).get("state")
+        )
+
+    def expect_data_on(self, node: Server) -> None:
+        def problem() -> str:
+            return "" if self.state_on(node) == "STARTED" else node.status("hbmgr status") or "no status"
+
+        wait_until_none(problem)
+        wait_until_none(self.missing_words)
+
+    def expect_nothing_on(self, node: Server) -> None:
+        assert not node.run("docker ps --quiet")
+        assert f"/srv/{SERVICE}-disk" not in node.status("cat /proc/1/mountinfo")
+
+    def expect_protected(self) -> None:
+        """Have the nodes compare themselves now; then neither may have a finding."""
+
+        def complaint(node: Server) -> str:
+            is_well = node.status("hbmgr health >/dev/null && echo well")
+            return "" if is_well else f"{node.name}: {node.status('hbmgr status')}"
+
+        print(self.n1.status("hbmgr check 2>&1", LIMIT_S))
+        wait_until_none(lambda: complaint(self.n1) or complaint(self.n2))
+
+    def start_times(self, node: Server) -> set[str]:
+        """Return a line for each running container, which changes if the container is restarted."""
+        return set(
+            node.run("docker inspect --format '{{.Name}} {{.State.StartedAt}}' $(docker ps -q)").splitlines()
+        )
