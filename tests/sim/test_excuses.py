@@ -182,7 +182,7 @@ def test_failed_start_that_is_not_stopped_is_no_excuse():
 
 @pytest.mark.parametrize(("wait_s", "sentence"), [(60.0, "has not left"), (0.0, "before its link")])
 def test_move_after_a_pulled_cable_is_neither_late_nor_early(wait_s, sentence):
-    edit = Edit(link_wait.ends_at, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
+    edit = Edit(link_wait._timed_end, "max(WAIT_MIN_S, state.config.longest_timeout_s)", str(wait_s))
     assert sentence in violation("5 heal", edit, scene="monitor=switch").sentence
 
 
