@@ -20,7 +20,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Mapping, Optional
+from typing import ClassVar, Mapping, Optional
 
 from tests.vm.image import Image
 from tests.vm.vm import BOOT_LIMIT_S, Vm, VmError, wait
@@ -48,7 +48,7 @@ class Network:
     It ends when our end of a pipe closes, however we ended.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, networks: Mapping[str, str]) -> None:
         self._holder = subprocess.Popen(
             ["unshare", "--net", "--", "sh", "-c", "echo ready; exec cat"],
             stdin=subprocess.PIPE,
@@ -59,7 +59,7 @@ class Network:
         self.words: tuple[str, ...] = ("nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "--")
         """Words in front of a program's that run it in here."""
         self._ip("link", "set", "lo", "up")
-        for name, network in NETWORKS.items():
+        for name, network in networks.items():
             self._ip("link", "add", f"br-{name}", "type", "bridge", "mcast_snooping", "0")
             if name == "mgmt":
                 self._ip("address", "add", f"{network}.254/24", "dev", f"br-{name}")
@@ -79,6 +79,9 @@ class Network:
         """Cut a port: nothing passes, either way; the machine's own carrier stays."""
         self._ip("link", "set", tap, "nomaster")
 
+    def add_route(self, network: str, router: str) -> None:
+        self._ip("route", "add", network, "via", router)
+
     def close(self) -> None:
         """Let it all go."""
         self._holder.stdin.close()
@@ -97,11 +100,20 @@ class Bed:
             was turned off in order. None: the image as it is.
     """
 
+    networks: ClassVar[Mapping[str, str]] = NETWORKS
+    luns: ClassVar[Mapping[str, int]] = LUNS
+    node_links: ClassVar[tuple[str, ...]] = tuple(NETWORKS)
+    array_links: ClassVar[tuple[str, ...]] = ("san", "mgmt")
+    trunk_ports: ClassVar[Mapping[str, str]] = {}
+    """The links that have no address, each with the network into which it is plugged."""
+    array_settings: ClassVar[tuple[str, ...]] = ()
+    node_settings: ClassVar[tuple[str, ...]] = (f"vm.array={NETWORKS['san']}.{ARRAY_NUMBER}",)
+
     def __init__(self, image: Image, workdir: Path, disks: Optional[Mapping[str, Path]] = None) -> None:
         self.image = image
         self.workdir = workdir
         workdir.mkdir(parents=True, exist_ok=True)
-        self.network = Network()
+        self.network = Network(self.networks)
         self._taps: dict[tuple[str, str], str] = {}
         try:
             self.array = self._make_array()
@@ -142,7 +154,7 @@ class Bed:
 
     def heal(self, node: Vm, link: str) -> None:
         """Connect it again."""
-        self.network.plug(link, self._taps[node.name, link])
+        self.network.plug(self.trunk_ports.get(link, link), self._taps[node.name, link])
 
     def close(self) -> None:
         """Pull every plug, and forget what was on the disks."""
@@ -182,18 +194,22 @@ class Bed:
         taps = {}
         for link in links:
             taps[link] = self._taps[name, link] = f"vm{number}-{link}"
-            self.network.add_port(link, taps[link])
+            self.network.add_port(self.trunk_ports.get(link, link), taps[link])
         return taps
+
+    def _links_setting(self, links: tuple[str, ...], number: int) -> str:
+        addresses = {name: f"{network}.{number}/24" for name, network in self.networks.items()}
+        return "vm.links=" + ",".join(f"{name}={addresses.get(name, '')}" for name in links)
 
     def _make_array(self) -> Vm:
         disks = []
-        for name, mib in LUNS.items():
+        for name, mib in self.luns.items():
             disk = self.workdir / f"{name}.img"
             with open(disk, "wb") as file:
                 file.truncate(mib << 20)
             disks.append(disk)
         initiators = ",".join(node.partition(".")[0] for node in NODES)
-        links = ("san", "mgmt")
+        links = self.array_links
         return Vm(
             "array",
             self.image,
@@ -205,14 +221,15 @@ class Bed:
             disks,
             (
                 "init=/usr/local/sbin/vm-array",
-                _links_setting(links, ARRAY_NUMBER),
-                f"vm.luns={','.join(LUNS)}",
+                self._links_setting(links, ARRAY_NUMBER),
+                f"vm.luns={','.join(self.luns)}",
                 f"vm.initiators={initiators}",
+                *self.array_settings,
             ),
         )
 
     def _make_node(self, name: str, number: int) -> Vm:
-        links = tuple(NETWORKS)
+        links = self.node_links
         disk = self.workdir / f"{name}-own.img"
         with open(disk, "wb") as file:
             file.truncate(OWN_DISK_MIB << 20)
@@ -226,8 +243,8 @@ class Bed:
             NODE_MIB,
             disks=[disk],
             settings=(
-                _links_setting(links, number),
-                f"vm.array={NETWORKS['san']}.{ARRAY_NUMBER}",
+                self._links_setting(links, number),
+                *self.node_settings,
                 f"vm.initiator={name.partition('.')[0]}",
                 f"systemd.machine_id={number:032x}",
             ),
@@ -240,10 +257,6 @@ def _output_of(machine: Vm, command: str) -> str:
         return str(machine.run(command, 30))
     except VmError as error:
         return str(error)
-
-
-def _links_setting(links: tuple[str, ...], number: int) -> str:
-    return "vm.links=" + ",".join(f"{name}={NETWORKS[name]}.{number}/24" for name in links)
 
 
 __all__ = ["BOOT_LIMIT_S", "NODES", "Bed", "Vm", "wait"]

@@ -89,8 +89,8 @@ def make_bed(vm_image, vm_workdir, request):
     """A function that returns a new bed whose machines are off. If the test fails, their logs are kept."""
     with contextlib.ExitStack() as beds:
 
-        def make(disks=None):
-            made = beds.enter_context(Bed(vm_image, Path(tempfile.mkdtemp(dir=vm_workdir)), disks))
+        def make(disks=None, kind=Bed):
+            made = beds.enter_context(kind(vm_image, Path(tempfile.mkdtemp(dir=vm_workdir)), disks))
             request.node.stash[BED] = made
             return made
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import json
 import os
 import shlex
 import signal
@@ -225,8 +226,12 @@ class Vm:
         """Let a suspended machine go on."""
         self._command("cont")
 
-    def _command(self, word: str) -> None:
-        self._kernel.stdin.write(b'{"execute": "%s"}\n' % word.encode())
+    def set_carrier(self, link: str, is_on: bool) -> None:
+        """Pull the cable of a link, or plug it in; the machine's kernel notices that."""
+        self._command("set_link", name=f"link{list(self.links).index(link)}", up=is_on)
+
+    def _command(self, word: str, **arguments: object) -> None:
+        self._kernel.stdin.write(json.dumps({"execute": word, "arguments": arguments}).encode() + b"\n")
         self._kernel.stdin.flush()
 
     def _supply_power(self) -> None:

@@ -1,0 +1,175 @@
+"""The usual server, set up by the recipe of docs/disks.md, loses paths, cables and its power.
+
+A client uploads all the time. It judges where the service runs, and that no confirmed upload is lost.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+import textwrap
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.vm.bed import NODES
+from tests.vm.cluster import HOSTS, STATE_LIMIT_S, Cluster
+from tests.vm.san import CABLES, PATHS, SET_UP_LIMIT_S, SanBed, wwid_of
+from tests.vm.services import WEB
+from tests.vm.uploads import FOLDER, SERVER_FILES, Uploader
+from tests.vm.vm import File, wait
+
+MANUAL = Path(__file__).resolve().parents[2] / "docs/disks.md"
+ADDRESS = HOSTS[WEB]
+# What a reader of the recipe replaces. These machines need a longer timeout than real ones.
+OWN_WORDS = {
+    "3600a1": wwid_of("lease"),
+    "3600a2": wwid_of("data"),
+    "setup n2": f"setup {NODES[1]} --timeout 20",
+    "192.0.2.10": ADDRESS,
+}
+DATA_LUN = f"/dev/disk/by-id/dm-uuid-mpath-{wwid_of('data')}"
+# Each of these is longer than the wait after which a service would move.
+SHORT_FAULT_S = 45.0
+STALL_S = 80.0
+
+
+def recipe():
+    """Return the recipe's multipath.conf, its commands for each node, and its commands for the first."""
+    section = MANUAL.read_text().partition("## A SAN with multipath and LVM\n")[2].partition("\n## ")[0]
+    for word, own_word in OWN_WORDS.items():
+        section = section.replace(word, own_word)
+    settings, on_each, on_first = map(textwrap.dedent, re.findall(r"(?m)(?:^    .*\n)+", section))
+    return settings, on_each.splitlines(), [line.removeprefix("n1# ") for line in on_first.splitlines()]
+
+
+def has_volume(node):
+    return node.run("test -e /dev/mapper/web-data").status == 0
+
+
+def wait_spare(bed, node):
+    """Return when a node could take the service, and does not have its volume."""
+
+    def is_ready():
+        status = node.status()
+        service = status["services"].get("web") if status else None
+        return service is not None and service["protection"] == "protected"
+
+    Cluster(bed).wait_state(node, "web", "STOPPED")
+    wait(is_ready, STATE_LIMIT_S, f"{node.name} could take the service", bed.report)
+    assert not has_volume(node)
+
+
+def prepare_nodes(bed):
+    settings, on_each, _ = recipe()
+
+    def prepare(node):
+        node.write(File.of("/etc/multipath.conf", settings), *SERVER_FILES)
+        node.run(f"mkdir -p {FOLDER} && systemctl enable --now firewalld", SET_UP_LIMIT_S).check()
+        for command in on_each:
+            node.run(command, SET_UP_LIMIT_S).check()
+        bed.wait_paths(node, 2)
+        return node.run("cat /sys/block/$(basename $(readlink -f /dev/mapper/mpatha))/dm/uuid").check().out
+
+    assert len(set(bed.on_both(prepare))) == 2, "the friendly names do not differ"
+
+
+def form_cluster(bed):
+    for command in recipe()[2][:-1]:
+        print(bed.deb1.run(command, SET_UP_LIMIT_S).check().out)
+
+
+def add_service(bed):
+    """The other node first has no device of the new volume; after a boot it has one."""
+    add = recipe()[2][-1]
+    assert "[vg#1]" in bed.deb1.run(f"{add} --dry-run", SET_UP_LIMIT_S).check().out
+    bed.deb2.run("vgchange --activate ay web").check()
+    assert has_volume(bed.deb2)
+    print(bed.deb1.run(add, SET_UP_LIMIT_S).check().out)
+
+
+def lose_one_path(bed, client):
+    server = client.wait_served(bed.deb1.name)
+    bed.cut(bed.deb1, PATHS[0])
+    bed.wait_paths(bed.deb1, 1)
+    time.sleep(SHORT_FAULT_S)
+    assert client.wait_served(bed.deb1.name) == server
+    bed.heal(bed.deb1, PATHS[0])
+    bed.wait_paths(bed.deb1, 2)
+
+
+def lose_all_paths(bed, client):
+    """Both nodes lose them, and the service waits. It moves when only the spare node has its paths back.
+
+    The volume's extents move first: a node that had kept it active would find old data.
+    """
+    bed.deb1.run(f"pvmove --interval 1 --alloc anywhere {DATA_LUN}:0-15 {DATA_LUN}:32-47").check()
+    server = client.wait_served(bed.deb1.name)
+    for node, path in itertools.product(bed.nodes, PATHS):
+        bed.cut(node, path)
+    time.sleep(STALL_S)
+    assert Cluster(bed).states(bed.deb1, "web")[bed.deb1.name] == "STARTED"
+    bed.deb1.run(f"kill -0 {server.pid} && dmsetup table mpathb | grep queue_if_no_path").check()
+    for path in PATHS:
+        bed.heal(bed.deb2, path)
+    client.wait_served(bed.deb2.name)
+    assert (has_volume(bed.deb1), bed.deb1.boots) == (False, 1)
+
+
+def get_paths_back(bed):
+    for path in PATHS:
+        bed.heal(bed.deb1, path)
+    bed.wait_paths(bed.deb1, 2)
+    wait_spare(bed, bed.deb1)
+    tables = bed.deb1.run("dmsetup table --target multipath").check().out
+    assert tables.count("queue_if_no_path") == len(bed.luns)
+
+
+def lose_cables(bed, client):
+    server = client.wait_served(bed.deb2.name)
+    active_cable = bed.deb2.read("/sys/class/net/bond0/bonding/active_slave").strip()
+    bed.deb2.set_carrier(active_cable, False)
+    time.sleep(SHORT_FAULT_S)
+    assert client.wait_served(bed.deb2.name) == server
+    for cable in CABLES:
+        bed.deb2.set_carrier(cable, False)
+    client.wait_served(bed.deb1.name)
+    for cable in CABLES:
+        bed.deb2.set_carrier(cable, True)
+    wait_spare(bed, bed.deb2)
+
+
+def lose_power(bed, client):
+    bed.deb1.pull_plug()
+    client.wait_served(bed.deb2.name)
+    bed.deb1.power_on()
+    bed.deb1.wait_booted()
+    wait_spare(bed, bed.deb1)
+
+
+@pytest.fixture
+def san(make_bed, installed_disk):
+    bed = make_bed(dict.fromkeys(NODES, installed_disk), SanBed)
+    bed.boot()
+    return bed
+
+
+def test_service_on_a_san_keeps_every_confirmed_upload(san, tell):
+    prepare_nodes(san)
+    form_cluster(san)
+    add_service(san)
+    tell("the recipe is done")
+    with Uploader(san.network.words, ADDRESS) as client:
+        client.wait_served(san.deb1.name)
+        wait_spare(san, san.deb2)
+        lose_one_path(san, client)
+        tell("one path: the service has stayed")
+        lose_all_paths(san, client)
+        tell("all paths: the service has waited, and then gone to the node that got them back")
+        get_paths_back(san)
+        tell("deb1 is a spare again")
+        lose_cables(san, client)
+        tell("one cable: the service has stayed; both: deb1 has it")
+        lose_power(san, client)
+        tell(f"the plug: deb2 has the service, with all {len(client.confirmed)} uploads")
