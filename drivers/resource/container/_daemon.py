@@ -39,7 +39,7 @@ from . import _network as network
 from ._containerd import CONTAINERD, configuration_path, socket_path, write_configuration
 from ._daemon_paths import DaemonPaths, forget_container, recorded_containers
 from ._processes import EngineProcess, EngineProcesses, Role, kill_all, relay_socket, terminate_in_order
-from ._settings import DaemonSettings, daemon_settings, pop_option
+from ._settings import NODE_BRIDGE, DaemonSettings, daemon_settings, pop_option
 from ._storage import leftover_mounts, missing_file_system, moves_with_service
 
 # How long to wait while another service creates its bridge, which is quick.
@@ -72,8 +72,11 @@ class PrivateDaemon:
     @property
     def settings(self) -> DaemonSettings:
         """Return the daemon's settings except its paths; raises ActionError if they cannot be used."""
+        has_node_bridge = network.has_interface(NODE_BRIDGE)
         try:
-            return daemon_settings(self.arguments, self._net_names, self.node_file, self.paths.data_root)
+            return daemon_settings(
+                self.arguments, self._net_names, self.node_file, self.paths.data_root, has_node_bridge
+            )
         except (OSError, ValueError) as error:
             raise ActionError(f"docker daemon: {error}") from None
 

@@ -108,7 +108,7 @@ def parse_routes(route_table: str) -> tuple[IPv4Network, ...]:
 
 def make_bridge(context: ResourceContext, net_names: NetworkNames, bridge: str, address: str) -> None:
     """Create a bridge unless it exists; without `address` it gets a free one."""
-    if _has_interface(bridge):
+    if has_interface(bridge):
         return
     cidr = address or str(free_address(net_names.digest, parse_routes(ROUTE_TABLE.read_text())))
     for ip_args in (
@@ -137,7 +137,7 @@ def filter_environment(bin_dir: Path, names: NetworkNames, path: str) -> dict[st
 
 
 def has_remains(bin_dir: Path, net_names: NetworkNames) -> bool:
-    return bin_dir.exists() or _has_interface(net_names.bridge)
+    return bin_dir.exists() or has_interface(net_names.bridge)
 
 
 def remove_network(context: ResourceContext, bin_dir: Path, net_names: NetworkNames) -> None:
@@ -145,7 +145,7 @@ def remove_network(context: ResourceContext, bin_dir: Path, net_names: NetworkNa
     programs = [program for program in FILTER_PROGRAMS if (bin_dir / program).is_symlink()]
     try:
         saved_rules = {program: context.run([f"{program}-save"], TIMEOUT_S).stdout for program in programs}
-        bridges = filter(_has_interface, sorted(own_bridges("\n".join(saved_rules.values()), net_names)))
+        bridges = filter(has_interface, sorted(own_bridges("\n".join(saved_rules.values()), net_names)))
         # The kernel pauses when it deletes a bridge, and when it deletes rules, so both run at once.
         with contextlib.ExitStack() as deletions:
             for bridge in bridges:
@@ -225,7 +225,7 @@ def _is_hairpin(rule_args: list[str], networks: Sequence[IPv4Network]) -> bool:
     return any(source.subnet_of(network) for source, network in pairs)
 
 
-def _has_interface(name: str) -> bool:
+def has_interface(name: str) -> bool:
     """Ask the kernel whether an interface exists: /sys may show another network namespace."""
     return name in (existing_name for _, existing_name in socket.if_nameindex())
 

@@ -18,6 +18,7 @@ from typing import Any, Mapping, Sequence
 from ._network import BLOCK_PREFIX, BRIDGE_PREFIX, NetworkNames, address_blocks, first_address
 
 SYSTEM_DAEMON_JSON = "/etc/docker/daemon.json"
+NODE_BRIDGE = "docker0"
 STOP_TIMEOUT_KEY = "default-stop-timeout"
 CONTAINERD_FEATURE = "containerd-snapshotter"  # selects containerd's image store, the default of Docker 29
 _INHERITED_KEY_NAMES = """
@@ -62,9 +63,17 @@ class DaemonSettings:
 
 
 def daemon_settings(
-    arguments: Sequence[str], net_names: NetworkNames, node_file: str, data_root: str
+    arguments: Sequence[str],
+    net_names: NetworkNames,
+    node_file: str,
+    data_root: str,
+    has_node_bridge: bool = False,
 ) -> DaemonSettings:
-    """Merge `docker_daemon_args`, the node's daemon.json and the data's image store; raises ValueError."""
+    """Merge `docker_daemon_args`, the node's daemon.json and the data's image store; raises ValueError.
+
+    A daemon that has address pools deletes the bridge docker0 at each start but its first, whoever uses that
+    bridge. So with `has_node_bridge` the daemon gets no pools of ours.
+    """
     own_file, args = pop_option(arguments, "--config-file")
     conf, warning = _file_settings(own_file, node_file)
     given = {_JSON_KEY_OF_OPTION.get(name, name) for name in _option_names(args)}
@@ -85,12 +94,15 @@ def daemon_settings(
     fixed_cidr = pop_option(args, "--fixed-cidr")[0] or str(conf.get("fixed-cidr", ""))
     if fixed_cidr and not address:
         address = str(first_address(IPv4Network(fixed_cidr, strict=False)))
-    if "default-address-pool" not in given and "default-address-pools" not in conf:
+    has_stated_pools = "default-address-pool" in given or "default-address-pools" in conf
+    if has_node_bridge and has_stated_pools:
+        warning = f"this daemon may delete the node's bridge {NODE_BRIDGE}: take out default-address-pools"
+    if not has_node_bridge and not has_stated_pools:
         conf["default-address-pools"] = [
             {"base": str(next(address_blocks(net_names.digest))), "size": BRIDGE_PREFIX},
             {"base": "192.168.0.0/16", "size": BLOCK_PREFIX},
         ]
-    made_by_docker = bridge in ("none", "docker0")
+    made_by_docker = bridge in ("none", NODE_BRIDGE)
     return DaemonSettings(tuple(args), conf, "" if made_by_docker else str(conf["bridge"]), address, warning)
 
 

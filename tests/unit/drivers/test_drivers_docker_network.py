@@ -189,6 +189,15 @@ def made(tmp_path, *arguments, node=None, own=None, stores=()):
     return settings.daemon_settings(arguments, NAMES, str(node_file), str(tmp_path / "data"))
 
 
+def test_next_to_the_nodes_docker_bridge_a_daemon_gets_no_pools_that_would_delete_it(tmp_path):
+    def next_to_docker0(*arguments):
+        return settings.daemon_settings(arguments, NAMES, str(tmp_path / "none"), str(tmp_path), True)
+
+    assert "default-address-pools" not in next_to_docker0().file
+    assert next_to_docker0().warning == ""
+    assert "may delete" in next_to_docker0("--default-address-pool=base=10.9.0.0/16,size=24").warning
+
+
 def test_private_docker_daemon_gets_own_bridge_and_address_pool(tmp_path):
     found = made(tmp_path)
     assert (found.arguments, found.bridge, found.address, found.warning) == ((), "dk-1a2b3c4", "", "")
