@@ -3,7 +3,8 @@
 Each daemon has its own bridge, address range and iptables chains, as docker's documentation requires for
 several daemons on one node. Docker does the rest as usual.
 The bridge's range is chosen at each start, among those that this node has no route to. A user-defined network
-keeps its range in the daemon's data, on any node: so that comes from a block derived from the service's name.
+keeps its range in the daemon's data, on any node. That range comes from a block derived from the service's
+name, unless the node has the bridge docker0 (see `_settings.py`).
 """
 
 from __future__ import annotations
