@@ -51,6 +51,7 @@ PING_LIMIT_S = 5.0
 RETRY_PAUSE_S = 0.005
 # The interval between scans of all processes. Faster scans would slow down the starting docker daemon.
 SCAN_INTERVAL_S = 1.0
+NODE_PID_FILE = Path("/run/docker.pid")
 LOG_BYTES_MAX = 5 << 20  # the size at which the log is rotated, like the services' logs
 
 
@@ -72,7 +73,8 @@ class PrivateDaemon:
     @property
     def settings(self) -> DaemonSettings:
         """Return the daemon's settings except its paths; raises ActionError if they cannot be used."""
-        has_node_bridge = network.has_interface(NODE_BRIDGE)
+        # At a boot, the node's docker may be starting now: it writes its pid file long before its bridge.
+        has_node_bridge = network.has_interface(NODE_BRIDGE) or NODE_PID_FILE.exists()
         try:
             return daemon_settings(
                 self.arguments, self._net_names, self.node_file, self.paths.data_root, has_node_bridge
@@ -299,6 +301,11 @@ class PrivateDaemon:
 
     def has_containerd(self) -> bool:
         return is_listening(socket_path(self.paths.exec_root))
+
+    def has_lost_relay(self) -> bool:
+        """Tell whether the daemon was started with a relay to firewalld, which has ended since."""
+        socket = relay_socket(self.paths.exec_root)
+        return Path(socket).exists() and not is_listening(socket)
 
     def _wait_for(self, name: str, role: Role, is_ready: Callable[[], bool]) -> None:
         deadline = boottime() + self.context.limit_s("start")

@@ -6,6 +6,7 @@ denies to a daemon. Source: systemd-run(1); systemd.exec(5), StandardOutput=.
 
 from __future__ import annotations
 
+import os
 import tempfile
 from pathlib import Path
 from typing import Sequence
@@ -38,4 +39,6 @@ def run_in_unit(
             *command,
         )
         reply = run(argv, limit_s)
+        if reply.status == 0 and not os.access(stdout_path, os.R_OK):
+            raise ActionError(f"{command[0]} has run, but its output {stdout_path} cannot be read")
         return reply._replace(stdout=text_of(stdout_path), stderr=text_of(stderr_path) + reply.stderr)

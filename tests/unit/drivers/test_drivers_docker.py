@@ -138,6 +138,26 @@ def test_exited_containerd_gives_only_one_warning(top):
     ]
 
 
+def test_ended_relay_to_firewalld_gives_a_warning(top):
+    service = Service(top, private=True)
+    with engine(service, named(1)), socket.socket(socket.AF_UNIX) as relay:
+        relay.bind(str(top / "run/opensvc/svc1.docker/firewalld-relay.sock"))
+        relay.listen()
+        assert service.first.status() is Status.UP
+        relay.close()
+        assert service.first.status() is Status.WARN
+    assert "relay to firewalld has ended" in service.first.messages[0]
+
+
+def test_daemon_gets_no_pools_while_the_nodes_docker_is_starting(top, monkeypatch):
+    monkeypatch.setattr(module("container._network"), "has_interface", lambda _name: False)
+    monkeypatch.setattr(module("container._daemon"), "NODE_PID_FILE", top / "docker.pid")
+    daemon = Service(top, private=True).first.daemon
+    assert "default-address-pools" in daemon.settings.file
+    (top / "docker.pid").write_text("812")
+    assert "default-address-pools" not in daemon.settings.file
+
+
 def test_one_query_serves_all_containers_of_service(top):
     """Seven statuses list the containers once, and never all images: that may take many seconds."""
     service = Service(top, count=7)

@@ -43,7 +43,8 @@ def cluster_spec(
         raise WrongInvocation("setup: --networks-alone goes with none of --disk, --etcd and --card")
     networks = _choose_networks(options, local_facts, peer_facts, is_interactive)
     nodes = local_facts["node"], peer_facts["node"]
-    cluster = cluster_plan.WantedCluster(*nodes, networks, local_facts["folder"], timeout_s=options.timeout)
+    timeout_s = cluster_plan.TIMEOUT_S if options.timeout is None else options.timeout
+    cluster = cluster_plan.WantedCluster(*nodes, networks, local_facts["folder"], timeout_s=timeout_s)
     extra_files: dict[str, File] = {}
     if not is_interactive:
         etcd = _etcd(options, local_facts, extra_files) if options.etcd else None
@@ -85,7 +86,8 @@ def conflict(options: argparse.Namespace, local_facts: Mapping[str, Any], files:
         "--etcd": options.etcd and options.etcd not in slot_devices,
         "--networks-alone": options.networks_alone and (slot_devices or _has_fences(files)),
         "--networks": options.networks and interfaces and wanted_interfaces != interfaces,
-        "--timeout": options.timeout != cluster_plan.TIMEOUT_S and f"{options.timeout:g}" not in timeouts,
+        "--timeout": options.timeout not in (None, cluster_plan.TIMEOUT_S)
+        and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
         "--watchdog": options.watchdog and not _has_setting(files, r"watchdog\s*=\s*\S"),
     }

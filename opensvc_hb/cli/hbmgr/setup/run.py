@@ -163,7 +163,7 @@ class Setup:
     def _with_watchdog(self, cluster: WantedCluster) -> WantedCluster:
         found = {node: self._facts[node].get("watchdog") for node in (cluster.here, cluster.there)}
         if self._options.watchdog:
-            return require_watchdog(cluster, found)
+            return require_watchdog(cluster, found, self._options.timeout is not None)
         return offer_watchdog(cluster, found, self._report, questions.confirm if self._can_ask else None)
 
     def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
@@ -371,7 +371,6 @@ class Setup:
 
     def _await_links(self, own_node: str, peer: str) -> bool:
         """Wait until the links of two nodes are up; report those that are not."""
-        deadline = boottime() + self._options.timeout + LINKS_UP_SLACK_S
         down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
         addresses = {entry.address for entry in self._addresses(own_node) + self._addresses(peer)}
         links = [
@@ -379,6 +378,7 @@ class Setup:
             for link in read_monitor(self._root.hb / "monitor", cluster_nodes(self._root))
             if link.node in (own_node, peer) and (not link.type.is_unicast or link.address in addresses)
         ]
+        deadline = boottime() + max((link.timeout_s for link in links), default=0.0) + LINKS_UP_SLACK_S
         while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):
                 status = query_status(self._root)
@@ -413,7 +413,6 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         "of silence before a takeover (5); 10 for machines that are moved or snapshotted running, or "
         "services that take longer than a second to stop",
         type=as_seconds,
-        default=5.0,
     )
     add_flag(parser, "--dry-run", "show what would be written; write nothing")
     add_flag(parser, "--told", argparse.SUPPRESS)

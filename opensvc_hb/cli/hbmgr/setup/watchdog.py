@@ -10,7 +10,6 @@ from typing import Callable, Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
-    TIMEOUT_S,
     WATCHDOG_DEVICE,
     FoundWatchdog,
     WantedCluster,
@@ -21,7 +20,7 @@ Watchdogs = Mapping[str, Optional[FoundWatchdog]]  # by node; None if the node h
 _BENEFIT = "It resets a node that hangs, which could otherwise run a service twice."
 
 
-def require_watchdog(cluster: WantedCluster, found: Watchdogs) -> WantedCluster:
+def require_watchdog(cluster: WantedCluster, found: Watchdogs, has_stated_timeout: bool) -> WantedCluster:
     """Return the cluster for `--watchdog`; raises WrongInvocation if the devices cannot protect it."""
     if not _has_lease(cluster):
         raise WrongInvocation("setup: --watchdog needs --disk or --etcd, because it guards the lease")
@@ -32,7 +31,7 @@ def require_watchdog(cluster: WantedCluster, found: Watchdogs) -> WantedCluster:
             "nowayout set: see wdctl there, and docs/change-cluster.md"
         )
     protected = _with_watchdog(cluster, found)
-    if cluster.timeout_s not in (TIMEOUT_S, protected.timeout_s):
+    if has_stated_timeout and cluster.timeout_s < protected.timeout_s:
         raise WrongInvocation(f"setup: this watchdog needs --timeout {protected.timeout_s:g} or more")
     return protected
 

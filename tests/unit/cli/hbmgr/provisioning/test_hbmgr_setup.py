@@ -612,7 +612,7 @@ def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
 
 @pytest.mark.parametrize(
     ("on_n2", "words", "reason"),
-    [(None, (), "/dev/watchdog on n2 is missing"), (INTEL, ("--timeout", "4"), "needs --timeout 6 or more")],
+    [(None, (), "/dev/watchdog on n2 is missing"), (INTEL, ("--timeout", "5"), "needs --timeout 6 or more")],
 )
 def test_watchdog_that_cannot_protect_is_refused(pair, disk, on_n2, words, reason):
     pair.watchdogs = {"n1": INTEL, "n2": on_n2}
