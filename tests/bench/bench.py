@@ -32,7 +32,7 @@ from tests.bench.goals import with_goals
 from tests.bench.keepalived import Keepalived
 from tests.bench.pacemaker import Pacemaker
 from tests.bench.plan import AT_ONCE, Plan, column_of, say
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 TREE = Path(__file__).resolve().parents[2]
 RESULTS = TREE / "build/bench"

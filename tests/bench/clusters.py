@@ -20,7 +20,7 @@ from tests.bench.readiness import is_ready
 from tests.bench.stamps import Stamps
 from tests.bench.wire import Wire
 from tests.lab.lab import Lab, Node
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 READY_LIMIT_S = 300.0
 """A thousand services on a slow machine are waited for."""

@@ -14,7 +14,7 @@ from opensvc_hb.client import request
 from tests.bench.clusters import READY_LIMIT_S
 from tests.bench.programs import command_timer
 from tests.lab.lab import Node
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 
 def time_command(node: Node, argv: Sequence[str], repetitions: int) -> list[float]:

@@ -11,7 +11,7 @@ from tests.bench.clusters import Cluster
 from tests.bench.false_takeovers import longest_gap_s
 from tests.bench.programs import asker
 from tests.bench.wire import Wire
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 
 def longest_gap_while_asked_s(cluster: Cluster, clients: int, for_s: float) -> float:

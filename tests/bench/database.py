@@ -25,9 +25,9 @@ from tests.bench.outage import DataDisk
 from tests.bench.pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
 from tests.bench.wire import Wire
 from tests.lab.installed_lab import PATH, SUITE, CleanSystem, stock_system
-from tests.lab.machine import LabError
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.systemd_node import SystemdNode
+from tests.nodes import LabError
 from tests.waiting import poll
 
 BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"

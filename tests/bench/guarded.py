@@ -15,9 +15,9 @@ from tests.bench.clusters import BenchLab, Opensvc, OpensvcWithDisk
 from tests.bench.pacemaker import Pacemaker
 from tests.bench.wire import Wire
 from tests.lab.lab import Node
-from tests.lab.machine import LabError
 from tests.lab.power_strip import WITHIN_S, PowerStrip
 from tests.lab.vote_lab import VoteLab
+from tests.nodes import LabError
 
 LEAD_S = 1.0
 

@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import NoReturn, Sequence
 
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 _HERE = Path(__file__).resolve().parent
 ENVIRONMENT = _HERE.parent.parent / "build/bench/environment"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.bench.programs import stamper
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 
 @dataclass(frozen=True)

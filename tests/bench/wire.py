@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import IO, Optional, Union
 
 from tests.bench.programs import sniffer
-from tests.lab.machine import LabError, Machine
+from tests.lab.machine import Machine
 from tests.lab.systemd_node import SystemdNode
+from tests.nodes import LabError
 
 
 @dataclass(frozen=True)

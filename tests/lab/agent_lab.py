@@ -19,9 +19,9 @@ from typing import Sequence
 from opensvc_hb.node.installed_agent import Family, find_agent
 from tests.lab.lab import Lab, Node
 from tests.lab.lab_config import ProbeService
-from tests.lab.machine import Result
 from tests.lab.programs import node_devices
 from tests.lab.shared_disk import SharedDisk
+from tests.nodes import Result
 
 OWN_PLACES = ("etc", "opt", "usr", "var/lib", "var/log")
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

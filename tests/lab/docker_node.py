@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Mapping
 
 from tests.lab.lab import BaseLab, Node
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 BUSYBOX = Path("/bin/busybox")
 """Of Debian's package busybox-static: it runs in a tree without libraries."""

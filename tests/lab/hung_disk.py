@@ -23,7 +23,7 @@ import subprocess
 from pathlib import Path
 from typing import Iterator
 
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 from tests.waiting import poll
 
 MOUNT_LIMIT_S = 60.0

@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Mapping, Sequence
 
 from tests.lab.lab import Lab
-from tests.lab.machine import LabError, Machine, Process
+from tests.lab.machine import Machine, Process
+from tests.nodes import LabError
 
 STOCK = Path("/var/tmp/opensvc-hb-stock")
 DEBIAN_RELEASES = {"12": "bookworm", "13": "trixie"}

@@ -35,11 +35,12 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
 from tests.lab.lab_config import FIRST_PORT, ProbeService, monitor_text
-from tests.lab.machine import LabError, Machine, Process, Result
+from tests.lab.machine import Machine, Process
 from tests.lab.probe_log import Overlap, Span, goes_on, overlaps, spans
 from tests.lab.programs import probe_service
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.switch import Switch
+from tests.nodes import ClusterNode, LabError, Result
 from tests.waiting import poll
 
 TREE = Path(opensvc_hb.__file__).parent.parent
@@ -56,8 +57,10 @@ LIMIT_S = 120.0
 Answer = TypeVar("Answer")
 
 
-class Node:
+class Node(ClusterNode):
     """One node: its machine, its root directory, and the project's commands on it."""
+
+    wait_limit_s = LIMIT_S
 
     def __init__(self, name: str, number: int, workdir: Path) -> None:
         self.name = name
@@ -85,6 +88,9 @@ class Node:
     def run(self, argv: Sequence[str], timeout_s: float = LIMIT_S, text: str = "") -> Result:
         """Run a program on the node to its end."""
         return self.machine.run(argv, timeout_s, text)
+
+    def shell(self, script: str, timeout_s: float = LIMIT_S) -> Result:
+        return self.run(["sh", "-c", script], timeout_s)
 
     def spawn(self, argv: Sequence[str], log: Optional[Path] = None) -> Process:
         """Start a program on the node; its output goes to the node's log."""
@@ -148,6 +154,12 @@ class Node:
         """Return what the daemon says to `hbmgr status`."""
         return self.ask(request="status")["status"]
 
+    def daemon_status(self) -> Optional[dict]:
+        try:
+            return self.status()
+        except LabError:
+            return None
+
     def ask(self, **fields: object):
         """Return the daemon's answer to a request. It starts no program: tests ask many times a second."""
         if not self.machine.is_on or self.machine.paused:
@@ -167,15 +179,6 @@ class Node:
         if not answer.get("ok"):
             raise LabError(f"{self.name}: {answer}")
         return answer
-
-    def states(self, service: str) -> dict[str, str]:
-        """Return {node: state} of a service as this node sees it."""
-        instances = self.status()["services"][service]["instances"]
-        return {name: instance["state"] for name, instance in instances.items()}
-
-    def state(self, service: str) -> str:
-        """Return the state of this node's own instance of a service."""
-        return self.states(service)[self.name]
 
     def events(self, *services: str):
         """Return what `hbmgr events SVC --format json` prints."""
@@ -203,8 +206,7 @@ class Node:
     def start_daemon(self) -> None:
         """Start `hbmgr daemon`; returns when its control socket answers."""
         self.launch_daemon()
-        if not poll(self.daemon_answers, LIMIT_S, POLL_S):
-            raise LabError(f"the daemon of {self.name} does not answer:\n{self.tail()}")
+        self.wait_for(self.daemon_answers, "the daemon answers")
 
     def stop_daemon(self, number: int = signal.SIGTERM, timeout_s: float = LIMIT_S) -> int:
         """End the daemon by a signal; return its exit status."""
@@ -214,6 +216,11 @@ class Node:
         return status
 
     # What it left to read.
+
+    def report(self) -> str:
+        power = "off" if not self.machine.is_on else "paused" if self.machine.paused else "on"
+        log = f"--- {self.name} ({power}): log\n{self.tail()}"
+        return f"{log}\n--- {self.name}: journal\n{self.journal_tail()}"
 
     def tail(self, lines: int = LINES_SHOWN) -> str:
         """Return the end of what the node's programs wrote."""
@@ -387,11 +394,7 @@ class BaseLab:
 
     def report(self) -> str:
         """Return what every node wrote of late: its log, its journal, the services' own log."""
-        parts = []
-        for node in self.nodes:
-            state = "off" if not node.machine.is_on else "paused" if node.machine.paused else "on"
-            parts.append(f"--- {node.name} ({state}): log\n{node.tail()}")
-            parts.append(f"--- {node.name}: journal\n{node.journal_tail()}")
+        parts = [node.report() for node in self.nodes]
         parts += ["--- services, by their own log", *(str(span) for span in self.spans()[-20:])]
         return "\n".join(parts)
 

@@ -19,11 +19,11 @@ import subprocess
 import sys
 import tempfile
 import threading
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 from tests.lab.programs import node_init
+from tests.nodes import LabError, Result
 
 # A command prints this line if it takes ten seconds. That depends on the host's load, so no result has it.
 PROGRESS_LINE = re.compile(r"(?m)^waiting: .*\n")
@@ -35,32 +35,6 @@ CONSENT = {"OPENSVC_HB_RESET": "process1"}
 BOOT_LIMIT_S = 60.0
 NO_POWER = "the power was cut"
 """The answer of a machine that loses its power during a request."""
-
-
-class LabError(AssertionError):
-    """The lab could not do what the test asked, or did not see what it waited for."""
-
-
-@dataclass(frozen=True)
-class Result:
-    """How a command ended: exit status (negative for a signal), and what it wrote."""
-
-    argv: tuple[str, ...]
-    status: int
-    out: str
-    err: str
-
-    def check(self) -> Result:
-        """Return itself when the command succeeded, else fail with all it wrote."""
-        if self.status != 0:
-            raise LabError(
-                f"{' '.join(self.argv)}\nexit status {self.status}\nstdout:\n{self.out}stderr:\n{self.err}"
-            )
-        return self
-
-    def json(self):
-        """Return the object that the command printed."""
-        return json.loads(self.check().out)
 
 
 class Process:
@@ -244,9 +218,8 @@ class Machine:
                 ) from None
             out.seek(0)
             err.seek(0)
-            return Result(
-                tuple(argv), status, out.read().decode(), PROGRESS_LINE.sub("", err.read().decode())
-            )
+            errors = PROGRESS_LINE.sub("", err.read().decode())
+            return Result(self.name, " ".join(map(str, argv)), status, out.read().decode(), errors)
 
     def signal(self, pid: int, number: int) -> None:
         """Send a signal to a process of this machine (a negative number means a process group)."""

@@ -18,8 +18,9 @@ from typing import Callable, Sequence
 
 from tests.lab.lab import TREE, BaseLab, Lab, Node
 from tests.lab.lab_config import FIRST_PORT, ProbeService
-from tests.lab.machine import LabError, Process, Result
+from tests.lab.machine import Process
 from tests.lab.programs import openha_program
+from tests.nodes import LabError, Result
 from tests.waiting import poll
 
 CLUSTER = "usr/local/cluster"

@@ -18,9 +18,10 @@ from typing import Callable, Optional, Protocol, Sequence
 
 from tests.lab.lab import POLL_S, Lab, Node
 from tests.lab.lab_config import ProbeService
-from tests.lab.machine import NO_POWER, LabError, Process, Result
+from tests.lab.machine import NO_POWER, Process
 from tests.lab.programs.probe_service import lock_holder, lock_path
 from tests.lab.random_plan import Deed
+from tests.nodes import LabError, Result
 from tests.waiting import poll
 
 ENDS_WITHIN_S = 150.0

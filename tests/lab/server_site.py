@@ -75,7 +75,7 @@ class Server(SystemdNode):
         """Have the switch forward the node's frames, or drop them; the node keeps its link."""
         self._switch.run(f"ip link set {self.name} {'master lan' if is_connected else 'nomaster'}")
 
-    def cut_power(self) -> None:
+    def kill(self) -> None:
         """End the node so that it says nothing more, and its cached files never reach the shared disks."""
         self._switch.run(f"ip link delete {self.name}")
         self.set_disks(self.disks, are_connected=False)

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import subprocess
 
-from tests.lab.machine import LabError, Machine
+from tests.lab.machine import Machine
+from tests.nodes import LabError
 
 ALREADY_GONE = ("Cannot find device", "No such device")
 """What `ip` says of an interface that the kernel removed before it, or meanwhile."""

@@ -10,15 +10,15 @@ outlives it. There is no shared disk: for that there is `Lab`, and for a kernel 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import subprocess
 from pathlib import Path
-from typing import Iterator, Sequence
+from typing import Iterator, Optional, Sequence
 
 from tests.lab.installed_lab import PATH, CleanSystem
-from tests.lab.machine import LabError
 from tests.lab.programs.node_init import parents
-from tests.waiting import poll
+from tests.nodes import ClusterNode, Result
 
 GROUPS = "mount -t cgroup2 cgroup2 /mnt\n"
 """Where control groups are made, in a mount namespace of its own."""
@@ -66,7 +66,7 @@ def _terminal() -> Iterator[int]:
         os.close(terminal)
 
 
-class SystemdNode:
+class SystemdNode(ClusterNode):
     """One node; it runs while its context is open.
 
     Args:
@@ -88,9 +88,9 @@ class SystemdNode:
     def __enter__(self) -> SystemdNode:
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         self._outside = subprocess.Popen(_apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
-        self._wait(lambda: self.pid, "process 1 is there")
+        self.wait_for(lambda: self.pid, "process 1 is there")
         self.plug_in()
-        self._wait(
+        self.wait_for(
             lambda: self.status("systemctl is-system-running") in ("running", "degraded"), "it has booted"
         )
         return self
@@ -99,9 +99,15 @@ class SystemdNode:
         """Give the node what its boot waits for; this kind of node needs nothing."""
 
     def __exit__(self, *_exception: object) -> None:
+        self._end_processes()
+
+    def kill(self) -> None:
+        self._end_processes()
+
+    def _end_processes(self) -> None:
         self._outside.kill()
         self._outside.wait()
-        self._wait(lambda: not self._is_grouped(), "its control group is gone")
+        self.wait_for(lambda: not self._is_grouped(), "its control group is gone")
 
     @property
     def pid(self) -> int:
@@ -112,21 +118,24 @@ class SystemdNode:
     def run(self, script: str, timeout_s: float = LIMIT_S, presses_enter: bool = False) -> str:
         """Run lines of shell on the node; return what they printed. It must succeed."""
         with _terminal() if presses_enter else contextlib.nullcontext(subprocess.DEVNULL) as stdin:
-            done = self._run(script, timeout_s, stdin)
-        print(f"{self.name}# {script}\n{done.stdout}{done.stderr}")
-        if done.returncode != 0:
-            raise LabError(
-                f"{self.name}# {script}\nexit status {done.returncode}\n{done.stdout}{done.stderr}"
-            )
-        return done.stdout
+            result = self.shell(script, timeout_s, stdin)
+        print(f"{self.name}# {script}\n{result.out}{result.err}")
+        return result.check().out
 
     def status(self, command: str, timeout_s: float = LIMIT_S) -> str:
         """Return what a command prints, however it ends."""
-        return self._run(command, timeout_s).stdout.strip()
+        return self.shell(command, timeout_s).out.strip()
+
+    def daemon_status(self) -> Optional[dict]:
+        answer = json.loads(self.status("hbmgr status --format json") or "{}")
+        return answer if "services" in answer else None
+
+    def report(self) -> str:
+        return self.status("hbmgr status")
 
     def wait(self, command: str, text: str) -> None:
         """Return when a command prints a text."""
-        self._wait(lambda: text in self.status(command), f"{command}: {text}")
+        self.wait_for(lambda: text in self.status(command), f"{command}: {text}")
 
     def connect(self, other: SystemdNode, interface: str = "eth1") -> None:
         """Lay a cable between two nodes."""
@@ -136,21 +145,17 @@ class SystemdNode:
         for number, node in enumerate((self, other), 1):
             node.run(f"ip address add 10.9.0.{number}/24 dev {interface} && ip link set {interface} up")
 
+    def shell(self, script: str, timeout_s: float = LIMIT_S, stdin: int = subprocess.DEVNULL) -> Result:
+        ended = self._run(script, timeout_s, stdin)
+        return Result(self.name, script, ended.returncode, ended.stdout, ended.stderr)
+
     def _run(
         self, script: str, timeout_s: float, stdin: int = subprocess.DEVNULL
     ) -> subprocess.CompletedProcess[str]:
         inside = ["nsenter", "--all", "--target", str(self.pid), "env", "-i", f"PATH={PATH}", "LANG=C.UTF-8"]
         argv = [*inside, "DEBIAN_FRONTEND=noninteractive", "sh", "-euc", script]
-        return subprocess.run(
-            argv, stdin=stdin, capture_output=True, text=True, check=False, timeout=timeout_s
-        )
+        return subprocess.run(argv, stdin=stdin, capture_output=True, text=True, timeout=timeout_s)
 
     def _is_grouped(self) -> bool:
         forget = _apart(FORGET.replace("NAME", self.group))
         return subprocess.run(forget, capture_output=True, check=False).returncode != 0
-
-    def _wait(self, condition, what: str) -> None:
-        if not poll(condition, self.wait_limit_s, pause_s=0.1):
-            raise LabError(
-                f"{self.name}: not within {self.wait_limit_s:g} s: {what}\n{self.status('hbmgr status')}"
-            )

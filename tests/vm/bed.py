@@ -3,7 +3,7 @@
     with Bed(image, workdir) as bed:
         bed.boot()
         bed.deb1.run("systemctl start opensvc-hb").check()
-        bed.deb1.pull_plug()
+        bed.deb1.kill()
 
 Links are bridges in one network namespace that has no way out. Every machine has one port at each of its
 links, and a port can be cut. The shared disks are served over iSCSI by a third machine, the array, whose
@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import ClassVar, Mapping, Optional
 
 from tests.vm.image import Image
-from tests.vm.vm import BOOT_LIMIT_S, Vm, VmError, wait
+from tests.vm.vm import BOOT_LIMIT_S, Vm, wait
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
 NETWORKS: Mapping[str, str] = {
@@ -159,22 +159,14 @@ class Bed:
     def close(self) -> None:
         """Pull every plug, and forget what was on the disks."""
         for machine in (*self.nodes, self.array):
-            machine.pull_plug()
+            machine.kill()
         self.network.close()
         shutil.rmtree(self.workdir)
 
     def report(self) -> str:
         """Return what the machines have to say about a failure."""
-        parts = []
-        for machine in (*self.nodes, self.array):
-            parts.append(f"--- {machine.name}: console\n{machine.console_tail()}")
-            if machine.is_on and machine is not self.array:
-                for command in (
-                    "hbmgr status --all",
-                    "journalctl --no-pager -q -n 60 -o short-precise -u opensvc-hb",
-                    "tail -n 40 /var/log/opensvc/*.log",
-                ):
-                    parts.append(f"--- {_output_of(machine, command)}")
+        parts = [node.report() for node in self.nodes]
+        parts.append(f"--- array: console\n{self.array.console_tail()}")
         return "\n".join(parts)
 
     def save_evidence(self, folder: Path) -> None:
@@ -249,14 +241,6 @@ class Bed:
                 f"systemd.machine_id={number:032x}",
             ),
         )
-
-
-def _output_of(machine: Vm, command: str) -> str:
-    """Return what a command says on a machine, or that nothing does: it may stand still."""
-    try:
-        return str(machine.run(command, 30))
-    except VmError as error:
-        return str(error)
 
 
 __all__ = ["BOOT_LIMIT_S", "NODES", "Bed", "Vm", "wait"]

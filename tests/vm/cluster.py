@@ -8,7 +8,7 @@ import sys
 
 from tests.vm.bed import NETWORKS, NODES, Bed
 from tests.vm.services import LAUNCHER, LAUNCHER_PLACE
-from tests.vm.vm import File, Vm, wait
+from tests.vm.vm import STATE_LIMIT_S, File, Vm, wait
 
 TIMEOUT_S = 10
 MONITOR = """\
@@ -26,7 +26,6 @@ HOSTS = {
     "busybox.opensvc.com": "37.59.71.24",
     "web.opensvc.com": "37.59.71.26",
 }
-STATE_LIMIT_S = 240.0
 
 
 def hosts_file() -> File:
@@ -92,30 +91,19 @@ class Cluster:
     def hand_over(self, svcname: str) -> None:
         """Unfreeze a new service on deb1, which starts it, then on deb2."""
         for node in self.bed.nodes:
-            self.wait_state(node, svcname, "FROZEN_STOP")
+            node.wait_state(svcname, "FROZEN_STOP")
         self.deb1.run(f"hbmgr unfreeze {svcname}").check()
-        self.wait_state(self.deb1, svcname, "STARTED")
+        self.deb1.wait_state(svcname, "STARTED")
         self.deb2.run(f"hbmgr unfreeze {svcname}").check()
-        self.wait_state(self.deb2, svcname, "STOPPED")
+        self.deb2.wait_state(svcname, "STOPPED")
 
     # -- what a node says -----------------------------------------------------------------------------
-
-    def states(self, node: Vm, svcname: str) -> dict[str, str]:
-        """Return {node: state} of a service, as one node sees it; {} while no daemon answers there."""
-        status = node.status()
-        service = status["services"].get(svcname) if status else None
-        return {name: each["state"] for name, each in service["instances"].items()} if service else {}
-
-    def wait_state(self, node: Vm, svcname: str, state: str, limit_s: float = STATE_LIMIT_S) -> None:
-        """Return when a node says that its own instance of a service is in a state."""
-        what = f"{svcname} is {state} on {node.name}"
-        wait(lambda: self.states(node, svcname).get(node.name) == state, limit_s, what, self.bed.report)
 
     def wait_links(self, node: Vm, limit_s: float = STATE_LIMIT_S) -> None:
         """Return when every link of a node is up."""
 
         def all_up() -> bool:
-            status = node.status()
+            status = node.daemon_status()
             return bool(status) and [link["status"] for link in status["links"]] == 6 * ["UP"]
 
         wait(all_up, limit_s, f"every link of {node.name} is up", self.bed.report)

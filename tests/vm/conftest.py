@@ -124,7 +124,7 @@ def install(packages, bed, disk):
     machine.run(INSTALL, INSTALL_LIMIT_S).check()
     machine.run("systemctl poweroff")
     machine.wait_off()
-    bed.array.pull_plug()
+    bed.array.kill()
     unfinished = disk.with_suffix(".unfinished")
     shutil.move(machine.written, unfinished)
     unfinished.rename(disk)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.cluster import Cluster
 from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
-from tests.vm.vm import wait
+from tests.vm.vm import STATE_LIMIT_S, wait
 
 OTHER_DISK = "/dev/shared-busybox"
 UUID = "3aaa0122:29827cfa:5331ad66:ca767371"
@@ -52,16 +52,16 @@ def test_md_array_is_assembled_only_on_node_that_runs_service(bed, tell):
     tell("the service runs on deb1, with its array")
 
     deb1.run(f"hbmgr switch {WEB}", 120).check()
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     assert (has_array(deb1), has_array(deb2)) == (False, True)
     deb2.run(f"echo two >>{MOUNT_POINT}/log && sync").check()
     tell("deb2 has both")
 
-    deb2.pull_plug()
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb2.kill()
+    deb1.wait_state(WEB, "STARTED")
     assert deb1.run(f"cat {MOUNT_POINT}/log").out.split() == ["one", "two"]
     deb2.power_on()
     deb2.wait_booted()
-    wait(lambda: cluster.states(deb1, WEB).get(deb2.name) == "STOPPED", STATE_LIMIT_S, "deb2 is back")
+    wait(lambda: deb1.known_states(WEB).get(deb2.name) == "STOPPED", STATE_LIMIT_S, "deb2 is back")
     assert (has_array(deb1), has_array(deb2)) == (True, False)
     tell("deb1 took over, and deb2 has left the array alone as it booted")

@@ -5,9 +5,9 @@ The array is Linux's own target, which refuses the writes of a node whose key wa
 
 from __future__ import annotations
 
-from tests.vm.cluster import ETC, STATE_LIMIT_S, Cluster
+from tests.vm.cluster import ETC, Cluster
 from tests.vm.services import APP_ONLY, MOUNT_POINT, STACK_DISK, WEB
-from tests.vm.vm import File, wait
+from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 SERVICE = f"""\
 {APP_ONLY}
@@ -38,10 +38,10 @@ WRITE = f"dd if=/dev/zero of={STACK_DISK} bs=4096 count=1 seek=100000 oflag=dire
 def must_end(cluster, node, other):
     """The other node has the disks. This node holds nothing, cannot write, and reports that."""
     report = cluster.bed.report
-    cluster.wait_state(other, WEB, "STARTED")
+    other.wait_state(WEB, "STARTED")
     ended = ("FROZEN_STOP", "STOPPED")
     wait(
-        lambda: cluster.states(node, WEB).get(node.name) in ended,
+        lambda: node.known_states(WEB).get(node.name) in ended,
         STATE_LIMIT_S,
         f"{node.name} ends it",
         report,
@@ -49,7 +49,7 @@ def must_end(cluster, node, other):
     assert node.run(f"mountpoint -q {MOUNT_POINT}").status != 0
     assert node.run(WRITE).status != 0, "a node whose key was taken wrote"
     other.run(f"echo alive >>{MOUNT_POINT}/log && sync").check()
-    assert cluster.states(other, WEB)[other.name] == "STARTED"
+    assert other.state(WEB) == "STARTED"
 
 
 def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
@@ -67,19 +67,19 @@ def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
     for link in LINKS:
         bed.cut(deb1, link)
     must_end(cluster, deb1, deb2)
-    assert cluster.states(deb1, WEB)[deb1.name] == "FROZEN_STOP"
+    assert deb1.state(WEB) == "FROZEN_STOP"
     assert "K1" in deb1.run(f"hbmgr events {WEB} --all").out
     assert f"hbmgr confirm-dead {deb2.name}" in deb1.run("hbmgr status").out
     tell("deb2 took its disks, and deb1 has ended it")
 
     for link in LINKS:
         bed.heal(deb1, link)
-    cluster.wait_state(deb1, WEB, "STOPPED")
-    assert cluster.states(deb1, WEB)[deb2.name] == "STARTED"
+    deb1.wait_state(WEB, "STOPPED")
+    assert deb1.states(WEB)[deb2.name] == "STARTED"
     tell("deb1 hears it, and may take over again")
     deb2.run(WRITE_ON).check()
     deb2.suspend()
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb1.wait_state(WEB, "STARTED")
     deb2.go_on()
     must_end(cluster, deb2, deb1)
     tell("deb2 stood still, deb1 took the disks, and deb2 has ended it")

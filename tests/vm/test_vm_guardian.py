@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.cluster import Cluster
 from tests.vm.services import IMAGE_PLACE, MOUNT_POINT, ON_AN_IMAGE, WEB
-from tests.vm.vm import File, wait
+from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 MAKE_IMAGE = f"truncate -s 16M {IMAGE_PLACE} && mkfs.ext4 -q -F {IMAGE_PLACE}"
 HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inner"
@@ -36,7 +36,7 @@ def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
     pid = deb1.read(f"/run/{WEB}.pid").strip()
     tell("the service runs on deb1")
     kill_daemon(deb1)
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     assert deb1.run(f"test -e /proc/{pid}").status != 0, "the instance outlived its lease"
     assert WEB in deb1.read("/var/log/opensvc/guardian.log")
     assert deb1.boots == 1, "a node that holds nothing is not reset"
@@ -49,7 +49,7 @@ def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
         deb1.run(HOLD).check()
         kill_daemon(deb1)
         wait(lambda boots=boots: deb1.boots == boots + 1, STATE_LIMIT_S, "deb1 is reset", bed.report)
-        cluster.wait_state(deb2, WEB, "STARTED")
+        deb2.wait_state(WEB, "STARTED")
         deb1.wait_rebooted(boots + 1)
         assert deb1.run(f"mountpoint {MOUNT_POINT}").status != 0
         tell(f"deb1 was reset by {name}, and deb2 has the service")
@@ -63,9 +63,9 @@ def bring_back(cluster, settings):
     deb1.run("systemctl restart opensvc-hb", 120).check()
     # a machine that was switched on is mute for up to a timeout
     heard = f"deb2 hears that {WEB} is stopped on deb1"
-    wait(lambda: cluster.states(deb2, WEB)[deb1.name] == "STOPPED", STATE_LIMIT_S, heard, cluster.bed.report)
+    wait(lambda: deb2.states(WEB)[deb1.name] == "STOPPED", STATE_LIMIT_S, heard, cluster.bed.report)
     deb2.run(f"hbmgr switch {WEB}", 120).check()
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb1.wait_state(WEB, "STARTED")
     # a service that was handed away is taken back only when nobody has frozen it
     deb2.run(f"hbmgr unfreeze {WEB}")
-    cluster.wait_state(deb2, WEB, "STOPPED")
+    deb2.wait_state(WEB, "STOPPED")

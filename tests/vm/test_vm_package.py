@@ -47,7 +47,7 @@ def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(be
     for verb in ("restart", "stop", "start"):
         deb1.run(f"systemctl {verb} opensvc-hb", 120).check()
         assert app_pid(deb1) == pid, f"systemctl {verb} touched the service"
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb1.wait_state(WEB, "STARTED")
     assert (app_pid(deb1), app_pid(deb2)) == (pid, "")
     tell("the daemon was restarted, stopped and started; the service was not")
 
@@ -59,18 +59,18 @@ def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(be
         "systemd replaces a daemon that stands still",
         bed.report,
     )
-    cluster.wait_state(deb2, WEB, "STOPPED")
+    deb2.wait_state(WEB, "STOPPED")
     cluster.wait_links(deb1)
     tell("systemd replaced a daemon that stood still")
 
     boots = deb1.boots
     deb1.run("systemctl reboot")
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     assert app_pid(deb2)
     assert "U12" not in deb2.run(f"hbmgr events {WEB}").check().out, "an orderly leave needs no claim"
     deb1.wait_rebooted(boots + 1)
-    cluster.wait_state(deb1, WEB, "STOPPED")
-    assert cluster.states(deb1, WEB)[deb2.name] == "STARTED"
+    deb1.wait_state(WEB, "STOPPED")
+    assert deb1.states(WEB)[deb2.name] == "STARTED"
     assert app_pid(deb1) == ""
     tell("a reboot handed the service over")
 

@@ -57,7 +57,7 @@ def test_former_active_node_cannot_write_to_disk_after_takeover(bed, tell):
     tell("deb1 has the service")
     loses_its_power(cluster, tell)
     deb2.run(f"hbmgr switch {WEB}", 120).check()
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb1.wait_state(WEB, "STARTED")
     assert_up(cluster, deb1)
     assert deb1.read(f"{MOUNT_POINT}/file") == "written on deb1\nwritten on deb2\n"
     assert deb2.run(WRITE_TO_THE_DISK).status != 0, "the reservation did not move back"
@@ -69,9 +69,9 @@ def loses_its_power(cluster, tell):
     """The owner's plug is pulled; later it boots."""
     deb1, deb2 = cluster.bed.nodes
     deb1.run(f"echo written on deb1 >{MOUNT_POINT}/file && sync {MOUNT_POINT}/file").check()
-    deb1.pull_plug()
+    deb1.kill()
     cut_at = time.monotonic()
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     took_s = time.monotonic() - cut_at
     tell(f"deb2 has the service {took_s:.1f} s after the power cut; timeout {TIMEOUT_S} s")
     assert took_s > 0.9 * TIMEOUT_S
@@ -81,7 +81,7 @@ def loses_its_power(cluster, tell):
 
     deb1.power_on()
     deb1.wait_booted()
-    cluster.wait_state(deb1, WEB, "STOPPED")
+    deb1.wait_state(WEB, "STOPPED")
     assert_kept_out(deb1)
     tell("deb1 has booted, and is kept out")
     deb2.run(f"echo written on deb2 >>{MOUNT_POINT}/file && sync {MOUNT_POINT}/file").check()
@@ -95,15 +95,15 @@ def stands_still(cluster, tell):
     written = f"test -s {MOUNT_POINT}/beat && sync -f {MOUNT_POINT}"
     wait(lambda: deb1.run(written).status == 0, 20, "the writer writes")
     deb1.pause()
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     assert_up(cluster, deb2)
     deb2.run(f"rm {MOUNT_POINT}/beat && sync -f {MOUNT_POINT}").check()
     tell("deb2 has the service of a node that stands still")
     deb1.resume()
     # awake, or reset by its own guardian for what it could not let go: either way it comes to this
-    cluster.wait_state(deb1, WEB, "STOPPED", 180)
+    deb1.wait_state(WEB, "STOPPED", 180)
     assert_kept_out(deb1)
-    assert cluster.states(deb2, WEB)[deb2.name] == "STARTED"
+    assert deb2.state(WEB) == "STARTED"
     assert_up(cluster, deb2)
     deb2.run(f"umount {MOUNT_POINT} && fsck.ext4 -fn {STACK_VOLUME}").check()
     there = deb2.run(f"mount {STACK_VOLUME} {MOUNT_POINT} && ls {MOUNT_POINT}").check().out.split()

@@ -10,9 +10,9 @@ import re
 
 import pytest
 
-from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.cluster import Cluster
 from tests.vm.services import APP_ONLY, LAUNCHER_PLACE, MOUNT_POINT, WEB
-from tests.vm.vm import File, wait
+from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 RESOURCE = """\
 resource web { device /dev/drbd0; disk /dev/vdb; meta-disk internal;
@@ -99,14 +99,14 @@ class Replicated(Cluster):
 
     def has_all(self, node, last):
         """The service runs on a node, with every line that was confirmed."""
-        self.wait_state(node, WEB, "STARTED")
+        node.wait_state(WEB, "STARTED")
         lines = node.read(LOG).split()
         assert int(lines[-1]) >= last, f"{last} was confirmed, {lines[-1]} is the last line"
         assert lines == [str(number) for number in range(1, len(lines) + 1)]
 
     def why_not(self, node, seen_by=None):
         """Why a node could not start the service, as it says itself, or as another one has it."""
-        status = (seen_by or node).status()
+        status = (seen_by or node).daemon_status()
         return status["services"][WEB]["cannot_start"][node.name] if status else None
 
     def wait_fit(self, node):
@@ -130,7 +130,7 @@ def cluster(bed):
 def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, tell):
     deb1, deb2 = bed.nodes
     tell("deb1 has the service")
-    deb1.pull_plug()
+    deb1.kill()
     cluster.has_all(deb2, cluster.confirmed(deb1))
     tell("deb2 has it, and every line")
     deb1.power_on()
@@ -145,7 +145,7 @@ def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, 
     tell(f"the copies are apart, deb2 goes on alone, and a switch is refused: {refused.err}")
     assert refused.status != 0
     assert "its data here are old, since 20" in refused.err
-    assert cluster.states(deb2, WEB)[deb2.name] == "STARTED"
+    assert deb2.state(WEB) == "STARTED"
     bed.heal(deb2, LINK)
     cluster.wait_fit(deb1)
     tell("and together again")
@@ -156,7 +156,7 @@ def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, 
     tell("deb2 was cut off while it wrote: deb1 has it, and every line")
     for link in ALL_LINKS:
         bed.heal(deb2, link)
-    cluster.wait_state(deb2, WEB, "STOPPED", 2 * STATE_LIMIT_S)
+    deb2.wait_state(WEB, "STOPPED", 2 * STATE_LIMIT_S)
     cluster.wait_fit(deb2)
     assert "StandAlone" not in cluster.drbd(deb1)
     tell("deb2 is back, and no split brain followed")
@@ -173,17 +173,17 @@ def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluste
     deb1.wait_booted()
     cluster.wait_fit(deb1)
 
-    deb1.pull_plug()
+    deb1.kill()
     cluster.writes(deb2, 50)
-    deb2.pull_plug()
+    deb2.kill()
     tell("the standby has lost its power, deb2 has written on alone, and lost its own")
     deb1.power_on()
     deb1.wait_booted()
     cluster.wait_unfit(deb1, "data here")
     tell(f"deb1 is back alone: {cluster.why_not(deb1)}")
-    wait(lambda: deb1.status()["services"][WEB]["rule"]["id"] == "F2", STATE_LIMIT_S, "F2")
-    assert cluster.states(deb1, WEB)[deb1.name] == "STOPPED"
-    deb1.pull_plug()
+    wait(lambda: deb1.daemon_status()["services"][WEB]["rule"]["id"] == "F2", STATE_LIMIT_S, "F2")
+    assert deb1.state(WEB) == "STOPPED"
+    deb1.kill()
     deb2.power_on()
     deb2.wait_booted()
     cluster.has_all(deb2, cluster.confirmed(deb2))
@@ -196,7 +196,7 @@ def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluste
 
 def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cluster, bed, tell):
     deb1, deb2 = bed.nodes
-    deb2.pull_plug()
+    deb2.kill()
     deb1.run(f"dd if=/dev/urandom of={MOUNT_POINT}/much bs=1M count=20 conv=fsync", 300).check()
     deb1.run("drbdadm pause-sync web").check()
     deb2.power_on()
@@ -209,7 +209,7 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
     cluster.writes(deb1)
     deb1.run("drbdadm resume-sync web").check()
     cluster.wait_fit(deb2)
-    assert cluster.states(deb1, WEB)[deb1.name] == "STARTED"
+    assert deb1.state(WEB) == "STARTED"
     tell("deb2 has all, and the service ran on")
 
     deb2.run("drbdadm disconnect web").check()
@@ -231,6 +231,6 @@ def test_passive_drbd_replica_resyncs_and_printed_commands_repair_split_brain(cl
         nodes[name].run(command, 120).check()
     cluster.wait_fit(deb2)
     cluster.writes(deb1)
-    assert cluster.states(deb1, WEB)[deb1.name] == "STARTED"
+    assert deb1.state(WEB) == "STARTED"
     assert "split brain" not in deb1.run("hbmgr status").out
     tell("deb2 has deb1's copy again")

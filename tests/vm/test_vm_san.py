@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from tests.vm.bed import NODES
-from tests.vm.cluster import HOSTS, STATE_LIMIT_S, Cluster
+from tests.vm.cluster import HOSTS
 from tests.vm.san import CABLES, PATHS, SET_UP_LIMIT_S, SanBed, wwid_of
 from tests.vm.services import WEB
 from tests.vm.uploads import FOLDER, SERVER_FILES, Uploader
-from tests.vm.vm import File, wait
+from tests.vm.vm import STATE_LIMIT_S, File, wait
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/disks.md"
 ADDRESS = HOSTS[WEB]
@@ -52,11 +52,11 @@ def wait_spare(bed, node):
     """Return when a node could take the service, and does not have its volume."""
 
     def is_ready():
-        status = node.status()
+        status = node.daemon_status()
         service = status["services"].get("web") if status else None
         return service is not None and service["protection"] == "protected"
 
-    Cluster(bed).wait_state(node, "web", "STOPPED")
+    node.wait_state("web", "STOPPED")
     wait(is_ready, STATE_LIMIT_S, f"{node.name} could take the service", bed.report)
     assert not has_volume(node)
 
@@ -109,7 +109,7 @@ def lose_all_paths(bed, client):
     for node, path in itertools.product(bed.nodes, PATHS):
         bed.cut(node, path)
     time.sleep(STALL_S)
-    assert Cluster(bed).states(bed.deb1, "web")[bed.deb1.name] == "STARTED"
+    assert bed.deb1.state("web") == "STARTED"
     bed.deb1.run(f"kill -0 {server.pid} && dmsetup table mpathb | grep queue_if_no_path").check()
     for path in PATHS:
         bed.heal(bed.deb2, path)
@@ -141,7 +141,7 @@ def lose_cables(bed, client):
 
 
 def lose_power(bed, client):
-    bed.deb1.pull_plug()
+    bed.deb1.kill()
     client.wait_served(bed.deb2.name)
     bed.deb1.power_on()
     bed.deb1.wait_booted()

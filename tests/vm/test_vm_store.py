@@ -24,21 +24,21 @@ def test_stored_state_survives_power_cut_during_write(bed, tell):
     time.sleep(delay_s)  # the moment of the cut is the point: no condition is waited for
     cut(cluster)
     tell(f"the power was cut after {delay_s:.3f} s")
-    assert cluster.states(deb2, WEB)[deb2.name] in STATES
+    assert deb2.state(WEB) in STATES
     assert "damaged" not in deb2.run("journalctl --no-pager --boot --unit opensvc-hb").out
 
     deb2.run(f"hbmgr unfreeze {WEB}")
-    cluster.wait_state(deb2, WEB, "STOPPED")
+    deb2.wait_state(WEB, "STOPPED")
     deb2.run(f"hbmgr freeze-stop {WEB}").check()
     cut(cluster)
-    assert cluster.states(deb2, WEB)[deb2.name] == "FROZEN_STOP"
-    assert cluster.states(deb1, WEB) == {deb1.name: "STARTED", deb2.name: "FROZEN_STOP"}
+    assert deb2.state(WEB) == "FROZEN_STOP"
+    assert deb1.states(WEB) == {deb1.name: "STARTED", deb2.name: "FROZEN_STOP"}
 
 
 def cut(cluster):
     """Cut the power of deb2, boot it, and wait until it knows where its service stands."""
     deb2 = cluster.deb2
-    deb2.pull_plug()
+    deb2.kill()
     deb2.power_on()
     deb2.wait_booted()
     cluster.wait_links(deb2)

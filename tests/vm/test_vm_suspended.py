@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.vm.cluster import STATE_LIMIT_S, Cluster
+from tests.vm.cluster import Cluster
 from tests.vm.services import ON_AN_IMAGE, WEB
 from tests.vm.test_vm_guardian import MAKE_IMAGE
-from tests.vm.vm import wait
+from tests.vm.vm import STATE_LIMIT_S, wait
 
 TIMEOUT_S = 30
 BY_WATCHDOG = "watchdog = /dev/watchdog0\n"
@@ -16,7 +16,7 @@ def be_taken_over_from(cluster):
     """Suspend deb1 until deb2 has its service, and let it go on."""
     deb1, deb2 = cluster.bed.nodes
     deb1.suspend()
-    cluster.wait_state(deb2, WEB, "STARTED")
+    deb2.wait_state(WEB, "STARTED")
     deb1.go_on()
 
 
@@ -45,21 +45,21 @@ def test_suspended_machine_stops_service_on_learning_that_peer_took_over(bed, te
     deb1.wait_rebooted(2)
     deb1.run("systemctl start opensvc-hb", 120).check()
     wait_for_alarm(cluster, "so this node was reset")
-    assert cluster.states(deb2, WEB)[deb2.name] == "STARTED"
+    assert deb2.state(WEB) == "STARTED"
     tell("deb1 was reset, and deb2 has the service")
 
     cluster.configure(WEB, ON_AN_IMAGE, settings="reset = none\n")
     for node in bed.nodes:
         node.run("hbmgr reload --force", 120).check()
     heard = f"deb2 hears that {WEB} is stopped on deb1"
-    wait(lambda: cluster.states(deb2, WEB)[deb1.name] == "STOPPED", STATE_LIMIT_S, heard, bed.report)
+    wait(lambda: deb2.states(WEB)[deb1.name] == "STOPPED", STATE_LIMIT_S, heard, bed.report)
     deb2.run(f"hbmgr switch {WEB}", 120).check()
-    cluster.wait_state(deb1, WEB, "STARTED")
+    deb1.wait_state(WEB, "STARTED")
     pid = deb1.read(f"/run/{WEB}.pid").strip()
     tell("the service is back on deb1")
     be_taken_over_from(cluster)
     wait(lambda: deb1.run(f"test -e /proc/{pid}").status == 1, STATE_LIMIT_S, "deb1 ends it", bed.report)
     wait_for_alarm(cluster, "so the services here were stopped")
     assert deb1.boots == 2
-    assert cluster.states(deb2, WEB)[deb2.name] == "STARTED"
+    assert deb2.state(WEB) == "STARTED"
     tell("deb1 has ended it, and deb2 has it")

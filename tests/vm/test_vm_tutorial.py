@@ -24,7 +24,7 @@ from tests.lab.programs import attach_and_detach
 from tests.lab.tutorial_replay import COMMAND_LIMIT_S, EZ, groups
 from tests.lab.tutorial_services import TEXT, Services
 from tests.openha_transcript import read_transcript
-from tests.vm.cluster import Cluster, hosts_file
+from tests.vm.cluster import hosts_file
 from tests.vm.vm import File, wait
 
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"
@@ -116,7 +116,7 @@ class RealServices(Services):
 
 def states_of(node):
     """Return the states of all instances and links, from the daemon's socket; None if no daemon answers."""
-    status = node.status()
+    status = node.daemon_status()
     if status is None:
         return None
     states = [link["status"] for link in status["links"]]
@@ -151,7 +151,6 @@ def test_tutorial_services_run_without_a_cluster_as_the_tutorial_shows(replay, t
 
 
 def test_tutorial_cluster_starts_fails_over_and_fails_back_as_the_tutorial_shows(bed, replay, tell):
-    cluster = Cluster(bed)
     deb1, deb2 = bed.nodes
     replay.install(starts=False)
     steps = groups(read_transcript(TEXT / "services.txt"))
@@ -185,7 +184,7 @@ def test_tutorial_cluster_starts_fails_over_and_fails_back_as_the_tutorial_shows
     tell("registry and busybox were started by the cluster")
     before, *samples = steps[halt]
     replay.play([before])
-    deb1.pull_plug()
+    deb1.kill()
     cut_at = time.monotonic()
     replay.play(samples, replay.start_limit_s)
     tell(f"deb2 has both, {time.monotonic() - cut_at:.1f} s after deb1 lost its power")
@@ -200,7 +199,7 @@ def test_tutorial_cluster_starts_fails_over_and_fails_back_as_the_tutorial_shows
     assert deb1.run("lvs --noheadings --options lv_active").check().out.split() == []
     tell("deb1 is back, and holds nothing")
     replay.must(deb2, "hbmgr switch registry", replay.start_limit_s)
-    cluster.wait_state(deb1, "registry", "STARTED", replay.start_limit_s)
+    deb1.wait_state("registry", "STARTED", replay.start_limit_s)
     shown = replay.must(deb1, "registry.opensvc.com print status")
     assert re.search(r"(?m)^overall +up *$", shown), shown
     tell("deb1 has registry again")

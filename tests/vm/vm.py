@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
 from opensvc_hb import client
+from tests.nodes import ClusterNode, LabError, Result
 from tests.vm.image import Image
 from tests.waiting import poll
 
@@ -35,6 +36,7 @@ GREETING = b'{"execute": "qmp_capabilities"}\n'
 """qemu tells nothing before it."""
 WAS_RESET = b'"reason": "guest-reset"'
 BOOT_LIMIT_S = 300.0
+STATE_LIMIT_S = 240.0
 RUN_LIMIT_S = 240.0  # on a busy host, a command of ours can take more than a minute right after a boot
 POLL_S = 0.1
 PAUSE_MIN_S, PAUSE_MAX_S = 0.5, 2.0
@@ -47,35 +49,16 @@ KERNEL_SETTINGS = (
 )
 SHOWN_LINES = 40
 SYNC_LIMIT_S = 30.0
+REPORT_LIMIT_S = 30.0
+REPORT_COMMANDS = (
+    "hbmgr status --all",
+    "journalctl --no-pager -q -n 60 -o short-precise -u opensvc-hb",
+    "tail -n 40 /var/log/opensvc/*.log",
+)
 SAVED_FOLDERS = ("var/log", "var/lib/opensvc", "etc/opensvc")
 """Of a failed test. systemd's journal is in the first: journalctl --directory var/log/journal."""
 
 Answer = TypeVar("Answer")
-
-
-class VmError(AssertionError):
-    """A machine could not do what the test asked, or the test did not see what it waited for."""
-
-
-@dataclass(frozen=True)
-class Result:
-    """How a command on a machine ended: exit status (255: the machine did not answer), what it wrote."""
-
-    where: str
-    command: str
-    status: int
-    out: str
-    err: str
-
-    def check(self) -> Result:
-        """Return itself when the command succeeded, else fail with all it wrote."""
-        if self.status != 0:
-            raise VmError(str(self))
-        return self
-
-    def __str__(self) -> str:
-        message = f"stdout:\n{self.out}stderr:\n{self.err}"
-        return f"{self.where}# {self.command}\nexit status {self.status}\n{message}"
 
 
 @dataclass(frozen=True)
@@ -104,11 +87,11 @@ def wait(
     """
     answer = poll(condition, limit_s, PAUSE_MIN_S, PAUSE_MAX_S)
     if not answer:
-        raise VmError(f"not within {limit_s:g} s: {what}\n{shown()}")
+        raise LabError(f"not within {limit_s:g} s: {what}\n{shown()}")
     return answer
 
 
-class Vm:
+class Vm(ClusterNode):
     """A machine.
 
     Args:
@@ -122,6 +105,10 @@ class Vm:
         disks: more disk images, of its own.
         settings: words for the kernel's command line.
     """
+
+    wait_limit_s = STATE_LIMIT_S
+    pause_s = PAUSE_MIN_S
+    pause_max_s = PAUSE_MAX_S
 
     def __init__(
         self,
@@ -176,7 +163,7 @@ class Vm:
         self._supply = threading.Thread(target=self._supply_power, name=f"power of {self.name}", daemon=True)
         self._supply.start()
 
-    def pull_plug(self) -> None:
+    def kill(self) -> None:
         """Cut the power; returns when nothing of the machine is left."""
         self._is_wanted = False
         supply = self._supply
@@ -200,7 +187,7 @@ class Vm:
             "systemctl is-system-running --wait", limit_s
         )  # its word does not matter: some unit may fail
         if self.run("systemctl is-active --quiet multi-user.target vm-network.service").status != 0:
-            raise VmError(
+            raise LabError(
                 f"{self.name} did not boot:\n{self.run('systemctl --failed').out}{self.console_tail()}"
             )
 
@@ -298,7 +285,7 @@ class Vm:
             output = b"".join(part or b"" for part in (expired.stdout, expired.stderr)).decode(
                 errors="replace"
             )
-            raise VmError(f"{self.name}: still running after {timeout_s:g} s: {line}\n{output}") from None
+            raise LabError(f"{self.name}: still running after {timeout_s:g} s: {line}\n{output}") from None
         return Result(
             self.name,
             line,
@@ -306,6 +293,9 @@ class Vm:
             ended.stdout.decode(errors="replace"),
             ended.stderr.decode(errors="replace"),
         )
+
+    def shell(self, script: str, timeout_s: float = RUN_LIMIT_S) -> Result:
+        return self.run(script, timeout_s)
 
     def write(self, *files: File) -> None:
         """Write files, and the directories above them, in one go; a power cut does not undo it."""
@@ -323,8 +313,7 @@ class Vm:
         """Return a file's text."""
         return self.run(["cat", path]).check().out
 
-    def status(self) -> Optional[dict]:
-        """Return what `hbmgr status --format json` prints; None while no daemon answers."""
+    def daemon_status(self) -> Optional[dict]:
         if not (self.is_on and self._answers()):  # after a reset the connection is made again
             return None
         try:
@@ -353,7 +342,7 @@ class Vm:
     def _answers(self) -> bool:
         """Make the connection that all commands share; False while the machine does not answer."""
         if not self.is_on:
-            raise VmError(f"{self.name} went off while it booted:\n{self.console_tail()}")
+            raise LabError(f"{self.name} went off while it booted:\n{self.console_tail()}")
         if self._ssh is None or self._ssh.poll() is not None:
             (self.folder / "ssh").unlink(missing_ok=True)
             forward = ("-o", "StreamLocalBindUnlink=yes", "-L", f"{self.folder}/control:{CONTROL_SOCKET}")
@@ -381,9 +370,9 @@ class Vm:
         The logs are read from the disk, so they are also saved if the machine is off or does not answer.
         """
         if self.is_on:
-            with contextlib.suppress(VmError):
+            with contextlib.suppress(LabError):
                 self.run("journalctl --sync; sync", SYNC_LIMIT_S)
-        self.pull_plug()
+        self.kill()
         disk = self.folder / "disk.raw"
         subprocess.run(["qemu-img", "convert", "-O", "raw", self.written, disk], check=True)
         subprocess.run(["e2fsck", "-y", "-E", "journal_only", disk], capture_output=True)
@@ -392,6 +381,15 @@ class Vm:
             parent.mkdir(parents=True, exist_ok=True)
             subprocess.run(["debugfs", "-R", f'rdump /{path} "{parent}"', disk], capture_output=True)
         disk.unlink()
+
+    def report(self) -> str:
+        parts = [f"--- {self.name}: console\n{self.console_tail()}"]
+        for command in REPORT_COMMANDS if self.is_on else ():
+            try:
+                parts.append(f"--- {self.run(command, REPORT_LIMIT_S)}")
+            except LabError as error:  # the machine may stand still
+                parts.append(f"--- {error}")
+        return "\n".join(parts)
 
     def console_tail(self) -> str:
         """Return the end of its kernel's log."""

@@ -34,7 +34,7 @@ from tests.bench.faults.site import (
 )
 from tests.bench.figures import PATIENCE_S
 from tests.bench.programs import redis_client
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 SETTLE_S = 15.0  # the least time for which the service runs before the fault
 QUIET_S = 10.0  # the longest turn after a fault
@@ -74,7 +74,7 @@ def _move_to_broken_node(site: Site, setup: Setup) -> None:
 
 
 FAULTS = {
-    "power": Fault(goals.POWER_CUT, lambda site, _: site.n1.cut_power(), has_listener=True),
+    "power": Fault(goals.POWER_CUT, lambda site, _: site.n1.kill(), has_listener=True),
     "crash": Fault(goals.CRASH, _signal("KILL")),
     "cable": Fault(goals.CABLE, lambda site, _: site.n1.pull_cable(USERS_CABLE)),
     "ifdown": Fault(goals.IFDOWN, _ifdown),
@@ -137,7 +137,7 @@ def configured(setup: Setup, files: Files, application: Application) -> Iterator
         site.run_on_both(application.preparation)
         setup.configure(site, application)
         for node in site.nodes:
-            node.cut_power()
+            node.kill()
         yield site.files
 
 

@@ -31,7 +31,7 @@ from tests.bench.faults.site import (
 from tests.bench.pacemaker import COROSYNC, MEMBER
 from tests.lab import power_strip
 from tests.lab.installed_lab import CleanSystem, stock_system
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 _PACKAGES = """
 systemd-sysv dbus iproute2 procps psmisc e2fsprogs openssh-server openssh-client rsync netbase kmod
@@ -273,7 +273,7 @@ def _connect_power_strip(site: Site) -> None:
     def serve() -> None:
         while not is_closed.wait(0.05):
             if (folder / "n1.off").exists():
-                site.n1.cut_power()
+                site.n1.kill()
                 (folder / "n1.on").unlink()
                 return
 

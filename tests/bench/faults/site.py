@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from tests.lab.installed_lab import CleanSystem
-from tests.lab.machine import LabError, Machine
+from tests.lab.machine import Machine
 from tests.lab.shared_disk import set_connected
 from tests.lab.switch import Switch
 from tests.lab.systemd_node import SystemdNode
+from tests.nodes import LabError
 from tests.waiting import poll
 
 USERS_CABLE = "eth0"
@@ -91,7 +92,7 @@ class Server(SystemdNode):
         with open(self._disks[path], "rb") as device:
             set_connected(device.fileno(), is_connected=False)
 
-    def cut_power(self) -> None:
+    def kill(self) -> None:
         """End the node so that it sends nothing more, and its cached files never reach the shared disks."""
         if not self.is_on:
             return

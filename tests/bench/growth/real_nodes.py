@@ -18,7 +18,7 @@ from opensvc_hb.daemon.journal.format import (
 from tests.bench.clusters import OpensvcWithDisk, now_s
 from tests.bench.growth.sizes import ClusterSize
 from tests.bench.idle import cpu_s, memory_mib
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 TIMEOUT_S = 10.0
 MEMORY_POLL_S = 0.005

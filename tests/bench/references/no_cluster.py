@@ -18,7 +18,7 @@ from tests.bench.figures import NO_CLUSTER
 from tests.bench.outage import LargeLab, UsersLab
 from tests.bench.wire import Wire
 from tests.lab.lab import Node
-from tests.lab.machine import LabError
+from tests.nodes import LabError
 
 LOAD_S = 0.5
 """The time that a waiting script gets to load its programs."""

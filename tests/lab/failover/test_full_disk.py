@@ -19,7 +19,7 @@ TRANSITIONS = 10
 def fill(node):
     """Leave not one byte on the node's var, whose journal and logs share it."""
     top = node.root / "var"
-    node.run(["sh", "-c", f"cat /dev/zero > {top}/filler 2>/dev/null; cat /dev/zero > {top}/filler2"])
+    node.shell(f"cat /dev/zero > {top}/filler 2>/dev/null; cat /dev/zero > {top}/filler2")
     free = node.run(["stat", "-f", "-c", "%f", str(top)]).check().out
     assert free.strip() == "0"
 

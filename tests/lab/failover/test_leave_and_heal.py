@@ -45,7 +45,7 @@ def test_leaving_node_hands_services_over_without_waiting_for_timeout(lab):
 def test_node_leave_is_cancelled_if_service_fails_to_start_on_peer_that_lacks_its_files(lab):
     """n2 lacks a settings file, which is only a warning. So web is switched first, and comes back."""
     n1 = lab.node("n1")
-    n1.run(["sh", "-c", "echo port = 80 >/srv/web.conf"]).check()
+    n1.shell("echo port = 80 >/srv/web.conf").check()
     needs_it = "blocking_pre_start = /usr/bin/test -e /srv/web.conf\n"
     lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", app_more=needs_it)])
     for node in (n1, lab.node("n2")):

@@ -69,7 +69,7 @@ def test_resource_left_active_after_stop_blocks_start_on_peer(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    n1.run(["sh", "-c", f"rm {place} && mkdir {place}"]).check()
+    n1.shell(f"rm {place} && mkdir {place}").check()
     answer = n1.hbmgr("stop", "web")
     assert answer.status != 0
     assert f"fs#1 holds {place}" in answer.err

@@ -36,7 +36,7 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    n1.run(["sh", "-c", f"echo written on n1 > {web.fs_mount}/file && sync {web.fs_mount}/file"]).check()
+    n1.shell(f"echo written on n1 > {web.fs_mount}/file && sync {web.fs_mount}/file").check()
     assert n2.run(["ping", "-n", "-c", "1", "-W", "1", web.address]).status == 0
     n1.kill()
     killed_at = now()

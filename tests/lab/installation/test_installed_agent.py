@@ -157,7 +157,7 @@ def test_daemon_restarts_failed_resource_through_opensvc_agent_then_moves_servic
     lab.wait(lambda: "restart 1/1" in n1.hbmgr("events", "web").out, "the daemon restarts it")
     lab.wait(lambda: "ip#1 is up" in n1.hbmgr("events", "web", "--all").out, "it is back")
     assert _runs_on(lab) == ["n1"]
-    n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
+    n1.shell("ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1").check()
     lab.wait_state("n2", "web", "STARTED")
     assert (_runs_on(lab), n1.state("web"), lab.overlaps("web")) == (["n2"], "FROZEN_STOP", [])
     assert "the resource monitor stopped it" in " ".join(n1.hbmgr("status").out.split())

@@ -13,9 +13,9 @@ import pytest
 
 from tests.lab.lab import Lab
 from tests.lab.lab_config import ProbeService
-from tests.lab.machine import LabError
 from tests.lab.probe_log import overlaps, spans
 from tests.lab.random_use import has_lost_power
+from tests.nodes import LabError
 from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]

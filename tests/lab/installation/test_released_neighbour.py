@@ -178,7 +178,7 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
     assert [{key: entry[key] for key in before} for entry, before in zip(after, entries)] == entries
     assert (n1.root / "etc/opensvc/hb/key").read_bytes() == key
     for command in LAUNCHERS:
-        answer = n1.run(["sh", "-c", f"{n1.root}/usr/local/cluster/{command}"])
+        answer = n1.shell(f"{n1.root}/usr/local/cluster/{command}")
         assert answer.status == 0, answer
     n1.hbmgr("compat", "install").check()
     assert "left there" not in n1.hbmgr("compat", "remove").check().out

@@ -96,7 +96,7 @@ def test_spare_node_without_a_guardian_is_not_ready(lab):
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     in_the_way = n2.root / "run/opensvc/guardian.sock"
-    n2.run(["sh", "-c", f"rm {in_the_way} && mkdir {in_the_way}"]).check()
+    n2.shell(f"rm {in_the_way} && mkdir {in_the_way}").check()
     n2.machine.signal(guardian_pid(n2), signal.SIGKILL)
     lab.wait(lambda: "guardian.sock" in n2.hbmgr("status").out, "n2 has an alarm that names the cause")
     lab.wait(lambda: "may fail to start on n2" in n1.hbmgr("status").out, "n2 announces that it is degraded")

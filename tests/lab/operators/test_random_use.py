@@ -21,9 +21,9 @@ import time
 import pytest
 
 from tests.lab.lab import LATE_S
-from tests.lab.machine import LabError
 from tests.lab.random_plan import plan
 from tests.lab.random_use import MoodyService, Typed, User, has_lost_power
+from tests.nodes import LabError
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 

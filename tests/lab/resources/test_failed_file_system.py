@@ -25,7 +25,7 @@ def test_start_refuses_to_mount_a_failed_file_system_again_while_its_application
     node = lab.node("n1")
     image = lab.workdir / "data.img"
     mnt = lab.workdir / "data"
-    node.run(["sh", "-c", f"truncate -s 320M {image} && mkfs.xfs -q {image}"]).check()
+    node.shell(f"truncate -s 320M {image} && mkfs.xfs -q {image}").check()
     node.write("etc/opensvc/db.env", SERVICE.format(image=image, mnt=mnt))
     node.svcmgr("-s", "db", "start").check()
     node.run(["xfs_io", "-x", "-c", "shutdown", str(mnt)]).check()

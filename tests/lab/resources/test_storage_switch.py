@@ -14,17 +14,17 @@ def test_switch_unmounts_file_system_despite_bind_mounts_and_containers_using_it
     web = ProbeService("web", fs_image=str(lab.workdir / "web.img"), fs_mount="/srv/link")
     n1, n2 = lab.nodes
     for node in lab.nodes:
-        node.run(["sh", "-c", "mkdir /srv/real /srv/elsewhere; ln -s real /srv/link"]).check()
+        node.shell("mkdir /srv/real /srv/elsewhere; ln -s real /srv/link").check()
     lab.configure(TIMEOUT_S, [web])
     lab.start_daemons()
     lab.hand_over("web")
-    n1.run(["sh", "-c", "mkdir /srv/link/www; mount --bind /srv/link/www /srv/elsewhere"]).check()
+    n1.shell("mkdir /srv/link/www; mount --bind /srv/link/www /srv/elsewhere").check()
     container = n1.spawn(["unshare", "--mount", "--propagation", "private", "sleep", "600"])
     mounted = "cat /proc/*/mountinfo | grep -c ' ext4 /dev/loop'"
     lab.wait(lambda: " /srv/elsewhere " in container_mounts(n1, container), "the container has its mounts")
     n1.hbmgr("switch", "web").check()
     lab.wait_state("n2", "web", "STARTED")
-    assert n1.run(["sh", "-c", mounted]).out == "0\n"
+    assert n1.shell(mounted).out == "0\n"
     assert container.running, "it had nothing open"
     assert n2.shown("web", "fs#1") == "up"
     assert not lab.overlaps()

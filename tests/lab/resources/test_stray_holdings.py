@@ -60,5 +60,5 @@ def test_disk_or_address_on_the_spare_node_is_an_alarm_until_it_is_released(lab)
             spare.machine.spawn(["sh", "-c", take.format(device=disk.device_of("n2"))])
             # The limit is below the intervals of the status and of the periodic probe.
             lab.wait(lambda text=text: _is_shown(lab, text) == {True}, f"both show '{text}'", limit_s=30.0)
-            spare.run(["sh", "-c", release]).check()
+            spare.shell(release).check()
             lab.wait(lambda: _is_shown(lab, "up-though-stopped") == {False}, "the alarm ends")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Callable, Mapping
 
 from tests.lab.server_site import Server, Site
@@ -64,17 +63,8 @@ class StackHost:
             self.words[host].append(word)
         assert not self.missing_words(address)
 
-    def state_on(self, node: Server) -> str:
-        status = json.loads(node.status("hbmgr status --format json") or "{}")
-        return (
-            status.get("services", {}).get(SERVICE, {}).get("instances", {}).get(node.name, {}).get("state")
-        )
-
     def expect_data_on(self, node: Server) -> None:
-        def problem() -> str:
-            return "" if self.state_on(node) == "STARTED" else node.status("hbmgr status") or "no status"
-
-        wait_until_none(problem)
+        node.wait_state(SERVICE, "STARTED", LIMIT_S)
         wait_until_none(self.missing_words)
 
     def expect_nothing_on(self, node: Server) -> None:

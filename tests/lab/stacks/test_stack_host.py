@@ -105,7 +105,7 @@ class Story(StackHost):
 
     def cut_power(self) -> None:
         self.store("before-cut")
-        self.n1.cut_power()
+        self.n1.kill()
         self.expect_data_on(self.n2)
         assert "shop:/var/www/uploads release=2" in self.ask("shop")
         self.n2.run("! hbmgr health")

@@ -198,7 +198,7 @@ class Story:
 
     def cut_power(self) -> None:
         self.store("before-cut")
-        self.n2.cut_power()
+        self.n2.kill()
         self.expect_data_on(self.n1)
         self.expect_unprotected(self.n1)
         self.n2.power_on()

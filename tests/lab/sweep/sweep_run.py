@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Sequence
 
 from tests.lab.agent_lab import AgentNode
-from tests.lab.machine import LabError
 from tests.lab.sweep.sweep_lab import SweepLab
+from tests.nodes import LabError
 
 ALARM_LIMIT_S = 40.0
 REPAIR_LIMIT_S = 90.0

@@ -93,7 +93,7 @@ def test_no_command_shares_a_disk_or_silently_stops_the_service(lab, situation):
 def test_judge_sees_an_open_for_writing_and_an_overruled_mount(lab):
     """The sweep can fail: only the refusal keeps the agent from mounting the disk a second time."""
     spare = lab.node("n2")
-    spare.run(["sh", "-c", ": <>/dev/disk0"]).check()
+    spare.shell(": <>/dev/disk0").check()
     lab.wait(lambda: lab.judge.intruders == {"n2"}, "the open is seen")
     lab.judge.intruders.clear()
     spare.machine.environment["OPENSVC_HB_CALLER"] = "1"
