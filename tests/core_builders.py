@@ -156,6 +156,11 @@ def only(effects, kind):
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
+def ordered_verbs(effects):
+    """Return the verbs of the actions that a step orders: the state STOPPING alone stops nothing."""
+    return [action.verb for action in only(effects, fx.RunAction)]
+
+
 def answers(effects):
     """The replies to operators, including the reply to a request to end the daemon."""
     return only(effects, fx.Reply) + [e.reply for e in only(effects, fx.Exit) if e.reply is not None]

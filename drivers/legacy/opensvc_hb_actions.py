@@ -23,8 +23,8 @@ INSTEAD = {
     "type switch --to NODE": "migrate",
     "type stop, then sync resync, then start": "resync",
     "the heartbeat runs one instance: remove [hb#N] to have more": "scale",
-    "type hbmgr off {0} to end it, or hbmgr hold {0} and name resources with --rid": "pg_freeze pg_kill",
-    "for maintenance type hbmgr hold {0}, then start or stop with --rid": GROUP_ACTIONS,
+    "run hbmgr off {0} to end it, or hbmgr hold {0} and name resources with --rid": "pg_freeze pg_kill",
+    "for maintenance run hbmgr hold {0}, then start or stop with --rid": GROUP_ACTIONS,
 }
 PARTIAL_OPTIONS = ("rid", "subsets", "tags", "upto", "downto")
 """Options that limit an action to some resources: that is maintenance."""
@@ -47,9 +47,9 @@ def meaning_of(action, options):
     if options.get("dry_run") and (meaning == ORDER or action in GROUP_ACTIONS.split() + ["provision"]):
         return AGENT, ""
     if options.get("dry_run") and meaning == WHEN_OFF:
-        return REFUSED, "the agent may act in spite of --dry-run: to go on, type the command without it"
+        return REFUSED, "the agent may act in spite of --dry-run: to go on, run the command without it"
     if meaning == ORDER and options.get("disable_rollback"):
-        return REFUSED, "to keep a failed start as it is, type hbmgr hold {0}, and use --rid"
+        return REFUSED, "to keep a failed start as it is, run hbmgr hold {0}, and use --rid"
     advice = _find(INSTEAD, action)
     return (REFUSED, advice) if advice else (meaning or AGENT, "")
 

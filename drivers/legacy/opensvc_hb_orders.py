@@ -70,7 +70,7 @@ def give_order(name, action, options, log, by_agent):
                 raise
             by_agent("stop")
     elif action == "start" and is_local and runs_elsewhere(name):
-        raise DaemonError("%s runs on %s: to bring it here, type takeover" % (name, runs_elsewhere(name)))
+        raise DaemonError("%s runs on %s: to bring it here, run takeover" % (name, runs_elsewhere(name)))
     elif action in ("switch", "takeover", "move"):
         if action == "move" and not to:
             raise DaemonError("name the node: move --to NODE")

@@ -251,7 +251,7 @@ def check_others(others, effect, action_text, log):
             check_owners([owner], RELEASE if effect == RELEASE else DESTROY, action_text, log)
         except DaemonError:
             problem = "%s belongs to the service %s, which may use it" % (name, owner.name)
-            raise DaemonError("%s: correct this service's file, or first type hbmgr off %s" % (problem, owner.name))
+            raise DaemonError("%s: correct this service's file, or first run hbmgr off %s" % (problem, owner.name))
 
 
 def check_owners(owners, effect, action_text, log):
@@ -291,7 +291,7 @@ def check(owner, effect):
     nodes = [] if owner.is_disabled else rivals(instance)
     if nodes:
         problem = "%s runs or may start on %s" % (owner.name, " and ".join(nodes))
-        raise DaemonError("%s: type the command where it runs, or first type hbmgr off %s" % (problem, owner.name))
+        raise DaemonError("%s: run the command where it runs, or first run hbmgr off %s" % (problem, owner.name))
     must_be_down_elsewhere(owner.name)
 
 
@@ -306,7 +306,7 @@ def check_send(owner):
     nodes = instance.get("up_on") or ([] if owner.is_disabled else rivals(instance))
     if nodes and instance.get("state") not in RUNNING:
         problem = "%s does not run here, so the data on %s may be newer" % (owner.name, " and ".join(nodes))
-        raise DaemonError("%s: type the command where it runs" % problem)
+        raise DaemonError("%s: run the command where it runs" % problem)
 
 
 def check_send_files(owner):
@@ -318,7 +318,7 @@ def check_send_files(owner):
     nodes = sorted(node for node, state in instance.get("nodes", {}).items() if state in RUNNING)
     if nodes and instance.get("state") not in RUNNING:
         problem = "%s runs on %s, whose files would be replaced" % (owner.name, " and ".join(nodes))
-        raise DaemonError("%s: make the change there, and type the command there" % problem)
+        raise DaemonError("%s: make the change there, and run the command there" % problem)
 
 
 def check_release(owner):
@@ -337,7 +337,7 @@ def check_release(owner):
 
 
 def running_error(owner):
-    return DaemonError("{0} runs here and uses it: first type hbmgr off {0}, or hbmgr hold {0}".format(owner.name))
+    return DaemonError("{0} runs here and uses it: first run hbmgr off {0}, or hbmgr hold {0}".format(owner.name))
 
 
 def rivals(instance):
@@ -367,7 +367,7 @@ def must_be_off(name):
     nodes = may_run_on(probed_instance(name))
     if nodes:
         problem = "%s may run or start on %s" % (name, " and ".join(nodes))
-        raise DaemonError("%s: first type hbmgr off %s, which must succeed" % (problem, name))
+        raise DaemonError("%s: first run hbmgr off %s, which must succeed" % (problem, name))
 
 
 def probed_instance(name):
@@ -383,5 +383,5 @@ def instance_of(name):
     """Return the daemon's answer about a service; for a new service it has no state and no nodes."""
     instance = DAEMON.ask({"request": "instance", "service": name}, ANSWER_S)
     if not instance.get("ok") and instance.get("code") != NO_SUCH_SERVICE:
-        raise DaemonError("%s (%s): type the command again later" % (UNDETERMINED, instance.get("error")))
+        raise DaemonError("%s (%s): run the command again later" % (UNDETERMINED, instance.get("error")))
     return instance

@@ -50,7 +50,7 @@ class Answer:
 
     readiness: Readiness
     cause: str = ""  # why the node is not ready, as a sentence that names the node
-    fix: str = ""  # the command to type on that node
+    fix: str = ""  # the command to run on that node
     is_chosen: bool = False  # whether the cause is a person's order or declaration
     needs: tuple[str, ...] = ()  # the services that would have to start on that node first
 

@@ -26,7 +26,7 @@ NotifyStatus = TypedDict(
 
 
 class FixStatus(TypedDict):
-    node: str  # the node on which to type it; "" for the node of the finding
+    node: str  # the node on which to run it; "" for the node of the finding
     words: list[str]  # the words beside the embedded agent; empty if only the finished command is known
 
 

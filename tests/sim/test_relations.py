@@ -348,7 +348,7 @@ BROKEN = {
         test_services_ready_to_start_at_the_same_time_start_in_priority_order,
         Edit(turn.Turn.close, "if self.config.has_priorities", "if False"),
     ),
-    "circle": (
+    "cycle": (
         lambda: test_circular_or_unknown_service_dependencies_are_ignored_with_an_alarm(
             "app/parents/db,db/hard_affinity/app"
         ),

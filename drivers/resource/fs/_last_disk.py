@@ -67,7 +67,7 @@ class DiskMemory(NamedTuple):
             new_name = f"UUID={other.fs_uuid}" if other.fs_uuid != last.fs_uuid else self._other_name(disk)
             command = f"svcmgr -s {svcname} set --param {self.rid}.dev --value {new_name}"
             sync = f"hbmgr sync {svcname} --from {self.context.node}"
-            text += f". If you have replaced the disk, type {command}, then {sync}"
+            text += f". If you have replaced the disk, run {command}, then {sync}"
         return f"{self.dev} is not the disk on which {svcname} last ran; {text}"
 
     def _other_name(self, disk: Disk) -> str:

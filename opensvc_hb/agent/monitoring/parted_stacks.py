@@ -63,7 +63,7 @@ def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[st
         fact = f"{own_project} shares {shared} with the stack {project}"
         owner = owners.get(project)
         if owner is None and footprints[project].is_running and is_started(loader.root, service.name):
-            remedy = f"type  hbmgr add {service.name} --compose {footprints[project].file}"
+            remedy = f"run  hbmgr add {service.name} --compose {footprints[project].file}"
             yield rids[own_project], _warning(f"{fact}, which would stay behind: {remedy}")
         elif owner is not None and owner < service.name and owner not in group:
             remedy = f"write  hard_affinity = {owner}  into [DEFAULT], or see docs/stacks.md"

@@ -64,25 +64,25 @@ class ServiceIndex:
         return relations
 
     @cached_property
-    def _circles(self) -> Sequence[Sequence[str]]:
-        return make_graph(self._relations, {}).circles
+    def _cycles(self) -> Sequence[Sequence[str]]:
+        return make_graph(self._relations, {}).cycles
 
     def has(self, name: str) -> bool:
         return name in self._svcnames or name in self._all_names  # the first question reads no file
 
-    def circles_through(self, svcname: str, relations: Sequence[Relation]) -> list[Sequence[str]]:
-        """Return the circles that a service is in if its file states these relations."""
+    def cycles_through(self, svcname: str, relations: Sequence[Relation]) -> list[Sequence[str]]:
+        """Return the cycles that a service is in if its file states these relations."""
         if not relations:
             return []
         if relations == self._relations.get(svcname):
-            circles = self._circles
+            cycles = self._cycles
         else:
-            circles = make_graph({**self._relations, svcname: relations}, {}).circles
-        return [circle for circle in circles if svcname in circle]
+            cycles = make_graph({**self._relations, svcname: relations}, {}).cycles
+        return [cycle for cycle in cycles if svcname in cycle]
 
 
 def relation_errors(index: ServiceIndex, config: ResolvedConfig) -> Iterator[ConfigurationError]:
-    """Yield the errors in the relations of a new or changed file, such as a circle with other files."""
+    """Yield the errors in the relations of a new or changed file, such as a cycle with other files."""
     svcname = config.svcname
     try:
         relations = read_relations(config)
@@ -94,7 +94,7 @@ def relation_errors(index: ServiceIndex, config: ResolvedConfig) -> Iterator[Con
             continue  # the service works with this line, so only a new one is refused
         line = _line_of(config, finding.keyword)
         yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
-    for cycle in index.circles_through(svcname, relations):
+    for cycle in index.cycles_through(svcname, relations):
         yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
 

@@ -164,7 +164,7 @@ class _SyncRun:
                 due.append(member)
         if self._was_refused and not due and not self.quiet:
             if self._is_down:
-                self.log.info("nothing was sent: type this command on the node that runs the service")
+                self.log.info("nothing was sent: run this command on the node that runs the service")
             return 1
         for target_kind in target_kinds:
             self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])

@@ -21,7 +21,7 @@ def catch_up(loader: Loader, transfer: Transfer) -> int:
     log = loader.log(transfer.svcname)
     try:
         if not is_owed(loader, transfer):
-            log.info(f"{transfer.node} gets no file: it has changed since it was sent; type hbmgr sync")
+            log.info(f"{transfer.node} gets no file: it has changed since it was sent; run hbmgr sync")
             return 1
         log.info(f"{transfer.node} has missed this service's files: they are sent now")
         return send_service_files(loader, loader.service(transfer.svcname), transfer.node)

@@ -76,7 +76,7 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
         try:
             by_node[node] = _collect_local(root) if node == node_name() else _collect_remote(node)
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-            missing.append(f"{node} is missing ({error}): type hbmgr support there as root")
+            missing.append(f"{node} is missing ({error}): run hbmgr support there as root")
             by_node[node] = _NodeTexts({"missing.txt": missing[-1]}, None)
     with tarfile.open(fileobj=tar_buffer, mode="w:gz") as archive:
         for node, text_by_file in _masked(root, by_node).items():

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Collection, Mapping, NamedTuple, Sequence
 
 DEFAULT_PRIORITY = 100
-CYCLE_ERROR = "{} is a circle in parents and hard_affinity, or in children: keep one direction"
+CYCLE_ERROR = "{} is a cycle in parents and hard_affinity, or in children: keep one direction"
 
 
 class RelationKind(enum.Enum):
@@ -42,7 +42,7 @@ class RelationGraph:
 
     of: Mapping[str, Sequence[Relation]]  # the relations that a service's file states
     neighbours: Mapping[str, Collection[str]]  # for each service, the services related to it either way
-    circles: Sequence[Sequence[str]]  # dependency cycles, as [a, b, a]; their relations are ignored
+    cycles: Sequence[Sequence[str]]  # dependency cycles, as [a, b, a]; their relations are ignored
     stop_order: Mapping[str, int]  # a service has a higher number than its `children`
     tied: Mapping[str, Sequence[str]]  # for each service, all that a chain of `TIES` joins to it, and itself
 
@@ -58,7 +58,7 @@ class RelationGraph:
 
 
 def make_graph(stated: Mapping[str, Sequence[Relation]], hb_names: Mapping[str, str]) -> RelationGraph:
-    """Resolve the names, and leave out a service's own name and all circles; `hb_names` is by svcname."""
+    """Resolve the names, and leave out a service's own name and all cycles; `hb_names` is by svcname."""
     by_name: dict[str, list[Relation]] = {}
     for name in sorted(stated):
         resolved_relations = (

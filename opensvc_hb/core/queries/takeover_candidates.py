@@ -44,7 +44,7 @@ class Candidate:
     node: str
     readiness: TakeoverReadiness
     why: str = ""  # why the node cannot take the service, one line; "" if it can
-    remedy: str = ""  # the command to type on that node; "" for none
+    remedy: str = ""  # the command to run on that node; "" for none
 
     def can_take(self, even_unfit: bool = False) -> bool:
         """Tell whether the node can take the service now; with `even_unfit` its checks do not matter."""

@@ -2,7 +2,7 @@
 
 The request travels in the table, and names the epoch that is to end. So it cannot move a later run of the
 service. The node that runs the service checks the request like a `switch` typed there, and decides once. A
-node of an older release ignores the request; the operator is then told what to type there.
+node of an older release ignores the request; the operator is then told what to run there.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def why_not_running(turn: Turn, name: str) -> str:
     """Return why a service that has no `running_peer` cannot be switched, and what to do."""
     for node, state in _peer_states(turn, name).items():
         if state in (State.START_READY, State.STARTING, State.STOPPING):
-            return f"it is {state.name} on {node}: wait for that, and type the command again"
+            return f"it is {state.name} on {node}: wait for that, and run the command again"
     return "it is STARTED on no node that is heard: see hbmgr status"
 
 

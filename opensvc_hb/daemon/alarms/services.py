@@ -292,13 +292,13 @@ def all_frozen_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 
 
 def ignored_relation_alarms(inputs: AlarmInput) -> Iterator[Finding]:
-    """Report circles, unknown names, and nodes that obey no relation."""
+    """Report cycles, unknown names, and nodes that obey no relation."""
     yield from sorted(_ignored_relations(inputs.state), key=lambda alarm: alarm.key)
 
 
 def _ignored_relations(state: NodeState) -> Iterator[Finding]:
     graph = state.config.relations
-    for cycle in graph.circles:
+    for cycle in graph.cycles:
         yield Finding.of(
             "relation-ignored/cycle", ERROR, service=cycle[0], subject=cycle[1], cycle=" -> ".join(cycle)
         )

@@ -99,7 +99,7 @@ def total_grace_s(containers: Sequence[Container]) -> float:
 
     def end_s(container: Container) -> float:
         if container.id not in ends_s:
-            ends_s[container.id] = 0.0  # ends the recursion if the labels form a circle
+            ends_s[container.id] = 0.0  # ends the recursion if the labels form a cycle
             dependents = [other for other in containers if _depends_on(other, container)]
             ends_s[container.id] = max(map(end_s, dependents), default=0.0) + _grace_s(container)
         return ends_s[container.id]

@@ -24,4 +24,4 @@ def mounting_node(root: Root, svcname: str) -> str:
 
 
 def mounted_text(svcname: str, node: str) -> str:
-    return f"{node} has the disks of {svcname} for maintenance: first type hbmgr unmount {svcname}"
+    return f"{node} has the disks of {svcname} for maintenance: first run hbmgr unmount {svcname}"

@@ -24,7 +24,7 @@ _LIST_COMMANDS = (
         for verb in ("on", "off", "retry", "start", "status", "stop", "switch", "unfreeze", "freeze-stop")
     ),
 )
-# The text of these findings says where to type the command, because that is not one known node.
+# The text of these findings says where to run the command, because that is not one known node.
 _UNPLACED_KINDS = ("duplicate-node", "peer-key-differs", "configuration-differs/files")
 
 

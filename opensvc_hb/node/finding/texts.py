@@ -32,7 +32,7 @@ _RULE_CASES = {
     "/peer-has-power": "{peer} has power and may run it ({detail}); repair the networks:",
     "/never-written": (
         "{peer} has never written its slot, so nothing proves that it does not run there; "
-        "if its daemon was never started, type there:"
+        "if its daemon was never started, run there:"
     ),
 }
 _RULES = {
@@ -67,13 +67,13 @@ _PEERS = {
         "{subject} has {services}, which this node does not have, and cannot take over; there:"
     ),
     "confirmation-not-written": "{subject} is confirmed dead, but {risk}; look:",
-    "duplicate-node": "another machine sends heartbeats as {subject}: rename it; first type there:",
+    "duplicate-node": "another machine sends heartbeats as {subject}: rename it; first run there:",
     "duplicate-node/blocking": (
         "another machine uses the name {subject} ({evidence}), so nothing starts here: rename one of the "
-        "two; first type there:"
+        "two; first run there:"
     ),
     "duplicate-node/peer": (
-        "two machines use the name {subject}: rename the one that runs nothing; first type there:"
+        "two machines use the name {subject}: rename the one that runs nothing; first run there:"
     ),
     "lease-on-one-device": (
         "while {subject} is away, the services here are stopped if {device} hangs or fails; once {subject} "
@@ -92,22 +92,22 @@ _PEERS = {
         "{subject} cannot read this node's heartbeats, because it lacks the newest key: copy "
         "/etc/opensvc/hb/key there, then there:"
     ),
-    "peer-left": "{subject} left cleanly, and takes nothing over until its daemon runs again; type there:",
-    "peer-left/off": "{subject} left cleanly, and is known to be off; after the work, type there:",
+    "peer-left": "{subject} left cleanly, and takes nothing over until its daemon runs again; run there:",
+    "peer-left/off": "{subject} left cleanly, and is known to be off; after the work, run there:",
     "peer-never-heard": (
-        "{subject} was not heard since this daemon started; if its daemon does not run, type there:"
+        "{subject} was not heard since this daemon started; if its daemon is down, run there:"
     ),
     "peer-never-heard/fence": (
         "{subject} was not heard since this daemon started: its fence device is asked for its power; if its "
-        "daemon does not run, type there:"
+        "daemon is down, run there:"
     ),
     "peer-never-heard/slot": (
         "{subject} was not heard since this daemon started: its lease decides which services start here; if "
-        "its daemon does not run, type there:"
+        "its daemon is down, run there:"
     ),
     "peer-never-heard/wait": (
         "{subject} was not heard since this daemon started: waiting for it for another {left_s} s; if its "
-        "daemon does not run, type there:"
+        "daemon is down, run there:"
     ),
     "peer-one-way": (
         "{subject} is heard but does not hear this node: check this node's links and its firewall; look:"
@@ -171,7 +171,7 @@ _GUARDS = {
     ),
     "reservation-contested": (
         "it is frozen here, because a host outside this cluster keeps taking its disks ({reason}): keep "
-        "that host from them, then type here:"
+        "that host from them, then run here:"
     ),
     "reservation-lost": (
         "it was stopped here, and stays stopped until {peers} and this node hear each other, or its disks "
@@ -260,8 +260,8 @@ _SERVICES = {
     ),
     "cannot-start/status": "it could not start here: {reason}",
     "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",
-    "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then type here:",
-    "frozen-by-monitor": "{reason}, so the resource monitor stopped it: repair that, then type here:",
+    "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then run here:",
+    "frozen-by-monitor": "{reason}, so the resource monitor stopped it: repair that, then run here:",
     "frozen-everywhere": "its target is on, but it is frozen on all its nodes; to start it here:",
     "peer-start-failed-earlier": (
         "its last start on {subject} failed (see hbmgr status there), so a takeover may fail; after the "
@@ -272,7 +272,7 @@ _SERVICES = {
         "it: correct the name"
     ),
     "relation-ignored/cycle": (
-        "a relation is ignored: {cycle} is a circle in parents and hard_affinity, or in children: keep one "
+        "a relation is ignored: {cycle} is a cycle in parents and hard_affinity, or in children: keep one "
         "direction"
     ),
     "relation-ignored/openha": "a relation is ignored: {subject} runs OpenHA",

@@ -24,7 +24,7 @@ def group_problem(spec: Spec, world: World, cores: Mapping[str, NodeState]) -> O
     """Return a group that should have moved to a node that could run all of it; None if there is none."""
     services = spec.all_services()
     graph = make_graph({name: service.relations for name, service in services.items()}, {})
-    if graph.circles or any(spec.all_services(node) != services for node in cores):
+    if graph.cycles or any(spec.all_services(node) != services for node in cores):
         return None  # the nodes disagree about the groups
     for name in services:
         group = [member for member in graph.tied.get(name, (name,)) if member in services]

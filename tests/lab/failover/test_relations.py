@@ -17,7 +17,7 @@ def test_an_application_starts_after_its_database_at_a_takeover(lab_of_three):
     for node in lab.nodes:
         node.svcmgr("-s", "app", "set", "--kw", "DEFAULT.parents=db").check()
         node.svcmgr("-s", "db", "set", "--kw", "DEFAULT.children=app").check()
-    assert "is a circle" in n1.svcmgr("-s", "db", "set", "--kw", "DEFAULT.parents=app").err
+    assert "is a cycle" in n1.svcmgr("-s", "db", "set", "--kw", "DEFAULT.parents=app").err
     lab.start_daemons()
     n1.hbmgr("on", "app,db").check()
     assert "hbmgr off db,app" in n1.hbmgr("off", "db").err

@@ -143,7 +143,7 @@ def test_service_commands_work_from_either_node_when_opensvc_agent_is_installed(
         result = node.agent("web", *words.split())
         assert (result.status, _runs_on(lab)) == (0, [place]), f"{node.name}: {words}: {result}"
     if not lab.is_early:  # agent 1.5 has no such action
-        _assert_refused(n1.agent("web", "provision"), "first type hbmgr off web")
+        _assert_refused(n1.agent("web", "provision"), "first run hbmgr off web")
     assert (len(_runs_on(lab)), lab.overlaps("web")) == (1, [])
 
 

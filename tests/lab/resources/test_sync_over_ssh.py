@@ -59,7 +59,7 @@ def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     assert messages_of(refused) == [
         "INFO WEB.SYNC#1 won't sync this resource for a service not up",
         "INFO WEB.SYNC#I0 won't sync this resource for a service not up",
-        "INFO WEB nothing was sent: type this command on the node that runs the service",
+        "INFO WEB nothing was sent: run this command on the node that runs the service",
     ]
     n1.svcmgr("-s", "web", "start").check()
     n1.run(["mkdir", "/srv/web/data"]).check()

@@ -259,7 +259,7 @@ RELATIONS = Scene(
         parents("the parent's node does not exist", "n3 is no node", "db@n3"),
         parents("the parent is mistyped", "service DB", "DB"),
         parents("the service is its own parent", "itself", "web"),
-        edited("the relations form a circle", "circle", "$ETC/db.env", "1aparents = web", BOTH),
+        edited("the relations form a cycle", "cycle", "$ETC/db.env", "1aparents = web", BOTH),
         Way("the parent is frozen", "frozen on n2", "hbmgr freeze-stop db"),
         gone("/srv/db", "needs db|wait for parents"),
         *map(

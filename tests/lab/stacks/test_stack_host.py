@@ -66,7 +66,7 @@ class Story(StackHost):
         wait_until_none(lambda: self.n1.status("hbmgr health >/dev/null && hbmgr status"))
         self.n1.run(repair, LIMIT_S, presses_enter=True)
         self.expect_protected()
-        self.n1.run(f"hbmgr switch {SERVICE}", LIMIT_S)
+        self.n2.run(f"hbmgr switch {SERVICE}", LIMIT_S)
         self.expect_data_on(self.n1)
 
     def update(self) -> None:

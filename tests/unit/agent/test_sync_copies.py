@@ -31,7 +31,7 @@ KEPT = "var/lib/opensvc/replaced/svc.sync.1"
 POSTSYNC = "INFO SVC exec 'svcmgr -s svc --waitlock 3600 postsync' on node n2"
 NOT_UP = [
     "INFO SVC.SYNC#I0 won't sync this resource for a service not up",
-    "INFO SVC nothing was sent: type this command on the node that runs the service",
+    "INFO SVC nothing was sent: run this command on the node that runs the service",
 ]
 
 SSH = """#!/bin/sh

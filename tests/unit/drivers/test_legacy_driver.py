@@ -199,7 +199,7 @@ def test_provision_action_requires_stopped_service_but_no_cluster_option(tmp_pat
     assert (status, "not running: systemctl start opensvc-hb" in output) == (1, True)
     daemon = Daemon(node.socket)
     status, output = node.svcmgr("--cluster", "provision")
-    assert (status, "first type hbmgr off web" in output) == (1, True)
+    assert (status, "first run hbmgr off web" in output) == (1, True)
     daemon.state = daemon.peer = "FROZEN_STOP"
     assert node.svcmgr("provision")[0] == 0
 

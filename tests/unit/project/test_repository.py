@@ -115,7 +115,7 @@ def test_modules_have_no_import_cycle():
         name: {found if found in modules else found.rpartition(".")[0] for found in _imports(path)}
         for name, path in modules.items()
     }
-    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the cycle
 
 
 def test_drivers_import_only_the_resource_interface_of_our_package():
@@ -432,7 +432,7 @@ def test_packages_have_no_import_cycle():
             depth = 1 + sum(importer[:end] == imported[:end] for end in range(1, len(importer) + 1))
             if depth <= len(importer):
                 graph[importer[:depth]].add(imported[:depth])
-    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the cycle
 
 
 def test_every_package_has_a_docstring():

@@ -24,12 +24,13 @@ from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.join import JoinCommand
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
+from opensvc_hb.cli.hbmgr.add.options import add_options
 from opensvc_hb.cli.hbmgr.add.shared_disk import GroupSteps
 from opensvc_hb.cli.hbmgr.add.stack_change import plan_file
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest, values_of
-from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_repeated, add_single, add_value, as_list
+from opensvc_hb.cli.hbmgr.arguments import Command
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import installed
@@ -244,33 +245,41 @@ class AddCommand:
         steps = [*(self._write_step(node) for node in self._clients if node not in files), *self._renames()]
         return [step._replace(is_final=True) for step in steps]
 
+    def _make_plan(self) -> tuple[DataDisk, DiskSurvey]:
+        """Ask for what the options leave open, and settle the service's file and its directories."""
+        request = self._request
+        plan = self._plan
+        request.prompt_for_missing()
+        plan.text = request.render()
+        (known_settings, plan.definition) = request.existing_settings
+        plan.called = known_settings.get("project") or request.program or plan.called
+        if len(request.stacks) > 1:
+            plan.called = f"the {len(request.stacks)} stacks"
+        plan.device = request.disk
+        plan.directories = [request.mount] if request.disk else []
+        plan.suffix = new_suffix(self._svc)
+        if not request.stacks:
+            self._validate_nodes(is_final_check=False)
+        disk, disk_survey = self._survey_disk()
+        request.resolve_local_data(disk_survey.contents)
+        plan.text = request.render()
+        plan.directories = [*plan.directories, *request.extra_dirs]
+        if request.stacks:  # only now is it known which of their files the disk brings along
+            self._validate_nodes(is_final_check=False)
+        return disk, disk_survey
+
+    def _recheck_plan(self) -> tuple[DataDisk, DiskSurvey]:
+        """Look at the disk of an interrupted command again."""
+        self._request.disk = self._plan.device
+        self._request.discover()
+        self._request.check_disk(may_format=True)
+        return self._survey_disk()
+
     def _all_steps(self, is_resumed: bool, file_nodes: Sequence[str] = ()) -> list[Step]:
         """Return the steps for a new service; an interrupted run has left its file on `file_nodes`."""
         request = self._request
         plan = self._plan
-        if is_resumed:
-            request.disk = plan.device
-            request.discover()
-            request.check_disk(may_format=True)
-        else:
-            request.prompt_for_missing()
-            plan.text = request.render()
-            (known_settings, plan.definition) = request.existing_settings
-            plan.called = known_settings.get("project") or request.program or plan.called
-            if len(request.stacks) > 1:
-                plan.called = f"the {len(request.stacks)} stacks"
-            plan.device = request.disk
-            plan.directories = [request.mount] if request.disk else []
-            plan.suffix = new_suffix(self._svc)
-            if not request.stacks:
-                self._validate_nodes(is_final_check=False)
-        disk, disk_survey = self._survey_disk()
-        if not is_resumed:
-            request.resolve_local_data(disk_survey.contents)
-            plan.text = request.render()
-            plan.directories = [*plan.directories, *request.extra_dirs]
-            if request.stacks:  # only now is it known which of their files the disk brings along
-                self._validate_nodes(is_final_check=False)
+        disk, disk_survey = self._recheck_plan() if is_resumed else self._make_plan()
         self._run.report(f"--- {self._svc}, on {' and '.join(self._clients)}\n{plan.text}")
         for line in app_check.restart_notes(plan.text):
             self._run.report(line)
@@ -328,7 +337,7 @@ class AddCommand:
                 restarts[node] = judgement.restarts
         if restarts and self._node not in (*restarts, *self._plan.restarts):
             nodes = " and ".join(restarts)
-            raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: type this command there")
+            raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: run this command there")
         errors = once_each({node: judgement.errors for node, judgement in judgements.items()})
         if is_final_check:
             for line in once_each({node: judgement.warnings for node, judgement in judgements.items()}):
@@ -478,31 +487,4 @@ def _sync_to_peers(service: str, agent: Optional[InstalledAgent] = None) -> None
         )
 
 
-def _add_options(parser: argparse.ArgumentParser) -> None:
-    add_value(parser, "service", "SVC")
-    add_repeated(parser, "--unit", "UNIT", "a systemd unit; several start in this order")
-    add_single(parser, "--container", "NAME", "a container that podman or docker has here")
-    add_single(parser, "--image", "IMAGE", "for a new container of podman's")
-    add_repeated(parser, "--compose", "FILE", "a compose file; it joins a service that exists")
-    add_flag(parser, "--all-stacks", "each compose stack that runs here without a service")
-    add_single(parser, "--script", "FILE", "called with start, stop or status")
-    add_single(parser, "--vm", "NAME", "a virtual machine of libvirt's")
-    add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")
-    add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; the first is its mount point")
-    add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
-    add_flag(parser, "--move-data", "move its volumes and other data there, too")
-    add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")
-    add_repeated(parser, "--ip", "ADDRESS", "that moves with it")
-    add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
-    add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
-    add_single(parser, "--app-check", "URL|COMMAND", "succeeds while the application answers")
-    add_value(parser, "--failback", "SECONDS", "after which it returns to its first node")
-    add_value(
-        parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=as_list, default=[]
-    )
-    add_flag(parser, "--start", "start it, too")
-    add_flag(parser, "--sync", "give the other nodes its settings and images, without a question")
-    add_flag(parser, "--dry-run", "show the file and the steps; write nothing")
-
-
-COMMANDS = {"add": Command(add, _add_options, needs_cluster=True, has_json_errors=True)}
+COMMANDS = {"add": Command(add, add_options, needs_cluster=True, has_json_errors=True)}

@@ -64,9 +64,7 @@ class Holders(NamedTuple):
     def dirs_to_copy(self, source: str, device: str) -> dict[str, DirStats]:
         """Return this node's directories that go to the disk, if the data of `source` count; "" for any."""
         if source not in ("", self.node, DISK):
-            raise SetupRefused(
-                f"the data of {source} can only be copied there: type this command on {source}"
-            )
+            raise SetupRefused(f"the data of {source} can only be copied there: run this command on {source}")
         if source == DISK and DISK not in self.holders():
             raise SetupRefused(f"{device} has no data: name a node with --data-from")
         to_copy = {}

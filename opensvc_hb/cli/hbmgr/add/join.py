@@ -170,7 +170,7 @@ class JoinCommand:
         restarts = {node: judgement.restarts for node, judgement in judgements.items() if judgement.runs}
         if restarts and self._node not in restarts and not plan.restarts:
             node = next(iter(restarts))
-            remedy = f"type hbmgr switch {self._name} --to {node}, and then this command there"
+            remedy = f"run hbmgr switch {self._name} --to {node}, and then this command there"
             raise SetupRefused(f"{plan.names} runs on {node}, with its data: {remedy}")
         for line in once_each({node: judgement.warnings for node, judgement in judgements.items()}):
             self._procedure.report(line)

@@ -80,7 +80,7 @@ class LeaveCommand:
             return None
         applications = self._maintenance.service.of_group("app", "container")
         if len(leaving) == len(applications):
-            raise SetupRefused(f"nothing would be left of {self._name}: type hbmgr remove {self._name}")
+            raise SetupRefused(f"nothing would be left of {self._name}: run hbmgr remove {self._name}")
         self._change.require_started_here()
         binds = self._own_binds(leaving)
         return StackPlan(

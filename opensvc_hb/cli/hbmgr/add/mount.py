@@ -42,7 +42,7 @@ class Maintenance:
         self.service = Loader(root, self.node).service(name)
         self.clients = {node: client for node, client in clients.items() if node in self.service.nodes}
         if self.node not in self.clients:
-            raise SetupRefused(f"{name} does not run on {self.node}: type this command on one of its nodes")
+            raise SetupRefused(f"{name} does not run on {self.node}: run this command on one of its nodes")
         self.holder = ""  # the node that has the disks now
         for node, client in self.clients.items():
             parts = query_node(client, "parts", Request(name, limit_s=REPLY_TIMEOUT_S), Parts)
@@ -50,7 +50,7 @@ class Maintenance:
                 raise SetupRefused(f"{node} has an older release of opensvc-hb: upgrade it first")
             self.holder = self.holder or parts.mounted_on
         if self.holder not in ("", *self.clients):
-            remedy = f"if it has unmounted them, type on each node: svcmgr -s {name} thaw --force"
+            remedy = f"if it has unmounted them, run on each node: svcmgr -s {name} thaw --force"
             raise SetupRefused(f"{self.holder} has the disks, and is no node of {name} any more: {remedy}")
 
     @property
@@ -85,7 +85,7 @@ class Maintenance:
         for node in self.clients:
             state = states.get(node, "UNKNOWN")
             if state != "FROZEN_STOP":
-                raise SetupRefused(f"{self.name} is {state} on {node}: first type hbmgr off {self.name}")
+                raise SetupRefused(f"{self.name} is {state} on {node}: first run hbmgr off {self.name}")
 
     def claim_step(self) -> Step:
         undo = None if self.holder else self._release

@@ -94,7 +94,7 @@ class MoveData:
         target = status.get("wish") or {}
         if target.get("word") == "held":
             raise SetupRefused(
-                f"{self._name} is held: first type hbmgr on {self._name}, or hbmgr off {self._name}"
+                f"{self._name} is held: first run hbmgr on {self._name}, or hbmgr off {self._name}"
             )
         was_interrupted = target.get("word") == "off" and target.get("why") == REASON
         texts = maintenance.file_texts()
@@ -134,7 +134,7 @@ class MoveData:
             self._maintenance.require_off()
             return False
         if self._node not in running_nodes:
-            remedy = f"type this command there; if the data are here, first type hbmgr off {self._name}"
+            remedy = f"run this command there; if the data are here, first run hbmgr off {self._name}"
             raise SetupRefused(f"{self._name} runs on {running_nodes[0]}: {remedy}")
         return True
 
@@ -144,7 +144,7 @@ class MoveData:
         steps = []
         for node, client in self._clients.items():
             if with_directories(texts[node], self._disk.mount, self._directories) != new_text:
-                remedy = f"where it is right, type svcmgr -s {self._name} syncnodes --force"
+                remedy = f"where it is right, run svcmgr -s {self._name} syncnodes --force"
                 raise SetupRefused(f"the file of {self._name} differs on {node}: {remedy}")
             if texts[node] == new_text:
                 continue

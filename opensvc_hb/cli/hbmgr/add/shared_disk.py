@@ -50,7 +50,7 @@ def disk_errors(name: str, disks: Mapping[str, DiskFacts], stated_values: Sequen
     """Return why a disk that exists cannot be shared; `disks` has this node first."""
     own_node, own = next(iter(disks.items()))
     if own.is_inactive and own.group is not None:
-        return [f"{own_node}: {name} is not active: first type vgchange -a y {own.group.name}"]
+        return [f"{own_node}: {name} is not active: first run vgchange -a y {own.group.name}"]
     errors = []
     for node, disk in disks.items():
         has_section = disk.group is not None and disk.group.is_array and "md" in stated_values

@@ -89,10 +89,10 @@ class StackChange:
         state = states_of(status).get(self._node, "UNKNOWN")
         running_nodes = runs_on(status)
         if running_nodes and self._node not in running_nodes:
-            remedy = f"type this command there, or first hbmgr switch {self._name} --to {self._node}"
+            remedy = f"run this command there, or first hbmgr switch {self._name} --to {self._node}"
             raise SetupRefused(f"{self._name} runs on {running_nodes[0]}: {remedy}")
         if state != "STARTED":
-            raise SetupRefused(f"{self._name} is {state} on {self._node}: first type hbmgr on {self._name}")
+            raise SetupRefused(f"{self._name} is {state} on {self._node}: first run hbmgr on {self._name}")
 
     def file_steps(self, plan: StackPlan, own_step_text: str) -> list[Step]:
         """Return the steps that change this node and the other nodes' files; each node judges first."""
@@ -101,7 +101,7 @@ class StackChange:
         steps = []
         for node, client in self._maintenance.clients.items():
             if self.texts[node] not in (plan.former_text, plan.text):
-                remedy = f"where it is right, type svcmgr -s {self._name} syncnodes --force"
+                remedy = f"where it is right, run svcmgr -s {self._name} syncnodes --force"
                 raise SetupRefused(f"the file of {self._name} differs on {node}: {remedy}")
             for error in query_node(client, "judge change", request, Judgement).errors:
                 raise SetupRefused(f"{node}: {error}\nnothing was written")

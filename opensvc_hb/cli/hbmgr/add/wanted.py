@@ -304,7 +304,7 @@ class AddRequest:
             "Give it a fixed name in its settings; see docs/data.md"
         )
         if self._procedure.is_interactive and not dialogue.confirm("Go on with these names?", default=False):
-            raise SetupRefused("nothing was written: type this command again when the name is fixed")
+            raise SetupRefused("nothing was written: run this command again when the name is fixed")
 
     def _data_report(self) -> DataReport:
         request = Request(self._options.service, text=self.render())

@@ -75,7 +75,7 @@ def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> No
             raise WrongInvocation(
                 f"switch: {name} is a node; did you mean: hbmgr switch {services} --to {name}"
             )
-        raise WrongInvocation(f"{verb}: {name} is a node; type on that node: hbmgr {verb} {services}")
+        raise WrongInvocation(f"{verb}: {name} is a node; run on that node: hbmgr {verb} {services}")
 
 
 def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:

@@ -178,7 +178,7 @@ def _require_same_version(host: str) -> None:
 
 # The remedy for each error message of ssh.
 _SSH_REMEDIES = (
-    ("IDENTIFICATION HAS CHANGED", "if it was reinstalled, type ssh-keygen -R {0}, and log in once: ssh {0}"),
+    ("IDENTIFICATION HAS CHANGED", "if it was reinstalled, run ssh-keygen -R {0}, and log in once: ssh {0}"),
     ("Host key verification failed", "log in once, and accept its host key: ssh {0}"),
     ("Permission denied", "let root log in without a password: ssh-copy-id {0}"),
     ("Could not resolve", "correct the name, or write it into /etc/hosts"),

@@ -39,7 +39,7 @@ def with_stacks(text: str, stacks: Sequence[Keywords], providers: Mapping[str, s
             levels[file.value(section, "project") or ""] = int(subset_match[1])
     projects = [stack["project"] for stack in stacks]
     levels.update(dict.fromkeys(projects, 1))
-    for _ in range(_LAST_LEVEL - 1):  # each round settles one more level; a circle ends in the last one
+    for _ in range(_LAST_LEVEL - 1):  # each round settles one more level; a cycle ends in the last one
         before = dict(levels)
         for project in projects:
             provider_levels = [before.get(provider, 0) for provider in providers.get(project, ())]

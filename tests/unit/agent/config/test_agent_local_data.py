@@ -194,7 +194,7 @@ def left(request, warnings, tmp_path, monkeypatch):
         return root
     if request.param == "volume":
         monkeypatch.setattr(local_data, "written_files", lambda _pid: [])
-    assert f"type  hbmgr move-data db {tmp_path}/data --data-from n1  on n1" in warnings(holdings=[DISK])[0]
+    assert f"run  hbmgr move-data db {tmp_path}/data --data-from n1  on n1" in warnings(holdings=[DISK])[0]
     return root
 
 

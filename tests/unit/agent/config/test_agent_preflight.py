@@ -243,7 +243,7 @@ def test_image_with_dockers_own_registry_in_its_name_is_found(monkeypatch):
         ("parents = db@n2", "", "", []),
         ("parents = svc", "", "this service itself", ["warning DEFAULT.parents"]),
         ("parents = db@n3", "no node of the cluster", "", ["error DEFAULT.parents"]),
-        ("children = db", "is a circle", "", []),
+        ("children = db", "is a cycle", "", []),
         ("parents = DB", "", "did you mean db?", []),
     ],
 )

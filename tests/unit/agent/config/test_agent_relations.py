@@ -56,7 +56,7 @@ def test_dependency_names_are_resolved_and_only_circular_dependencies_are_droppe
     written = {"a": parents("b", "a"), "b": parents("c"), "c": parents("a", "db.prod")}
     graph = make_graph(written, {"db.prod": "db"})
     assert graph.of == {"a": [], "b": [], "c": parents("db")}
-    assert " ".join(graph.circles[0]) in "a b c a b c"
+    assert " ".join(graph.cycles[0]) in "a b c a b c"
 
 
 @pytest.mark.parametrize(

@@ -269,5 +269,5 @@ def test_status_names_the_node_that_has_disks_for_maintenance(root):
     status = {"services": {"www": {"service": "web"}, "db": {"service": "db"}}}
     assert mount_notes(root, status) == ""
     freeze_for_mount(root, "web", "n2")
-    note = "note n2 has the disks of web for maintenance: first type hbmgr unmount web"
+    note = "note n2 has the disks of web for maintenance: first run hbmgr unmount web"
     assert mount_notes(root, status).split() == note.split()

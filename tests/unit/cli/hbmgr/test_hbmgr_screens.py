@@ -275,7 +275,7 @@ def test_services_may_be_separated_by_spaces(orders, tmp_path):
     [
         ("switch a n2", "hbmgr switch a --to n2"),
         ("switch a b to n1", "hbmgr switch a,b --to n1"),
-        ("stop a n2", "type on that node: hbmgr stop a"),
+        ("stop a n2", "run on that node: hbmgr stop a"),
         ("off a tomorrow", "'tomorrow' is no service"),
     ],
 )

@@ -309,7 +309,7 @@ def test_original_node_learns_of_duplicate_from_peer_and_keeps_running():
     assert entry.text == "another machine was switched on as deb1"
     texts = [alarm.line for alarm in alarms(AlarmInput(after, NOW))]
     assert (
-        "another machine sends heartbeats as deb1: rename it; first type there: systemctl stop opensvc-hb"
+        "another machine sends heartbeats as deb1: rename it; first run there: systemctl stop opensvc-hb"
         in texts
     )
 

@@ -51,6 +51,7 @@ from tests.core_builders import (
     make_node,
     make_peer,
     only,
+    ordered_verbs,
     receive,
     reply_code,
     settled,
@@ -557,8 +558,9 @@ def test_service_in_maintenance_stops_at_lease_expiry_if_peers_may_take_over_fro
     """The peer would take over what is frozen, too."""
     state = frozen(lease_exempt=True)
     state = replace(state, config=config(takeover_frozen=True))
-    state, _ = step(state, Ticked(), NOW + HOLD_S)
+    state, effects = step(state, Ticked(), NOW + HOLD_S)
     assert state.instances["svc1"].state is State.STOPPING
+    assert ordered_verbs(effects) == [ActionVerb.STOP]
 
 
 def test_unfreeze_is_refused_while_node_has_no_valid_lease():
@@ -599,6 +601,7 @@ def test_restarted_daemon_stops_services_if_inherited_lease_is_unknown_or_expire
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 1, NOW + 0.05), NOW + 0.06)
     state, effects = verified(state, effects, NOW + 0.1)
     assert announced(effects) is State.STOPPING
+    assert ordered_verbs(effects) == [ActionVerb.STOP]
 
 
 def test_first_heartbeat_of_new_daemon_ends_restart_grace_period():
@@ -951,4 +954,4 @@ def test_node_booting_alone_reports_that_it_waits_for_peer_lease(links, end):
     shown = status_document(state, {}, DaemonProblems(), NOW)["peers"][peer.node]
     assert shown["waiting_for_s"] == (None if made.lease_links else 84.0)
     begin = f"{peer.node} was not heard since this daemon started: {end}"
-    assert f"{begin}; if its daemon does not run, type there: systemctl start opensvc-hb" in texts
+    assert f"{begin}; if its daemon is down, run there: systemctl start opensvc-hb" in texts

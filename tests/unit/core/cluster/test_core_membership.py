@@ -538,7 +538,7 @@ def test_duplicate_node_raises_alarm_instead_of_endlessly_raising_incarnation_nu
     assert entry.reason.endswith("another machine sends beats in its name")
     texts = [alarm.line for alarm in alarms(AlarmInput(later, NOW))]
     assert (
-        "another machine sends heartbeats as deb1: rename it; first type there: systemctl stop opensvc-hb"
+        "another machine sends heartbeats as deb1: rename it; first run there: systemctl stop opensvc-hb"
         in texts
     )
 

@@ -31,7 +31,7 @@ from opensvc_hb.core.model.guardian_schedule import (
 from opensvc_hb.core.model.instance import InstanceHealth
 from opensvc_hb.core.model.messages import repeat_beat
 from opensvc_hb.core.model.node_state import AcquiredLease, Lease, Liveness, SlotWrite, new_node
-from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.peers import TAKEOVER_ALARM_S, takeovers
@@ -47,6 +47,7 @@ from tests.core_builders import (
     make_node,
     make_peer,
     only,
+    ordered_verbs,
     receive,
     rule_ids,
 )
@@ -217,6 +218,7 @@ def test_force_start_sends_no_poison_pill():
 def test_poison_pill_stops_services_at_once_despite_valid_lease():
     state, effects = receive(node(), word(node()))
     assert state.instances["svc1"].state is State.STOPPING
+    assert ordered_verbs(effects) == [ActionVerb.VERIFY], "the guardian kills; the daemon verifies"
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
     guard = only(effects, fx.ArmGuardian)[0]
     order = GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
@@ -252,6 +254,7 @@ def test_poison_pill_stops_service_in_maintenance_on_node_restored_from_old_snap
     before = node(State.FROZEN_START, lease_exempt=True)
     after, effects = receive(before, word(before))
     assert after.instances["svc1"].state is State.STOPPING
+    assert ordered_verbs(effects) == [ActionVerb.VERIFY], "the guardian kills; the daemon verifies"
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
 
 

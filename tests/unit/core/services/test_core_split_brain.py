@@ -28,6 +28,7 @@ from tests.core_builders import (
     make_node,
     make_peer,
     only,
+    ordered_verbs,
     receive,
 )
 
@@ -226,8 +227,9 @@ def test_loser_of_double_start_stops_service_even_if_peer_does_not_hear_it():
     state = node()
     state = replace(state, peers={"deb2": replace(state.peers["deb2"], liveness=Liveness.ONE_WAY)})
     entries = [make_entry(State.STARTED, 4, sequence=2)]
-    state, _ = receive(state, make_beat(state.config, entries, hears=False))
+    state, effects = receive(state, make_beat(state.config, entries, hears=False))
     assert own_state(state) is State.STOPPING
+    assert ordered_verbs(effects) == [ActionVerb.STOP]
 
 
 @pytest.mark.parametrize("heal", HealPolicy)

@@ -272,7 +272,7 @@ def test_planned_halt_of_peer_is_not_reported_as_silent_node():
     texts = [" ".join(alarm.line for alarm in alarms(AlarmInput(each, NOW))) for each in (state, left)]
     assert f"{THERE} is silent on every link" in texts[0]
     assert (
-        f"{THERE} left cleanly, and takes nothing over until its daemon runs again; type there: "
+        f"{THERE} left cleanly, and takes nothing over until its daemon runs again; run there: "
         "systemctl" in texts[1]
     )
     assert "silent" not in texts[1]
@@ -345,7 +345,7 @@ def test_confirm_dead_command_is_not_suggested_for_node_that_may_be_alive():
     blank = SlotView(NOW, NOW, b"", "never written", is_blank=True)
     peer = replace(peer, slot=blank, claim=Claim(NOW, NOW, last_refusal="the slot of deb2: never written"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
-    assert text.endswith("if its daemon was never started, type there: systemctl start opensvc-hb")
+    assert text.endswith("if its daemon was never started, run there: systemctl start opensvc-hb")
     peer = replace(peer, slot=None, claim=Claim(NOW, NOW, refusal="the slot of deb2: torn"))
     text = advice(replace(state, peers={THERE: peer}), "svc1", refused)
     assert "may still run there (the slot of deb2: torn): repair the disk" in text

@@ -96,7 +96,7 @@ def test_start_refuses_only_a_disk_that_is_known_to_be_another(node, last_id, la
 
 def test_device_that_appears_during_the_start_is_refused_before_its_check_and_its_mount(node):
     node.file_system().note_used_disk(UsedDisk(MAP, OTHER_WWID, "bbbb", ""))
-    with pytest.raises(ActionError, match=r"type svcmgr -s \S+ set --param fs#1.dev --value UUID=aaaa, then"):
+    with pytest.raises(ActionError, match=r"run svcmgr -s \S+ set --param fs#1.dev --value UUID=aaaa, then"):
         node.file_system().start()
     assert node.calls == ["blkid"]
 

@@ -129,10 +129,10 @@ def test_add_dry_run_writes_nothing(cluster):
 
 
 def test_after_option_writes_parent_services_and_refuses_circular_dependency(cluster):
-    """The circle may be closed by a file that only another node has."""
+    """The cycle may be closed by a file that only another node has."""
     other = cluster.roots["n2"].etc / "db.env"
     other.write_text("[DEFAULT]\nservice_type = TST\nhard_affinity = web\n")
-    with pytest.raises(SetupRefused, match="is a circle"):
+    with pytest.raises(SetupRefused, match="is a cycle"):
         cluster.add("--script", cluster.script, "--kw", "DEFAULT.parents=db")
     other.unlink()
     with pytest.raises(SetupRefused, match="add --after db: no such service here"):

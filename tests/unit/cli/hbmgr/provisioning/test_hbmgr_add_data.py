@@ -9,7 +9,7 @@ import pytest
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, remove
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_steps
+from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_judgement, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
@@ -246,7 +246,7 @@ def test_add_refuses_and_lists_differing_data_found_on_two_nodes(cluster):
     with pytest.raises(SetupRefused, match="--data-from n1 or --data-from n2"):
         cluster.add_all()
     assert f"  n2    {cluster.data}: 900 files, 40 MiB, last written" in cluster.run.output[-1]
-    with pytest.raises(SetupRefused, match="type this command on n2"):
+    with pytest.raises(SetupRefused, match="run this command on n2"):
         cluster.add_all("--data-from", "n2")
     assert cluster.is_as_before()
 
@@ -485,5 +485,5 @@ def test_unknown_unit_is_refused_before_any_question(cluster, monkeypatch):
 def test_add_names_the_lasting_name_of_a_disk(cluster, monkeypatch):
     """The kernel's names follow the order in which disks appear."""
     facts = DeviceFacts("block 8:64", False, 1 << 30, 512, stable_name="/dev/disk/by-id/wwn-1")
-    monkeypatch.setattr(service_steps, "device_facts", lambda _path: facts)
+    monkeypatch.setattr(service_judgement, "device_facts", lambda _path: facts)
     assert "use --disk /dev/disk/by-id/wwn-1" in cluster.add_all("--dry-run")[1]

@@ -87,7 +87,7 @@ def subsets_in(cluster, text):
 
 
 def test_stack_starts_after_those_that_make_its_networks(cluster):
-    """That holds for a stack that joins, too; a circle does not keep any from starting."""
+    """That holds for a stack that joins, too; a cycle does not keep any from starting."""
     providers = {"app": {"proxy", "unmanaged"}, "tunnel": {"app"}, "a": {"b"}, "b": {"a"}}
     text = with_stacks(HEAD, [stack("app"), stack("proxy"), stack("db")], providers)
     assert subsets_in(cluster, text) == {"proxy": "stacks1", "db": "stacks1", "app": "stacks2"}
@@ -302,7 +302,7 @@ def test_join_is_refused_before_the_stack_is_stopped(running):
     with pytest.raises(HbError, match="web runs on n1"):
         running.join(node="n2")
     running.state = "FROZEN_START"
-    with pytest.raises(HbError, match="first type hbmgr on web"):
+    with pytest.raises(HbError, match="first run hbmgr on web"):
         running.join()
     assert running.is_wiki_up
     running.expect(has_joined=False)

@@ -119,7 +119,7 @@ def test_move_is_refused_before_the_stop(running):
 
 
 def test_only_one_node_mounts_and_only_while_the_service_is_off(running):
-    with pytest.raises(HbError, match="STARTED on n1: first type hbmgr off web"):
+    with pytest.raises(HbError, match="STARTED on n1: first run hbmgr off web"):
         running.type("mount")
     running.target["word"] = "off"
     running.type("mount", node="n2")
