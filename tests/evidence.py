@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Callable, Sequence
 
 import pytest
-from stage_results import results_folder
+
+from tests.stage_results import results_folder
 
 NAME_MAX = 150
 FILE_MAX_BYTES = 20 << 20

@@ -12,9 +12,9 @@ import pytest
 from tests import evidence
 from tests.waiting import LIMIT_S
 
-TESTS = Path(__file__).resolve().parents[2]
+TOP = Path(__file__).resolve().parents[3]
 CONFTEST = """
-from evidence import Evidence
+from tests.evidence import Evidence
 
 def pytest_configure(config):
     config.pluginmanager.register(Evidence(config))
@@ -22,7 +22,7 @@ def pytest_configure(config):
 SOME_TESTS = """
 import os
 import pytest
-from evidence import on_failure
+from tests.evidence import on_failure
 
 @pytest.fixture
 def node(request, tmp_path_factory):
@@ -58,7 +58,7 @@ def run_pytest(folder, *options):
     (folder / "conftest.py").write_text(CONFTEST)
     (folder / "test_some.py").write_text(SOME_TESTS)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    environment.update(PYTHONPATH=str(TESTS), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    environment.update(PYTHONPATH=str(TOP), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     environment.update(TEST_EVIDENCE=str(folder / "kept"))
     argv = [sys.executable, "-m", "pytest", "--basetemp", folder / "temporary", *options]
     done = subprocess.run(
