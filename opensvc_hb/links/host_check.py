@@ -32,6 +32,7 @@ from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.network.addresses import read_network
 
+NO_SUCH_DEVICE = "does not exist"
 NOT_A_DEVICE = "is neither a block device nor an image file"
 STABLE_DIRS = (Path("/dev/mapper"), Path("/dev/disk/by-id"))
 _UNSTABLE_NAME = re.compile(r"/dev/(sd|vd|xvd|hd)[a-z]+\d*$|/dev/(nvme|dm-|mmcblk)\d+(n\d+)?(p\d+)?$")
@@ -236,7 +237,7 @@ def device_facts(path: str) -> Union[DeviceFacts, str]:
         dev_no = f"{os.major(file_stat.st_rdev)}:{os.minor(file_stat.st_rdev)}"
         size_bytes, sector_bytes = _sysfs_sizes(dev_no) or _ioctl_sizes(path)
     except FileNotFoundError:
-        return "does not exist"
+        return NO_SUCH_DEVICE
     except OSError as error:
         return f"cannot be opened: {os.strerror(error.errno or errno.EIO)}"
     stable_path = stable_device_path(path, file_stat.st_rdev)

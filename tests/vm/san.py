@@ -9,6 +9,7 @@ This module does what the administrators of the storage and the network have don
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, ClassVar, Mapping, TypeVar
 
@@ -23,6 +24,7 @@ VLAN = 100
 LAN = NETWORKS["eth0"]
 SECOND_SAN = "10.42.7"
 SET_UP_LIMIT_S = 400.0
+ACTIVE_PATH = re.compile(r"\d+:\d+ A ")  # a group of paths has such a letter too
 NETWORK_SCRIPT = """\
 #!/bin/sh -e
 ip link add bond0 type bond mode active-backup miimon 200
@@ -113,6 +115,6 @@ class SanBed(Bed):
 
         def has_them() -> bool:
             maps = node.run("dmsetup status --target multipath").out.splitlines()
-            return [line.split().count("A") for line in maps] == [paths_count] * len(self.luns)
+            return [len(ACTIVE_PATH.findall(line)) for line in maps] == [paths_count] * len(self.luns)
 
         wait(has_them, SET_UP_LIMIT_S, f"{node.name} has {paths_count} paths", self.report)

@@ -46,7 +46,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
 )
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.errors import HbError
-from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.links.host_check import NO_SUCH_DEVICE, device_facts
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
@@ -151,9 +151,13 @@ def _disk_users(_root: Root, _node: str, request: Request) -> DiskUse:
     mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
     further = [mount for mount in mounts if mount.root == f"/{directories.META_DIR}{mount.mount_point}"]
     facts = device_facts(device)
+    if not isinstance(facts, str):
+        in_use_by = facts.in_use_by
+    else:  # a logical volume has no device while it is inactive
+        in_use_by = "" if facts == NO_SUCH_DEVICE else facts
     return DiskUse(
         mounted=tuple(mount.mount_point for mount in mounts),
-        in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
+        in_use_by=in_use_by,
         further=tuple(mount.mount_point for mount in further),
     )
 

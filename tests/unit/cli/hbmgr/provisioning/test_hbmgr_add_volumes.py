@@ -9,7 +9,9 @@ from opensvc_hb.cli.hbmgr.procedure import StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import volume_groups
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import DiskFacts, GroupFacts
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import run_service_step
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.node.paths import Root
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import cluster  # noqa: F401  # a fixture
 from tests.unit.recorded_sysfs import RecordedSysfs
@@ -41,6 +43,11 @@ def test_add_writes_the_group_and_leaves_its_activation_to_the_service(with_volu
     assert "[vg#1]\nvgname = data\n" in (with_volume.roots["n2"].etc / "web.env").read_text()
     expected = [f"{node}# vgchange --activate n data" for node in deactivations]
     assert with_volume.commands == ["n1# vgchange --setautoactivation n data", *expected]
+
+
+def test_volume_without_a_device_on_a_node_is_not_in_use_there(tmp_path):
+    request = {"do": "service data", "service": "web", "disk": "/dev/no-such-group/web"}
+    assert run_service_step(Root(tmp_path), "n2", request)["in_use_by"] == ""
 
 
 def test_failed_add_gives_the_group_back(with_volume):
