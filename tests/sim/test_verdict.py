@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from opensvc_hb.agent.monitoring import parted_stacks
+from opensvc_hb.agent.support import daemon_link
 from opensvc_hb.cli.hbmgr.check.report import fails_check
 from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.monitoring import _health_of
@@ -19,6 +21,7 @@ from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.report_exchange import AGE_MAX_S, ReportExchange
 from opensvc_hb.daemon.verdict.cluster import judge_cluster
 from opensvc_hb.daemon.verdict.records import Evidence, decode_report
+from opensvc_hb.node.comparison_records import undeclared_use
 from opensvc_hb.node.finding.encoding import decode_status
 from opensvc_hb.node.finding.record import Finding, Severity
 from opensvc_hb.node.paths import Root
@@ -297,11 +300,32 @@ def test_switch_warns_of_a_known_difference_of_its_service(monkeypatch, capsys, 
         "node-unlike", Severity.UNKNOWN, quoted="app.conf differs", subject="deb2", node="deb2"
     )
     evidence = replace(evidence, compared={**evidence.compared, ("deb2", svcname): [difference]})
-    answer = {"status": cluster.status("deb1", evidence), "instances": {name: {"state": "STOPPED"}}}
+    instance = {"state": "STOPPED", "service": name}
+    answer = {"status": cluster.status("deb1", evidence), "instances": {name: instance}}
     monkeypatch.setattr(orders, "query_daemon", lambda _root, _request: answer)
     monkeypatch.chdir(tmp_path)
     orders.require_safe_stop(Namespace(command="switch", force=False), Root(tmp_path), [name])
     assert ("app.conf differs" in capsys.readouterr().err) is warns
+
+
+def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(monkeypatch, capsys, tmp_path):
+    cluster = Cluster()
+    evidence = evidence_of(cluster.world, "deb1")
+    svcname = cluster.inputs("deb1").state.config.services["app"].svcname
+    instances = {"app": {"state": "STOPPED", "service": svcname}}
+    answer = {"status": cluster.status("deb1", evidence), "instances": instances}
+
+    def compare(_root):
+        volume = undeclared_use(svcname, "a new volume will not move", is_data=True)._replace(node="deb1")
+        checked = {**evidence.checked, ("deb1", svcname): [volume]}
+        answer["status"] = cluster.status("deb1", replace(evidence, checked=checked))
+
+    monkeypatch.setattr(parted_stacks, "stacks_of", lambda _root, _svcname: ["blog"])
+    monkeypatch.setattr(daemon_link, "compare_nodes", compare)
+    monkeypatch.setattr(orders, "query_daemon", lambda _root, _request: answer)
+    monkeypatch.chdir(tmp_path)
+    orders.require_safe_stop(Namespace(command="switch", force=False), Root(tmp_path), ["app"])
+    assert "a new volume will not move" in capsys.readouterr().err
 
 
 def test_held_service_on_a_silent_node_is_not_called_stopped():

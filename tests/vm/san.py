@@ -23,7 +23,7 @@ CABLES = ("port0", "port1")
 VLAN = 100
 LAN = NETWORKS["eth0"]
 SECOND_SAN = "10.42.7"
-SET_UP_LIMIT_S = 400.0
+SET_UP_LIMIT_S = 900.0
 ACTIVE_PATH = re.compile(r"\d+:\d+ A ")  # a group of paths has such a letter too
 NETWORK_SCRIPT = """\
 #!/bin/sh -e

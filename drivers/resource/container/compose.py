@@ -41,6 +41,7 @@ from opensvc_hb.linux.containers.stack import Stack
 from opensvc_hb.linux.hangs.record import read_hangs
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.tracking.started_flag import started_at
 
 from .._external_manager import ExternallyManagedResource
 from .._findings import findings_of
@@ -216,7 +217,10 @@ class ComposeProject(ExternallyManagedResource):
             return is_unhealthy or not read_hangs(self.context.runtime, self.context.svcname)
         # If several services have all ended, only compose knows the order of their start.
         has_one_service = project.kept is not None and len(project.kept.services) == 1
-        return project.can_resume or (has_one_service and project.awaits_restart)
+        # If the stack's start has failed, its container is that of an earlier run, with that run's image.
+        began_at = started_at(self.context.runtime, self.context.svcname)
+        is_of_this_run = all(container.finished_at >= began_at for container in project.failed)
+        return project.can_resume or (has_one_service and project.awaits_restart and is_of_this_run)
 
     def protect(self) -> None:
         self.managed.config = None

@@ -7,12 +7,13 @@ warns, and changes nothing. Called by `adapters/preflight`.
 from __future__ import annotations
 
 import contextlib
+import shlex
 from typing import Iterator, Mapping, Optional
 
 from opensvc_hb.agent.resource import Finding, Severity
 from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.relations import read_relations
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.errors import ActionError, HbError
@@ -21,12 +22,25 @@ from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.containers.stack_ties import Footprint, read_footprints
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import HoldingKind, names_of
+from opensvc_hb.node.paths import Root, node_name
 
 
 def projects_of(service: Service) -> dict[str, str]:
     """Return the section of each compose project of a service."""
     stacks = [member for member in service.enabled if member.resource.type_name == "container.compose"]
     return {member.resource.label: member.rid for member in stacks}
+
+
+def stacks_of(root: Root, svcname: str) -> list[ServiceResource]:
+    """Return the compose sections of a service; none if this node has no valid file of it."""
+    if not KeptStacks(str(root.var)).all():  # most nodes have no stack, and need not read the file
+        return []
+    try:
+        service = Loader(root, node_name()).service(svcname)
+    except HbError:
+        return []
+    rids = projects_of(service).values()
+    return [member for member in service.enabled if member.rid in rids]
 
 
 def services_by_project(loader: Loader) -> dict[str, str]:
@@ -63,8 +77,8 @@ def parted_stack_findings(loader: Loader, service: Service) -> Iterator[tuple[st
         fact = f"{own_project} shares {shared} with the stack {project}"
         owner = owners.get(project)
         if owner is None and footprints[project].is_running and is_started(loader.root, service.name):
-            remedy = f"run  hbmgr add {service.name} --compose {footprints[project].file}"
-            yield rids[own_project], _warning(f"{fact}, which would stay behind: {remedy}")
+            fix = shlex.join(["hbmgr", "add", service.name, "--compose", footprints[project].file])
+            yield rids[own_project], _warning(f"{fact}, which would stay behind", fix)
         elif owner is not None and owner < service.name and owner not in group:
             remedy = f"write  hard_affinity = {owner}  into [DEFAULT], or see docs/stacks.md"
             cause = f"{fact} of the service {owner}, and a move of one would part them: {remedy}"
@@ -81,8 +95,8 @@ def _first_tie(own: list[Footprint], other: Footprint) -> Optional[tuple[str, st
     return None
 
 
-def _warning(cause: str) -> Finding:
-    return Finding(cause, "", Severity.WARNING, "project", is_advisory=True)
+def _warning(cause: str, fix: str = "") -> Finding:
+    return Finding(cause, fix, Severity.WARNING, "project", is_advisory=True)
 
 
 def _group_of(loader: Loader, svcname: str) -> set[str]:

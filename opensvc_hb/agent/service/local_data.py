@@ -189,6 +189,7 @@ def local_data_warnings(
     if movable and section == DEFAULT and names_of(holdings, HoldingKind.MOUNT_POINT):
         command = move_command(svcname, movable, config.node, needs_off=not runs_here)
         advice = f"To use them in place of the other nodes' files, run  {command}  on {config.node}."
+        advice += f" That stops {svcname} during the copy."
     paths = " ".join((*read_paths(config, section, "node_paths"), *(place.path for place in places)))
     return [
         f"data that will not move to another node: {', '.join(map(str, places))}. "

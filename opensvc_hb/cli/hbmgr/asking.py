@@ -16,6 +16,7 @@ from opensvc_hb.node.status_types import NodeStatus
 # The wait for the daemon's reply is practically unlimited: the actions that it runs have their own timeouts.
 COMMAND_LIMIT_S = 7 * 86400.0
 NO_CLUSTER_TEXT = "this node is in no cluster yet: hbmgr setup NODE"
+COMMAND_INDENT = "    "  # a line that begins so is there to be pasted, and is never wrapped
 WIDTH = 80
 MIN_WIDTH = 50
 
@@ -128,14 +129,15 @@ def line_width(stream: TextIO) -> int:
 
 def wrap_text(text: str, width: int = WIDTH) -> str:
     """Return lines wrapped for a terminal; the text after the first column stays aligned."""
-    import textwrap
+    from opensvc_hb.cli.wrapping import wrap_sentence
 
-    text_wrapper = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False)
     lines = []
     for line in text.split("\n"):
+        if line.startswith(COMMAND_INDENT):
+            lines.append(line)
+            continue
         column_match = re.match(r"  \S.*?  +(?=\S)", line)
-        text_wrapper.subsequent_indent = " " * (column_match.end() if column_match else 4)
-        lines.append(text_wrapper.fill(line))
+        lines += wrap_sentence(line, width, " " * (column_match.end() if column_match else 4))
     return "\n".join(lines)
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-import textwrap
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
+from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT
 from opensvc_hb.node import status_types as st
@@ -95,7 +95,7 @@ def _colourize(text: str, colour: str, colours: bool) -> str:
 
 def wrap_lines(line_prefix: str, indent: int, text: str) -> list[str]:
     """Return `line_prefix` and `text` wrapped, later lines indented; `line_prefix` may hold colour codes."""
-    lines = textwrap.wrap(text, MAX_COLS - indent, break_on_hyphens=False) or [""]
+    lines = wrap_sentence(text, MAX_COLS - indent)
     return [line_prefix + lines[0], *(" " * indent + line for line in lines[1:])]
 
 

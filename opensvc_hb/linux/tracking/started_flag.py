@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 from pathlib import Path
 
 from opensvc_hb.linux import run_file
@@ -47,6 +48,14 @@ def set_started(root: Root, svcname: str) -> None:
         except FileExistsError:
             if not is_started(root, svcname):
                 run_file.put(path, flag_bytes)
+
+
+def started_at(runtime_dir: str, svcname: str) -> float:
+    """Return the wall time at which the service's present run began; infinite without one."""
+    try:
+        return Path(runtime_dir, f"{svcname}.started").stat().st_mtime
+    except OSError:
+        return math.inf
 
 
 def clear_started(root: Root, svcname: str) -> None:

@@ -151,7 +151,7 @@ _PEERS = {
 _GUARDS = {
     "etcd-differs": (
         "{subject} is alive, but does not write to the etcd at {device}: neither node could take over from "
-        "the other: both must use the same etcd. Type hbmgr check on both"
+        "the other: both must use the same etcd. Run hbmgr check on both"
     ),
     "fence-device-fails": (
         "{subject} could not be powered off, so nothing would be taken over from it ({answer}): fix that, "

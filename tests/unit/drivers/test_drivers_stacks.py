@@ -231,6 +231,22 @@ def test_unhealthy_container_is_restarted_alone_if_the_section_asks_for_that(nod
     assert orders == [f"POST /containers/{web_id}/stop", f"POST /containers/{web_id}/start"]
 
 
+@pytest.mark.parametrize(("finished_at", "is_resumed"), [("2001-01-01", False), ("2201-01-01", True)])
+def test_container_of_an_earlier_run_is_started_only_by_compose(node, finished_at, is_resumed):
+    """After a failed start on this node, the files may name a newer image than that container has."""
+    del node.config["services"]["db"]
+    node.engine.containers.remove(node.engine.named("db"))
+    resource = node.resource()
+    resource.protect()
+    Path(resource.context.runtime).mkdir(parents=True, exist_ok=True)
+    Path(resource.context.runtime, f"{resource.context.svcname}.started").touch()
+    web = node.engine.named("web")
+    web.state = "exited"
+    web.exit_code = 255
+    web.finished_at = f"{finished_at}T00:00:00Z"
+    assert node.resource().can_resume() is is_resumed
+
+
 def test_stop_ends_a_job_of_compose_run(node):
     labels = {declared.PROJECT: "blog", "com.docker.compose.oneoff": "True"}
     node.engine.containers.append(FakeContainer("job", 9, labels=labels))

@@ -49,6 +49,16 @@ class Holders(NamedTuple):
     def _total_bytes(self, location: str) -> int:
         return sum(dir_summary.size_bytes for dir_summary in self.contents[location].values())
 
+    def unused_directories(self, node: str) -> list[str]:
+        """Return the directories of a node whose files the service will not have."""
+        unused = []
+        for directory, stats in self.contents[node].items():
+            holder = DISK if self.contents[DISK][directory].files else self.node
+            has_equal_files = bool(stats.digest) and stats.digest == self.contents[holder][directory].digest
+            if stats.files and node != holder and not has_equal_files:
+                unused.append(directory)
+        return unused
+
     def summary(self, now: float) -> list[str]:
         """Return the size and the age of each directory, for each holder."""
         name_width = max(map(len, self.contents))

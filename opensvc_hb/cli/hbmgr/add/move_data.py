@@ -124,9 +124,9 @@ class MoveData:
         needs_off = bool(running_nodes) and source not in running_nodes
         command = move_command(self._name, self._directories, source, needs_off)
         if source != self._node:
-            raise SetupRefused(f"the data of {source} can only be copied there. Type on {source}: {command}")
+            raise SetupRefused(f"the data of {source} can only be copied there. Run on {source}: {command}")
         if needs_off:
-            raise SetupRefused(f"{self._name} runs on {running_nodes[0]}. Type here: {command}")
+            raise SetupRefused(f"{self._name} runs on {running_nodes[0]}. Run here: {command}")
 
     def _require_here_or_off(self, running_nodes: Sequence[str]) -> bool:
         """Tell whether the service runs on this node."""
@@ -185,8 +185,20 @@ class MoveData:
             by_holder[holder] = {path: by_directory[path] for path in self._uncopied}
         data = Holders(self._node, by_holder)
         self._source = self._transfer.settle_source(data, self._source)
+        self._refuse_empty_source(data)
         copied = data.dirs_to_copy(self._source, self._disk.device)
         return self._transfer.copy_steps(self._disk, copied, survey.free_bytes)
+
+    def _refuse_empty_source(self, data: Holders) -> None:
+        """After a move, the application has an empty directory here, and its data are on the former node."""
+        for directory in self._uncopied:
+            holders = data.holders(directory)
+            if holders and not {self._node, DISK}.intersection(holders):
+                command = move_command(self._name, [directory], holders[0], needs_off=True)
+                raise SetupRefused(
+                    f"{directory} is empty on {self._node}, and has files on {holders[0]}. To use those, "
+                    f"run  {command}  there. To begin without them, first rename that directory there"
+                )
 
     def _copy(self, contents: Mapping[str, Mapping[str, DirStats]]) -> None:
         stopped = {path: measure(path) for path in self._uncopied}  # the stop may have written there

@@ -7,8 +7,10 @@ from functools import partial
 from typing import Iterator, Mapping
 
 from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
 from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.cli.before_stop import check_stop
+from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.leave import leave
 from opensvc_hb.cli.hbmgr.add.mount import run_maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
@@ -61,6 +63,12 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
     for node in reversed(list(by_node)):
         steps.append(Step(f"remove its file on {node}", partial(_remove, clients[node], name), is_final=True))
     procedure.show_plan(steps)
+    stacks = [stack.resource.label for stack in stacks_of(root(), name)]
+    if len(stacks) > 1 and procedure.is_interactive:
+        procedure.report(f"{name} has {len(stacks)} stacks. To remove only one of them, add --compose FILE")
+        if not dialogue.confirm(f"Stop and remove {', '.join(stacks)}?", False):
+            procedure.report("nothing was stopped or removed")
+            return ExitCode.DONE
     procedure.run_steps(steps)
     if loaded_node is None:
         procedure.report(
@@ -69,6 +77,8 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
         return ExitCode.DONE
     for line in _leftover_data_text(name, next(iter(by_node.values()))):
         procedure.report(line)
+    if stacks:
+        procedure.report("A stack gets its restart policies back with: docker compose up -d --force-recreate")
     return ExitCode.DONE
 
 

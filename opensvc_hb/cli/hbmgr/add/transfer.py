@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from functools import partial
-from typing import Mapping, Sequence
+from typing import Container, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.add import dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders, content_text, total_content
@@ -36,6 +36,7 @@ class Transfer:
         self._clients = clients
         self._node = next(iter(clients))
         self._renamed: dict[str, Sequence[str]] = {}  # the directories renamed so far, by node
+        self._copied_nodes: Container[str] = ()  # the nodes whose files are known to be on the disk, too
 
     def contents(self, request: Request, unit_remedy: str) -> dict[str, Mapping[str, DirStats]]:
         """Return each node's files; refuse if another unit uses them. `unit_remedy` has {} for that unit."""
@@ -53,8 +54,12 @@ class Transfer:
 
     def settle_source(self, data: Holders, source: str) -> str:
         """Return whose data count; ask if that matters, and `source` does not say it."""
-        if source or not data.is_source_ambiguous:
-            return source
+        if not source and data.is_source_ambiguous:
+            source = self._ask_source(data)
+        self._copied_nodes = [node for node in self._clients if not data.unused_directories(node)]
+        return source
+
+    def _ask_source(self, data: Holders) -> str:
         lines = ["The service can have the data of one place only:", *data.summary(time.time())]
         if not data.default_source and DISK not in data.holders():
             lines.append(
@@ -105,7 +110,10 @@ class Transfer:
         for node, folders in self._renamed.items():
             if folders:
                 old = " ".join(f"{folder}{suffix}" for folder in folders)
-                report(f"{node}: nothing uses the old files any more; delete them when you wish: {old}")
+                advice = "delete them when you wish"
+                if node not in self._copied_nodes:
+                    advice = "the disk may not have what they hold, so look before you delete them"
+                report(f"{node}: nothing uses the old files any more; {advice}: {old}")
         if self._renamed.get(self._node):
             folders = self._renamed[self._node]
             places = " or ".join(folders) if len(folders) <= _LISTED_MAX else "one of them"

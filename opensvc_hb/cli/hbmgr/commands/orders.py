@@ -6,7 +6,8 @@ import argparse
 import contextlib
 import os
 import sys
-from typing import Any, Container, Iterator, Optional
+import time
+from typing import Any, Iterator, Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.asking import (
     DaemonRefused,
@@ -20,9 +21,10 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.status_types import FindingStatus
 
 STARTUP_LIMIT_S = 60.0
+MOVE_WARNING_S = 10.0
 
 
 def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> None:
@@ -33,22 +35,42 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
         return
     is_planned_move = options.command in ("switch", "giveback", "standby")
     answer = _instances_after_startup(node_root, names)
-    status = query_daemon(node_root, {"request": "status"}).get("status") if is_planned_move else None
-    if status:
-        require_current_daemon(node_root, status)
-        _warn_of_differences(status, answer.get("instances", {}))
     svcnames = []
     for instance in answer.get("instances", {}).values():
         if instance["state"] in ("STARTED", "FROZEN_START"):
             svcnames.append(instance["service"])
+    if is_planned_move:
+        _warn_before_move(node_root, answer.get("instances", {}))
     check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
-def _warn_of_differences(status: NodeStatus, names: Container[str]) -> None:
-    """Print the known differences between the nodes: after a move, a service runs with the other settings."""
-    findings = [finding for finding in findings_of(status) if finding["service"] in names]
-    for line in finding_lines(status, [finding for finding in findings if finding["id"] == "node-unlike"]):
+def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
+    """Print the differences between the nodes, and the data that would stay behind.
+
+    Users deploy and prune compose stacks without the cluster, so the nodes of a stack are compared anew.
+    """
+    from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
+    from opensvc_hb.agent.support.daemon_link import compare_nodes
+
+    has_stacks = any(stacks_of(root, instance["service"]) for instance in instances.values())
+    if has_stacks:
+        compare_nodes(root)
+    status = query_daemon(root, {"request": "status"}).get("status")
+    if not status:
+        return
+    require_current_daemon(root, status)
+    findings = [finding for finding in findings_of(status) if finding["service"] in instances]
+    lines = finding_lines(status, filter(_matters_after_move, findings))
+    for line in lines:
         print(f"warning: {line}", file=sys.stderr)
+    if lines and has_stacks and sys.stdin.isatty():
+        print(f"the move begins in {MOVE_WARNING_S:g} s: Ctrl-C cancels it", file=sys.stderr)
+        time.sleep(MOVE_WARNING_S)
+
+
+def _matters_after_move(finding: FindingStatus) -> bool:
+    is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
+    return is_local_data or finding["id"] == "node-unlike"
 
 
 def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:

@@ -151,13 +151,11 @@ def _disk_users(_root: Root, _node: str, request: Request) -> DiskUse:
     mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
     further = [mount for mount in mounts if mount.root == f"/{directories.META_DIR}{mount.mount_point}"]
     facts = device_facts(device)
-    if not isinstance(facts, str):
-        in_use_by = facts.in_use_by
-    else:  # a logical volume has no device while it is inactive
-        in_use_by = "" if facts == NO_SUCH_DEVICE else facts
+    if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
+        return DiskUse(mounted=(), in_use_by="", further=())
     return DiskUse(
         mounted=tuple(mount.mount_point for mount in mounts),
-        in_use_by=in_use_by,
+        in_use_by=facts if isinstance(facts, str) else facts.in_use_by,
         further=tuple(mount.mount_point for mount in further),
     )
 

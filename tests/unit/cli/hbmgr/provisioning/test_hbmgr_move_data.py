@@ -118,6 +118,24 @@ def test_move_is_refused_before_the_stop(running):
     assert running.target["why"] == ""
 
 
+def test_empty_directory_does_not_replace_the_files_of_another_node(running):
+    """After a switch, a new volume is empty on the node that runs the service."""
+    (running.more / "letter").unlink()
+    running.cluster.on_n2 = DirStats(9, 900)
+    with pytest.raises(HbError, match=r"is empty on n1, and has files on n2.*--data-from n2"):
+        running.type("move-data", running.more, "--data-from", "n1")
+    assert running.target["word"] == "on"
+
+
+def test_only_files_that_the_disk_has_are_offered_for_deletion(running):
+    running.cluster.on_n2 = DirStats(9, 900)
+    running.cluster.seen["n2"]["service set aside"] = {"renamed": [str(running.more)]}
+    output = running.type("move-data", running.more, "--data-from", "n1").output
+    by_node = {line[:2]: line for line in output if "the old files any more" in line}
+    assert "delete them when you wish" in by_node["n1"]
+    assert "look before you delete them" in by_node["n2"]
+
+
 def test_only_one_node_mounts_and_only_while_the_service_is_off(running):
     with pytest.raises(HbError, match="STARTED on n1: first run hbmgr off web"):
         running.type("mount")

@@ -1,0 +1,19 @@
+"""Wraps a sentence for a terminal, so that its paths and commands can still be pasted."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+
+# Inside a sentence, a command or a line for a file stands between pairs of spaces.
+_SET_OFF = re.compile(r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)")
+_UNBROKEN_SPACE = "\0"
+
+
+def wrap_sentence(text: str, width: int, later_indent: str = "") -> list[str]:
+    """Return the lines; one is longer than `width` if a path or a command is."""
+    marked = _SET_OFF.sub(lambda match: match[0].replace(" ", _UNBROKEN_SPACE), text)
+    lines = textwrap.wrap(
+        marked, width, subsequent_indent=later_indent, break_on_hyphens=False, break_long_words=False
+    )
+    return [line.replace(_UNBROKEN_SPACE, " ") for line in lines] or [""]
