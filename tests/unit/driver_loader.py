@@ -53,6 +53,13 @@ RECORDERS = []
 SLOW_TOOLS = ("e2fsck", "mount ", "vgchange", "mdadm --assemble", "mdadm --stop", "drbdadm primary")
 
 
+def note_service_start(resource):
+    """Leave the flag that the agent writes when it starts the whole service."""
+    runtime_dir = Path(resource.context.runtime)
+    runtime_dir.mkdir(parents=True, exist_ok=True)
+    (runtime_dir / f"{resource.context.svcname}.started").touch()
+
+
 class Recorder:
     """A context's log lines, and its `run` fed by a transcript: [(argv, CommandResult or status)].
 

@@ -115,10 +115,14 @@ class ComposeProject(ExternallyManagedResource):
         name = self.options["project"] or default_name.strip("-_")
         docker_exe = self.context.default("docker_exe") or "docker"
         settings = {keyword: self.options[keyword] for keyword in _ARG_KEYS}
+        stacks = [each for each in self.context.service_resources() if isinstance(each, ComposeProject)]
+        settings["is_one_of_many"] = len(stacks) > 1
         compose = Compose(self.context.run, project=name, docker=docker_exe, socket=self.socket, **settings)
         return Project(compose, self.context)
 
     def ask_before_start(self) -> Optional[Status]:
+        if self.managed.compose.is_one_of_many:
+            _ = self.managed.compose.program  # found now, it serves all the processes of a parallel start
         with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
             is_unread = self.managed.config is None and not self.is_resumed
             if is_unread and any(container.is_alive for container in self.managed.existing()):

@@ -26,6 +26,7 @@ LIMIT_S = 30.0
 NONE = "none"  # the value in `overrides` that means: use no override file
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
+_STANDALONE = ("docker-compose",)
 _VARIABLES_FILE = Path(__file__).with_name("variables.yaml")
 _FILLED_LABEL = re.compile(r"""^ +(\w+): ['"]?<(.*?)>['"]?$""", re.MULTILINE | re.DOTALL)
 # Patterns for the YAML that compose 1 prints: a service with its lines, and a service's profiles.
@@ -73,12 +74,25 @@ def paths_of(container: Container, label: str = "config_files") -> tuple[str, ..
     return tuple(str(Path(folder, name)) for name in file_names.split(",") if name)
 
 
-@functools.lru_cache(maxsize=1)
-def _plugin_command(run: Run, docker: str) -> tuple[str, ...]:
+@functools.lru_cache(maxsize=2)
+def _plugin_command(run: Run, docker: str, is_one_of_many: bool) -> tuple[str, ...]:
     """Raise ActionError without the plugin. Only a success is kept: one call serves dozens of projects."""
+    plugin_path = _plugin_path(run) if is_one_of_many and docker == "docker" else ""
+    if plugin_path:
+        return (plugin_path,)
     if run([docker, "compose", "version"], LIMIT_S).status != 0:
         raise ActionError(f"{docker} has no plugin compose")
     return (docker, "compose")
+
+
+def _plugin_path(run: Run) -> str:
+    """Ask the client where its plugin is; "" if it does not tell."""
+    with contextlib.suppress(ActionError), parsing_docker_reply():
+        reply = run(["docker", "info", "--format={{json .ClientInfo.Plugins}}"], LIMIT_S)
+        for plugin in json.loads(reply.stdout):
+            if plugin["Name"] == "compose" and not plugin.get("Err"):
+                return str(plugin["Path"])
+    return ""
 
 
 @dataclass(frozen=True)
@@ -94,6 +108,8 @@ class Compose:
     profiles: Sequence[str] = ()
     docker: str = "docker"
     socket: str = SYSTEM_SOCKET
+    # For many projects, the plugin is called without the client `docker`, which triples the cost of a call.
+    is_one_of_many: bool = False
 
     @property
     def folder(self) -> Path:
@@ -124,22 +140,23 @@ class Compose:
         return query_variables(call, self.folder, [str(self.folder / name) for name in self.env_files])
 
     @functools.cached_property
-    def _program(self) -> tuple[str, ...]:
+    def program(self) -> tuple[str, ...]:
         """The plugin `docker compose`, or else `docker-compose`, which needs no client."""
         with contextlib.suppress(ActionError):
-            return _plugin_command(self.run, self.docker)
-        return ("docker-compose",)
+            return _plugin_command(self.run, self.docker, self.is_one_of_many)
+        return _STANDALONE
 
     @functools.cached_property
     def is_v1(self) -> bool:
         """Whether this is compose 1, which has neither JSON nor a dry run."""
-        is_binary = len(self._program) == 1
-        return is_binary and self.run([*self._program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
+        if self.program != _STANDALONE:
+            return False
+        return self.run([*self.program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
 
     @property
     def _prefix(self) -> tuple[str, ...]:
         variables = (f"PWD={self.folder}", f"DOCKER_HOST=unix://{self.socket}")
-        return ("env", f"--chdir={self.folder}", *variables, *self._program)
+        return ("env", f"--chdir={self.folder}", *variables, *self.program)
 
     def command(self, *args: str) -> tuple[str, ...]:
         """Return a command line that runs compose in the project's directory."""

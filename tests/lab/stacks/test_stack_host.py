@@ -5,6 +5,7 @@ They share each switch and each fault, so this is one test.
 
 from __future__ import annotations
 
+import json
 import re
 import time
 
@@ -96,6 +97,21 @@ class Story(StackHost):
         self.expect_protected()
         assert others <= self.start_times(self.n1)
 
+    def add_a_volume(self) -> None:
+        """A switch just after the deployment names the new volume, and the printed command rescues it."""
+        blog = plain_stack("blog")
+        blog["services"]["blog"]["volumes"].append("cache:/cache")
+        blog["volumes"]["cache"] = {}
+        self.n1.run(f"echo '{json.dumps(blog)}' >/opt/blog/compose.yaml; cd /opt/blog; docker compose up -d")
+        self.n1.run("docker exec blog-blog-1 sh -c 'echo kept >/cache/note'")
+        assert "blog_cache" in self.n1.run(f"hbmgr switch {SERVICE} 2>&1", LIMIT_S)
+        self.expect_data_on(self.n2)
+        repair = re.search(r"(hbmgr off .*?)  on n1", self.n1.status("hbmgr check", LIMIT_S))[1]
+        self.n1.run(repair, LIMIT_S)
+        self.expect_data_on(self.n1)
+        assert self.n1.run("docker exec blog-blog-1 cat /cache/note") == "kept\n"
+        self.expect_protected()
+
     def kill_one_stack(self) -> None:
         others = {line for line in self.start_times(self.n1) if not line.startswith("/blog-")}
         self.n1.run("docker kill blog-blog-1 blog-db-1")
@@ -179,6 +195,7 @@ STEPS = (
     Story.prune_the_spare_node,
     Story.update,
     Story.join,
+    Story.add_a_volume,
     Story.kill_one_stack,
     Story.cut_power,
     Story.isolate,

@@ -11,9 +11,19 @@ from opensvc_hb.core.model.monitored_resources import WatchedResource, record_pr
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.containers import compose, declared
+from opensvc_hb.linux.containers.compose import Compose
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.process.table import read_pid
-from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
+from tests.unit.driver_loader import (
+    Recorder,
+    alarms_of,
+    checked,
+    context,
+    converted,
+    driver,
+    module,
+    note_service_start,
+)
 from tests.unit.fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 OWN = {"com.docker.compose.project": "svc1-1"}
@@ -140,6 +150,21 @@ def test_second_compose_project_using_same_file_gives_warning(shop):
     engine.named("other").labels["com.docker.compose.project.config_files"] = str(file)
     assert "write project = else" in checked(make([PLUGIN, config(file)]))[0]
     assert checked(make([PLUGIN, config(file)], project="svc1-1")) == ()
+
+
+@pytest.mark.parametrize(
+    ("plugins", "program"),
+    [
+        ([{"Name": "buildx", "Path": "/b"}, {"Name": "compose", "Path": "/c"}], ("/c",)),
+        ([{"Name": "compose", "Path": "/c", "Err": "it does not run"}], ("docker", "compose")),
+        (None, ("docker", "compose")),
+    ],
+)
+def test_plugin_is_looked_up_once_for_many_projects_and_called_without_the_client(plugins, program):
+    lookup = ("docker info --format={{json .ClientInfo.Plugins}}", (0, json.dumps(plugins), ""))
+    recorder = Recorder([lookup] if program == ("/c",) else [lookup, PLUGIN])
+    for file in ("/blog/compose.yaml", "/shop/compose.yaml"):
+        assert Compose(recorder.run, file, is_one_of_many=True).program == program
 
 
 @pytest.mark.parametrize("version", ["2.26.1", "1.29.2"])
@@ -377,7 +402,9 @@ def test_monitor_restarts_a_crashed_container_through_the_engine(shop, monkeypat
     make([PLUGIN, config(file, "web")]).protect()
     engine.named("web").state = "exited"
     engine.named("web").exit_code = 137
+    engine.named("web").finished_at = "2201-01-01T00:00:00Z"
     resource = make()
+    note_service_start(resource)
     resource.is_resumed = resource.can_resume()
     resource.ready_limit_s = 60.0
     resource.start()

@@ -20,7 +20,7 @@ from opensvc_hb.linux.containers import declared, restart_policies
 from opensvc_hb.linux.containers.docker_networks import Network, Subnet
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork
 from opensvc_hb.linux.kernel_files import command_line
-from tests.unit.driver_loader import Recorder, context, converted, driver, module
+from tests.unit.driver_loader import Recorder, context, converted, driver, module, note_service_start
 from tests.unit.fake_engine import (
     FakeContainer,
     FakeEngine,
@@ -238,8 +238,7 @@ def test_container_of_an_earlier_run_is_started_only_by_compose(node, finished_a
     node.engine.containers.remove(node.engine.named("db"))
     resource = node.resource()
     resource.protect()
-    Path(resource.context.runtime).mkdir(parents=True, exist_ok=True)
-    Path(resource.context.runtime, f"{resource.context.svcname}.started").touch()
+    note_service_start(resource)
     web = node.engine.named("web")
     web.state = "exited"
     web.exit_code = 255
