@@ -18,7 +18,7 @@ from tests.vm.cluster import HOSTS
 from tests.vm.san import CABLES, PATHS, SET_UP_LIMIT_S, SanBed, wwid_of
 from tests.vm.services import WEB
 from tests.vm.uploads import FOLDER, SERVER_FILES, Uploader
-from tests.vm.vm import STATE_LIMIT_S, File, wait
+from tests.vm.vm import File, wait
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/disks.md"
 ADDRESS = HOSTS[WEB]
@@ -30,9 +30,13 @@ OWN_WORDS = {
     "192.0.2.10": ADDRESS,
 }
 DATA_LUN = f"/dev/disk/by-id/dm-uuid-mpath-{wwid_of('data')}"
+# On an emulated processor a status takes longer than the default interval, which starves all other work.
+FEWER_STATUSES = File.of(
+    "/etc/opensvc/hb/conf.d/slow.conf", "[hb]\nmonitor_interval = 40\nstatus_interval = 120\n"
+)
 # Each of these is longer than the wait after which a service would move.
 SHORT_FAULT_S = 45.0
-STALL_S = 80.0
+STALL_S = 120.0
 
 
 def recipe():
@@ -57,7 +61,7 @@ def wait_spare(bed, node):
         return service is not None and service["protection"] == "protected"
 
     node.wait_state("web", "STOPPED")
-    wait(is_ready, STATE_LIMIT_S, f"{node.name} could take the service", bed.report)
+    wait(is_ready, SET_UP_LIMIT_S, f"{node.name} could take the service", bed.report)
     assert not has_volume(node)
 
 
@@ -78,6 +82,8 @@ def prepare_nodes(bed):
 def form_cluster(bed):
     for command in recipe()[2][:-1]:
         print(bed.deb1.run(command, SET_UP_LIMIT_S).check().out)
+    bed.on_both(lambda node: node.write(FEWER_STATUSES))
+    bed.on_both(lambda node: node.run("hbmgr reload").check())
 
 
 def add_service(bed):
