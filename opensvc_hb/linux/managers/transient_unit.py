@@ -7,7 +7,6 @@ denies to a daemon. Source: systemd-run(1); systemd.exec(5), StandardOutput=.
 from __future__ import annotations
 
 import os
-import tempfile
 from pathlib import Path
 from typing import Sequence
 
@@ -21,6 +20,8 @@ def run_in_unit(
     run: Run, options: Sequence[str], command: Sequence[str], limit_s: float, runtime_dir: Path
 ) -> CommandResult:
     """Run a command with these options of systemd-run; raises ActionError if it cannot be run."""
+    import tempfile  # imported late: each stop loads this module, and the guardian gives a stop little time
+
     try:
         runtime_dir.mkdir(parents=True, exist_ok=True)
         folder = tempfile.TemporaryDirectory(prefix="output-", dir=runtime_dir)  # private: it may get secrets
