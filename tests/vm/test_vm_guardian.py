@@ -12,9 +12,9 @@ HOLD = f"truncate -s 4M {MOUNT_POINT}/inner && losetup --find {MOUNT_POINT}/inne
 BY_SYSRQ = "reset = sysrq\n"
 BY_WATCHDOG = "reset = watchdog\nwatchdog = /dev/watchdog0\n"
 """softdog's."""
-TIMEOUT_S = 60
-"""The guardian gives a stop action a tenth of it, and what follows the kill 15 %: on these machines
-a stop takes two seconds when they do nothing else, and six beside other programs.
+TIMEOUT_S = 110
+"""The guardian gives a stop action a tenth of it. On these machines a stop takes from two seconds, on a fast
+and idle host, to more than seven.
 """
 KEPT_DEAD = "/etc/systemd/system/opensvc-hb.service.d/kept-dead.conf"
 
