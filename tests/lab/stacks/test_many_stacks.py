@@ -17,9 +17,13 @@ from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, StackHost, do
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
-PLAIN_SCRIPT = (
-    "for folder in /opt/*/; do [ -e $folder/compose.yaml ] && (cd $folder; docker compose up -d) & done; wait"
-)
+# The directories that `add` has renamed have compose files too, and are left out.
+PLAIN_SCRIPT = """
+for folder in /opt/proxy /opt/app? /opt/app??; do
+    [ -d $folder ] && (cd $folder; docker compose up -d) &
+done
+wait
+"""
 
 
 def small_stack(name: str) -> dict[str, object]:
