@@ -13,7 +13,9 @@ from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonN
 from opensvc_hb.linux.containers import declared as declared_containers
 from opensvc_hb.linux.containers.declared import PROJECT, Containers
 from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
+from opensvc_hb.linux.managers.transient_unit import run_in_unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.application import Application, container_list
@@ -315,6 +317,14 @@ def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(no
     assert alarms_of(node.app()) == ()
     node.app().stop()
     assert node.containers()["proxy"] == ("running", "always")
+
+
+def test_output_that_cannot_be_read_is_an_error_and_not_an_empty_answer(tmp_path):
+    def run_without_output(argv, _limit_s):
+        return CommandResult(tuple(argv), 0, "", "")
+
+    with pytest.raises(ActionError, match=r"docker has run, but its output \S+ cannot be read"):
+        run_in_unit(run_without_output, (), ("docker", "compose", "config"), 5.0, tmp_path)
 
 
 def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):

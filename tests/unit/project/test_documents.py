@@ -101,6 +101,7 @@ def parser_defaults():
     """Return the default of each option that has one, by command and option."""
     (commands,) = [each for each in make_parser()._actions if isinstance(each, argparse._SubParsersAction)]
     found = {("events", "--last"): str(SHOWN_COUNT)}  # the command applies it, because --since lifts it
+    found["setup", "--timeout"] = f"{TIMEOUT_S:g}"  # the same, because --watchdog may raise it
     for command, parser in commands.choices.items():
         for action in parser._actions:
             if action.default and action.default != argparse.SUPPRESS and action.dest != "format":

@@ -146,7 +146,7 @@ def findings_of(cluster, name):
     loader = Loader(cluster.roots["n1"], "n1")
     findings = [finding for _, finding in parted_stack_findings(loader, loader.service(name))]
     assert all(finding.is_advisory for finding in findings)
-    return [finding.cause for finding in findings]
+    return [finding.text for finding in findings]
 
 
 def test_services_that_share_a_network_have_one_finding_until_they_move_together(cluster, host):
