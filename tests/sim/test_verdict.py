@@ -317,7 +317,10 @@ def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(mon
 
     def compare(_root):
         volume = undeclared_use(svcname, "a new volume will not move", is_data=True)._replace(node="deb1")
-        checked = {**evidence.checked, ("deb1", svcname): [volume]}
+        typing_error = Finding(
+            "not-checked", Severity.UNKNOWN, svcname, node="deb1", quoted="compose cannot use its file"
+        ).with_facts(kind="compose-file")
+        checked = {**evidence.checked, ("deb1", svcname): [volume, typing_error]}
         answer["status"] = cluster.status("deb1", replace(evidence, checked=checked))
 
     monkeypatch.setattr(parted_stacks, "stacks_of", lambda _root, _svcname: ["blog"])
@@ -325,7 +328,9 @@ def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(mon
     monkeypatch.setattr(orders, "query_daemon", lambda _root, _request: answer)
     monkeypatch.chdir(tmp_path)
     orders.require_safe_stop(Namespace(command="switch", force=False), Root(tmp_path), ["app"])
-    assert "a new volume will not move" in capsys.readouterr().err
+    warnings = capsys.readouterr().err
+    assert "a new volume will not move" in warnings
+    assert "compose cannot use its file" in warnings
 
 
 def test_held_service_on_a_silent_node_is_not_called_stopped():

@@ -151,7 +151,8 @@ class LeaveCommand:
                 report("\n".join(f"    cp --archive {copies[folder]}/. {folder}" for folder in uncopied))
             else:
                 report(f"Delete the disk's old files when you wish: {' '.join(copies.values())}")
-        report(f"To run it on {self._node} with its restart policies: docker compose up -d --force-recreate")
+        report(f"To run it on {self._node} with its restart policies:")
+        report("    docker compose up -d --force-recreate")
 
 
 def _is_named(stack: ServiceResource, word: str) -> bool:

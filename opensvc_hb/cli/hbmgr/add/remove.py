@@ -78,7 +78,8 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
     for line in _leftover_data_text(name, next(iter(by_node.values()))):
         procedure.report(line)
     if stacks:
-        procedure.report("A stack gets its restart policies back with: docker compose up -d --force-recreate")
+        procedure.report("To start a stack with its restart policies, run in its directory:")
+        procedure.report("    docker compose up -d --force-recreate")
     return ExitCode.DONE
 
 

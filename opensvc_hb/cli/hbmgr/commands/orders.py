@@ -45,7 +45,7 @@ def require_safe_stop(options: argparse.Namespace, node_root: Root, names: Optio
 
 
 def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
-    """Print the differences between the nodes, and the data that would stay behind.
+    """Print the differences between the nodes, the data that would stay behind, and bad compose files.
 
     Users deploy and prune compose stacks without the cluster, so the nodes of a stack are compared anew.
     """
@@ -69,8 +69,11 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
 
 def _matters_after_move(finding: FindingStatus) -> bool:
+    from opensvc_hb.agent.support.findings import FindingKind
+
     is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
-    return is_local_data or finding["id"] == "node-unlike"
+    is_bad_compose_file = finding.get("facts", {}).get("kind") == FindingKind.COMPOSE_FILE.value
+    return is_local_data or is_bad_compose_file or finding["id"] == "node-unlike"
 
 
 def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:
