@@ -308,7 +308,10 @@ def test_switch_warns_of_a_known_difference_of_its_service(monkeypatch, capsys, 
     assert ("app.conf differs" in capsys.readouterr().err) is warns
 
 
-def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(monkeypatch, capsys, tmp_path):
+@pytest.mark.parametrize("is_compared", [True, False])
+def test_switch_of_a_stack_compares_first_and_names_what_would_be_missing(
+    monkeypatch, capsys, tmp_path, is_compared
+):
     cluster = Cluster()
     evidence = evidence_of(cluster.world, "deb1")
     svcname = cluster.inputs("deb1").state.config.services["app"].svcname
@@ -322,6 +325,7 @@ def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(mon
         ).with_facts(kind="compose-file")
         checked = {**evidence.checked, ("deb1", svcname): [volume, typing_error]}
         answer["status"] = cluster.status("deb1", replace(evidence, checked=checked))
+        return {"ok": is_compared}
 
     monkeypatch.setattr(parted_stacks, "stacks_of", lambda _root, _svcname: ["blog"])
     monkeypatch.setattr(daemon_link, "compare_nodes", compare)
@@ -331,6 +335,7 @@ def test_switch_of_a_stack_compares_first_and_names_the_data_that_would_stay(mon
     warnings = capsys.readouterr().err
     assert "a new volume will not move" in warnings
     assert "compose cannot use its file" in warnings
+    assert ("the nodes were not compared now" in warnings) is not is_compared
 
 
 def test_held_service_on_a_silent_node_is_not_called_stopped():

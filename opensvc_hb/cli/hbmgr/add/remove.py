@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 from functools import partial
-from typing import Iterator, Mapping
+from typing import Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.monitoring.parted_stacks import stacks_of
@@ -64,11 +64,9 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
         steps.append(Step(f"remove its file on {node}", partial(_remove, clients[node], name), is_final=True))
     procedure.show_plan(steps)
     stacks = [stack.resource.label for stack in stacks_of(root(), name)]
-    if len(stacks) > 1 and procedure.is_interactive:
-        procedure.report(f"{name} has {len(stacks)} stacks. To remove only one of them, add --compose FILE")
-        if not dialogue.confirm(f"Stop and remove {', '.join(stacks)}?", False):
-            procedure.report("nothing was stopped or removed")
-            return ExitCode.DONE
+    if not _may_remove_stacks(name, stacks, procedure):
+        procedure.report("nothing was stopped or removed")
+        return ExitCode.DONE
     procedure.run_steps(steps)
     if loaded_node is None:
         procedure.report(
@@ -81,6 +79,14 @@ def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client
         procedure.report("To start a stack with its restart policies, run in its directory:")
         procedure.report("    docker compose up -d --force-recreate")
     return ExitCode.DONE
+
+
+def _may_remove_stacks(name: str, stacks: Sequence[str], procedure: Procedure) -> bool:
+    """Ask before several stacks are stopped: the operator may have forgotten `--compose`."""
+    if len(stacks) < 2 or not procedure.is_interactive:
+        return True
+    procedure.report(f"{name} has {len(stacks)} stacks. To remove only one of them, add --compose FILE")
+    return dialogue.confirm(f"Stop and remove {', '.join(stacks)}?", default=False)
 
 
 def _require_unused(name: str, replies: Mapping[str, Parts]) -> None:

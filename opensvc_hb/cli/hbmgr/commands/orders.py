@@ -53,8 +53,8 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
     from opensvc_hb.agent.support.daemon_link import compare_nodes
 
     has_stacks = any(stacks_of(root, instance["service"]) for instance in instances.values())
-    if has_stacks:
-        compare_nodes(root)
+    if has_stacks and not compare_nodes(root).get("ok"):
+        print("warning: the nodes were not compared now: see hbmgr check", file=sys.stderr)
     status = query_daemon(root, {"request": "status"}).get("status")
     if not status:
         return
