@@ -47,6 +47,7 @@ KERNEL_SETTINGS = (
     # With fixed addresses qemu translates a program once, not at each start: scripts run 3 times as fast.
     "norandmaps",
 )
+TRANSLATED_CODE_MIB = 1024  # if this cache is full, qemu translates everything again
 SHOWN_LINES = 40
 SYNC_LIMIT_S = 30.0
 REPORT_LIMIT_S = 30.0
@@ -247,7 +248,8 @@ class Vm(ClusterNode):
         words = [
             *self.network,
             *("setpriv", "--pdeathsig", "KILL", "--", "qemu-system-x86_64", "-nodefaults", "-no-user-config"),
-            *("-accel", "tcg,tb-size=256", "-cpu", "Nehalem", "-m", str(self.memory_mib), "-no-reboot"),
+            *("-accel", f"tcg,tb-size={TRANSLATED_CODE_MIB}", "-cpu", "Nehalem"),
+            *("-m", str(self.memory_mib), "-no-reboot"),
             *("-display", "none", "-qmp", "stdio", "-device", "virtio-rng-pci"),
             *("-chardev", f"file,id=console,path={self.console},append=on", "-serial", "chardev:console"),
             *("-kernel", str(self.image.kernel), "-initrd", str(self.image.initial)),
