@@ -225,7 +225,7 @@ class Node:
             "lv_name": "lv1",
             "lv_path": "/dev/vg1/lv1",
             "lv_active": "active" if self.active else "",
-            "lv_attr": "-wi-a-----" if self.active else "-wi-------",
+            "lv_attr": f"-wi-{'a' if self.active else '-'}{'o' if self.in_use else '-'}----",
         }
         return 0, json.dumps({"report": [{"lv": [row]}]}), ""
 
@@ -236,6 +236,8 @@ class Node:
         return 0, "global {\n\tevent_activation=1\n}\n", ""
 
     def _vgchange(self, words: list[str]) -> Output:
+        if words[1] == "--refresh":
+            return 0, "", ""
         if words[1] == "-a":
             if words[2] == "n" and self.in_use:
                 return 5, "", "  Logical volume vg1/lv1 contains a filesystem in use.\n"

@@ -37,6 +37,12 @@ FEWER_STATUSES = File.of(
 # Each of these is longer than the wait after which a service would move.
 SHORT_FAULT_S = 45.0
 STALL_S = 120.0
+BACKUP = """\
+set -e
+lvcreate --snapshot --name backup --size 16M web/data
+mount --read-only /dev/web/backup /mnt
+systemd-run --property WorkingDirectory=/mnt sleep infinity
+"""
 
 
 def recipe():
@@ -108,9 +114,12 @@ def lose_one_path(bed, client):
 def lose_all_paths(bed, client):
     """Both nodes lose them, and the service waits. It moves when only the spare node has its paths back.
 
-    The volume's extents move first: a node that had kept it active would find old data.
+    Somebody has activated the group on the spare node, and the volume's extents move after that: with its old
+    layout that node would find old data. A backup works in a snapshot.
     """
+    bed.deb2.run("vgchange --activate y web").check()
     bed.deb1.run(f"pvmove --interval 1 --alloc anywhere {DATA_LUN}:0-15 {DATA_LUN}:32-47").check()
+    bed.deb1.run(BACKUP).check()
     server = client.wait_served(bed.deb1.name)
     for node, path in itertools.product(bed.nodes, PATHS):
         bed.cut(node, path)
@@ -133,6 +142,10 @@ def get_paths_back(bed):
 
 
 def lose_cables(bed, client):
+    """This stop is clean, so it leaves no tag that would warn the spare node of its old layout."""
+    bed.deb1.run("vgchange --activate y web").check()
+    bed.deb2.run("lvremove --yes web/backup").check()
+    bed.deb2.run(f"pvmove --interval 1 --alloc anywhere {DATA_LUN}:32-47 {DATA_LUN}:16-31").check()
     server = client.wait_served(bed.deb2.name)
     active_cable = bed.deb2.read("/sys/class/net/bond0/bonding/active_slave").strip()
     bed.deb2.set_carrier(active_cable, False)

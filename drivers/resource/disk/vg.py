@@ -33,12 +33,21 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage import lvm
-from opensvc_hb.linux.storage.disks import Disk, active_volumes, multipath_devices, no_path_text, volume_name
+from opensvc_hb.linux.storage.disks import (
+    Disk,
+    active_volumes,
+    mounted_disk,
+    multipath_devices,
+    no_path_text,
+    volume_name,
+)
+from opensvc_hb.linux.tracking.busy import stop_obstacles
 
 from .._commands import run_logged, run_ok, run_retrying
 from .._findings import findings_of
 from .._keywords import regex_converter, required_word
 from .._reservation_check import disks_of_arrays, require_reservation
+from ..fs._unmounting import Unmounter
 
 # The rules for a volume group's name are those of lvm(8).
 parse_vg_name = regex_converter(r"(?!-|\.\.?\Z)[A-Za-z0-9+_.-]{1,127}", "is not the name of a volume group")
@@ -65,6 +74,7 @@ class DiskVg(Resource):
 
     sys_path: ClassVar[Path] = Path("/sys")
     retry_s: ClassVar[float] = 1.0  # the pause between attempts to deactivate the group
+    proc_path: ClassVar[Path] = Path("/proc")
     tools_path: ClassVar[str] = SYSTEM_PATH
     systemd_paths: ClassVar[tuple[Path, ...]] = (Path("/usr/lib/systemd"), Path("/lib/systemd"))
 
@@ -168,12 +178,8 @@ class DiskVg(Resource):
             self.context.info(f"{self.name} is already up")
             return
         self._check_group(volume_group)
-        if volume_group.active and self._foreign_tags(volume_group):
-            # Reactivate the group: the other node may have changed its volumes in the meantime.
-            self.context.warning(
-                f"{self.name} is active here, though it is not this node's: deactivated first"
-            )
-            self._deactivate()
+        if volume_group.active or self._mapper_names():
+            self._drop_old_layout(volume_group)
         self._set_node_tag(volume_group)
         try:
             self._activate()
@@ -183,17 +189,17 @@ class DiskVg(Resource):
         self.activated = not volume_group.active or bool(self._foreign_tags(volume_group))
 
     def stop(self) -> None:
-        if self._pathless_maps():  # LVM would also read the node's other disks, which may still queue
-            self._remove_stale_dm()
-            return
-        volume_group = lvm.volume_group(self.context.run, self.name)
+        self._unmount_snapshots()
+        # Without a path, LVM would also read the node's other disks, which may still queue.
+        volume_group = None if self._pathless_maps() else lvm.volume_group(self.context.run, self.name)
         if volume_group is None and self._mapper_names():
-            self._remove_stale_dm()
+            self._remove_from_kernel(f"{self.name} cannot be found on any disk, and is active")
             return
-        if volume_group is None or not (volume_group.active or self.tag in volume_group.tags):
+        is_active = volume_group is not None and bool(volume_group.active or self._mapper_names())
+        if volume_group is None or not (is_active or self.tag in volume_group.tags):
             self.context.info(f"{self.name} is already down")
             return
-        if volume_group.active:
+        if is_active:
             self._remove_partitions(volume_group)
             self._deactivate()
             volume_group = self._require_group()
@@ -202,6 +208,42 @@ class DiskVg(Resource):
             raise ActionError(f"{self.name} is still active: {lv_names}")
         if self.tag in volume_group.tags:
             self._remove_tag()
+
+    def _drop_old_layout(self, volume_group: lvm.VolumeGroup) -> None:
+        """Another node may have moved or resized the volumes since they were activated here.
+
+        A group without a tag is no exception, because that node's stop has removed its tag.
+        """
+        is_open = any(volume.is_open for volume in volume_group.volumes)
+        if is_open and not self._foreign_tags(volume_group):
+            run_ok(self.context, ["vgchange", "--refresh", self.name], self.context.limit_s("start"))
+            return
+        self.context.warning(f"{self.name} is active here, though it is not this node's: deactivated first")
+        self._deactivate()
+
+    def _unmount_snapshots(self) -> None:
+        """A backup must not keep the service on a sick node. A planned move was refused before this point."""
+        volumes = active_volumes(self.name, self.sys_path)
+        snapshots = [volume for volume in volumes if volume.is_snapshot]
+        if not snapshots:
+            return
+        unmounter = Unmounter(self.context, self.proc_path, is_urgent=self.stop_by is None)
+        mounts = unmounter.mounts()
+        snapshot_mounts = []
+        for mount in mounts:
+            volume = mounted_disk(mount, self.sys_path)
+            if volume is None or volume not in volumes:
+                continue
+            if not volume.is_snapshot:
+                return  # the group stays busy anyway, so no backup is ended for nothing
+            snapshot_mounts.append(mount)
+        for mount in snapshot_mounts:
+            self.context.warning(f"the snapshot {mount.source} is mounted on {mount.mount_point}")
+        unmounter.unmount(mounts, snapshot_mounts, {})
+        # dmeventd detaches the mount of a snapshot that has failed, and leaves its users running.
+        for snapshot in snapshots:
+            if snapshot.has_open_file_system(self.sys_path):
+                unmounter.kill_users(snapshot.number, snapshot.path)
 
     def _pathless_maps(self) -> list[Disk]:
         maps: list[Disk] = []
@@ -325,23 +367,31 @@ class DiskVg(Resource):
         argv = ["vgchange", "-a", "n", self.name]
         result = run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s)
         if result.status != 0:
-            raise ActionError(f"{self.name} cannot be deactivated: {result.error_text}")
+            raise ActionError(
+                f"{self.name} cannot be deactivated: {self._obstacles_text() or result.error_text}"
+            )
+        if self._mapper_names():  # another node has removed these volumes
+            self._remove_from_kernel(f"{self.name} has active volumes that LVM no longer knows")
 
-    def _remove_stale_dm(self) -> None:
-        """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
-        problem_text = f"{self.name} cannot be found on any disk, and is active"
-        dm_names = self._mapper_names()
+    def _remove_from_kernel(self, problem_text: str) -> None:
+        """Remove the active volumes with dmsetup, because LVM cannot."""
         self.context.warning(f"{problem_text}: its volumes are removed from the kernel")
-        limit_s = self.context.limit_s("stop")
-        while dm_names:
-            results = [
-                run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in dm_names
-            ]
-            previous_names = dm_names
-            dm_names = self._mapper_names()
-            if len(dm_names) == len(previous_names):  # fail only if a round has removed no volume
-                boot_warning = " ".join(result.error_text for result in results)
-                raise ActionError(f"{problem_text}: {', '.join(dm_names)}: {boot_warning}")
+        volumes = active_volumes(self.name, self.sys_path)
+        # The hidden parts of a snapshot or a mirror are busy until the volumes above them are gone.
+        for volume in sorted(volumes, key=lambda volume: len(list(volume.layers())), reverse=True):
+            argv = ["dmsetup", "remove", "--retry", volume.mapper_name]
+            result = run_logged(self.context, argv, self.context.limit_s("stop"))
+            if volume.mapper_name in self._mapper_names():
+                tool_text = result.stderr.partition("\n")[0]  # dmsetup repeats it for each attempt
+                raise ActionError(f"{problem_text}: {self._obstacles_text() or tool_text}")
+
+    def _obstacles_text(self) -> str:
+        """Return what keeps the group busy from outside the service, with its remedy; else ""."""
+        holdings = list(self.holds())
+        for sibling in self.context.service_resources():
+            if sibling.group == "fs":
+                holdings += sibling.holds()
+        return "; ".join(stop_obstacles(holdings, 1.0, self.proc_path.parent))
 
     def _remove_tag(self) -> None:
         """Remove our tag; if that fails, only a start by hand on another node is refused."""

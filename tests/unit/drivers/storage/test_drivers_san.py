@@ -17,6 +17,7 @@ from tests.unit.driver_loader import Recorder, context, converted, driver, modul
 from tests.unit.recorded_sysfs import DATA_WWID, OTHER_WWID, RecordedSysfs
 
 VOLUME = "/dev/mapper/data-web--root"
+SNAPSHOT = "/dev/mapper/data-backup"
 MAP = "/dev/mapper/mpatha"
 MAP_WWID = "360014051000000000000000000000000"
 ROOT_MOUNT = "22 1 254:0 / / rw - ext4 /dev/vda rw\n"
@@ -158,6 +159,40 @@ def test_group_without_a_path_is_stopped_without_lvm(node):
     with pytest.raises(ActionError):  # the volumes of the recording stay
         node.resource("disk.vg", "vg#1", vgname="data").stop()
     assert set(node.calls) == {"dmsetup"}
+
+
+def test_volumes_without_a_path_are_removed_from_the_top(node):
+    removed = []
+
+    def dmsetup(argv, _limit_s):
+        volume = node.sysfs.disk(f"/dev/mapper/{argv[-1]}")
+        assert {upper.mapper_name for upper in volume.above() if upper.group} <= set(removed)
+        removed.append(volume.mapper_name)
+        (node.sysfs.top / "block" / volume.name).unlink()
+        return CommandResult(tuple(argv), 0, "", "")
+
+    node.run = dmsetup
+    node.sysfs.set_paths("transport-offline")
+    group = node.resource("disk.vg", "vg#1", vgname="data")
+    group.stop()
+    assert "data-web--root-real" in removed
+    assert group.held() == ()
+
+
+@pytest.mark.parametrize(
+    ("mounted", "unmounts_count"),
+    [([SNAPSHOT], 1), ([SNAPSHOT, MAP], 1), ([SNAPSHOT, VOLUME], 0), ([MAP], 0)],
+)
+def test_stop_unmounts_a_snapshot_if_nothing_else_keeps_the_group_busy(node, mounted, unmounts_count):
+    lines = [
+        f"4{number} 22 {node.sysfs.numbers[dev]} / /mnt/{number} ro - ext4 {dev} ro\n"
+        for number, dev in enumerate(mounted)
+    ]
+    (node.folder / "proc/self/mountinfo").write_text(ROOT_MOUNT + "".join(lines))
+    node.sysfs.set_paths("transport-offline")
+    with pytest.raises(ActionError, match="is active"):  # the volumes of the recording stay
+        node.resource("disk.vg", "vg#1", vgname="data").stop()
+    assert node.calls.count("umount") == unmounts_count
 
 
 @pytest.mark.parametrize(("action", "status"), [("freezestop", Status.WARN), ("crash", Status.DOWN)])

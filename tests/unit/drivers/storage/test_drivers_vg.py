@@ -335,6 +335,18 @@ def test_volume_group_activated_at_boot_is_deactivated_before_takeover(disk):
     ]
 
 
+@pytest.mark.parametrize(
+    ("in_use", "command"), [(False, "vgchange -a n vg1"), (True, "vgchange --refresh vg1")]
+)
+def test_start_after_a_clean_stop_elsewhere_reads_the_layout_of_an_active_group_again(disk, in_use, command):
+    node = Node(disk, "deb1", reserve=False)
+    node.active = True
+    node.in_use = in_use
+    start(node, cluster=True)
+    changes = [line for line in node.ran if line.startswith("vgchange")]
+    assert changes == [command, "vgchange --addtag @deb1 vg1", "vgchange -a y vg1"]
+
+
 def test_stop_of_volume_group_in_use_fails_after_three_tries(disk):
     node = Node(disk, "deb1", reserve=False)
     start(node)
@@ -353,6 +365,8 @@ def kernel_with_volumes(tmp_path, in_use=()):
         place.mkdir(parents=True)
         (place / "name").write_text(f"{name}\n")
         (place / "uuid").write_text("LVM-wJ3DiENoBbGQXq0uMcaekK6mU71WqtXYf4Cz47rjW2lJwbwlqrVytVyZg4hv6cEV\n")
+    (tmp_path / "sys/block/dm-1/slaves").mkdir()
+    (tmp_path / "sys/block/dm-1/slaves/dm-0").symlink_to(tmp_path / "sys/block/dm-0")
     report = answering("absent")
 
     def run(argv, timeout_s):
@@ -381,6 +395,25 @@ def test_stop_fails_when_vanished_volume_group_has_open_volume(tmp_path):
     made = vg(tmp_path, kernel_with_volumes(tmp_path, in_use=["vg--data-lv--one"]))
     reason = "vg-data cannot be found on any disk, and is active: vg--data-lv--one.*: Device or resource busy"
     with pytest.raises(ActionError, match=reason):
+        made.stop()
+
+
+def test_stop_removes_volumes_that_another_node_has_deleted(tmp_path, disk):
+    kernel = kernel_with_volumes(tmp_path)
+    node = Node(disk, "deb1", reserve=False)
+    made = vg(tmp_path, lambda argv, limit_s: (kernel if argv[0] == "dmsetup" else node.run)(argv, limit_s))
+    assert made.held()
+    made.stop()
+    assert made.held() == ()
+
+
+def test_failed_stop_names_the_mount_that_keeps_the_group_busy(tmp_path):
+    made = vg(tmp_path, kernel_with_volumes(tmp_path, in_use=["vg--data-lv--one"]))
+    made.proc_path = tmp_path / "proc"
+    (made.proc_path / "self").mkdir(parents=True)
+    mount = "40 22 253:1 / /mnt rw - ext4 /dev/mapper/vg--data-lv--one rw\n"
+    (made.proc_path / "self/mountinfo").write_text(mount)
+    with pytest.raises(ActionError, match=r"is mounted outside the service: umount /mnt$"):
         made.stop()
 
 
