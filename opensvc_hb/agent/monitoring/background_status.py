@@ -35,7 +35,8 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     root = loader.root
     service = (loader.running if is_started(root, svcname) else loader.service)(svcname)
     is_locked = is_svc_busy(root, svcname)
-    if not is_locked and _runs_here(loader, svcname):
+    runs_here = not is_locked and _runs_here(loader, svcname)
+    if runs_here:
         protect(service)
     service_status = evaluate(loader, service, run_probes=run_in_threads)
     is_locked = is_locked or is_svc_busy(root, svcname)
@@ -44,7 +45,9 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
         **DaemonKeys(in_hand=is_locked),
         **holdings_fields(service),
     }
-    is_idle = not is_locked and service_status.totals.avail not in (Status.UP, Status.WARN)
+    # A spare node may have a part of the service, such as a volume group that somebody has activated.
+    running_statuses = (Status.UP, Status.WARN) if runs_here else (Status.UP,)
+    is_idle = not is_locked and service_status.totals.avail not in running_statuses
     if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
     complete_status(document, loader, service, is_idle)

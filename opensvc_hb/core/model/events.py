@@ -190,6 +190,7 @@ class ResourcesReported(Event):
     missing: Optional[str] = None  # why a start here would fail; None if not checked
     checks: Optional[tuple[ResourceReport, ...]] = None  # the results of `[check#N]` sections, if known
     has_lost_storage: bool = False  # the kernel has given up all file systems of the service
+    is_idle: bool = False  # the service does not run here, so the status has checked what a start needs
 
 
 @dataclass(frozen=True)

@@ -53,6 +53,7 @@ class StatusRecord:
     dangers: tuple[tuple[str, str], ...]  # the rid and the text of each danger, whatever the status
     is_frozen: bool
     is_in_action: bool
+    is_idle: bool  # the service does not run here, so the status has checked what a start needs
     missing_prerequisite: str
     checks: Optional[tuple[ResourceReport, ...]]  # None if the checks have not run
     holds: Optional[list[str]]  # None if that is unknown
@@ -95,6 +96,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
         dangers=tuple(dangers),
         is_frozen=bool(document.get("frozen")),
         is_in_action=ours.get("in_hand", False),
+        is_idle="lacks" in ours,
         missing_prerequisite=ours.get("lacks", ""),
         checks=_read_checks(ours.get("checks", ())),
         holds=ours.get("holds"),

@@ -63,5 +63,5 @@ def on_status(turn: Turn, event: ResourcesReported) -> None:
     if instance is None or instance.action is not None or not instance.verified:
         return
     question = instance.health.disk_question
-    if question.answered != question.heard and event.avail is Avail.DOWN and event.missing is not None:
+    if question.answered != question.heard and event.is_idle and event.avail is not Avail.UNKNOWN:
         turn.announce(with_disk_question(instance, replace(question, answered=question.heard)))

@@ -11,12 +11,11 @@ from typing import Mapping, NamedTuple, Optional
 
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.states import FAILED
+from opensvc_hb.core.model.states import FAILED, NODE_FAULTS
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb, unfreeze_words
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.situation import ResourceHealth, Rule
-from opensvc_hb.core.writers.instance_health import addresses_without_link
 from opensvc_hb.node.finding.edge import fix_of_line
 from opensvc_hb.node.finding.record import Finding, Fix, command
 
@@ -107,7 +106,8 @@ def _advice(instance: Instance, rule: Rule) -> Optional[_Advice]:
     if is_partly_down and instance.health.force_started:
         # an operator only declared the service to be running, so `hbmgr retry` would not start it
         return _Advice("start", "hbmgr stop {name}")
-    if is_partly_down and addresses_without_link(instance):
+    if is_partly_down and any(report.cause in NODE_FAULTS for report in instance.health.failed_resources):
+        # A restart brings no link or disk back.
         return _Advice("switch", "hbmgr switch {name}")
     return _ADVICE_BY_RULE.get(rule.id)
 

@@ -49,6 +49,7 @@ def service_report(service: str, status: StatusRecord) -> ResourcesReported:
         missing=None if status.is_in_action else status.missing_prerequisite,
         checks=status.checks,
         has_lost_storage=has_lost_storage(status.probes),
+        is_idle=status.is_idle,
     )
 
 

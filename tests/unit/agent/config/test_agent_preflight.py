@@ -170,6 +170,14 @@ def test_worker_reports_what_the_status_lacks_with_a_fix_that_works(site, conten
     assert adapter.compare()["checked"] == {"svc": [], "": []}
 
 
+def test_spare_node_with_a_part_of_the_service_still_checks_what_a_start_needs(site):
+    part = "[fs#2]\ntype = tmpfs\ndev = none\nmnt = /dev/shm\n"
+    site.service("svc", f"{BASE}{part}{MEMORY}blocking_pre_start = /nowhere/run\n{HEARTBEAT}")
+    status = NodeAdapter(site.root, "n1", site.loader).status("svc")
+    assert status["avail"] == "warn"
+    assert "/nowhere/run" in status["lacks"]
+
+
 @pytest.mark.parametrize(
     ("method", "expected"),
     [

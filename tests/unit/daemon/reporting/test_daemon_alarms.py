@@ -250,10 +250,11 @@ def test_every_alarm_raised_by_decision_rule_ends_with_suggested_command():
             assert typed.startswith(("hbmgr ", "svcmgr ")), rule.id
 
 
-def test_alarm_about_lost_link_does_not_suggest_starting_service():
+@pytest.mark.parametrize("cause", [Cause.NO_LINK, Cause.DISK_WAITS, Cause.DISK_LOST])
+def test_alarm_about_lost_link_or_disk_does_not_suggest_starting_service(cause):
     [rule] = [rule for rule in RULES if rule.id == "O9"]
     state = pair(State.STARTED)
-    reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", Cause.NO_LINK),)
+    reports = (ResourceReport("ip#1", ProbeStatus.DOWN, "", cause),)
     instance = instance_health.note_failures(state.instances["svc1"], reports, all_up=False)
     text = advice(replace(state, instances={"svc1": instance}), "svc1", rule)
     assert text.endswith("to move it where clients reach it: hbmgr switch svc1")
