@@ -71,10 +71,7 @@ class DiskMemory(NamedTuple):
         return f"{self.dev} is not the disk on which {svcname} last ran; {text}"
 
     def _other_name(self, disk: Disk) -> str:
-        names = (
-            f"/dev/disk/by-id/dm-uuid-{disk.mapper_uuid}" if disk.mapper_uuid else "",
-            f"/dev/disk/by-id/scsi-{disk.lasting_id}",
-        )
+        names = (disk.lasting_path, f"/dev/disk/by-id/scsi-{disk.lasting_id}")
         return next((name for name in names if name != self.dev and name and Path(name).exists()), disk.path)
 
     def _other_disk(self, last: UsedDisk, disk: Disk) -> Optional[OtherDisk]:

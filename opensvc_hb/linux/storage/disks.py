@@ -67,6 +67,11 @@ class Disk(NamedTuple):
         )
 
     @property
+    def lasting_path(self) -> str:
+        """The path of a mapped device that means it on all nodes; "" for any other device."""
+        return f"/dev/disk/by-id/dm-uuid-{self.mapper_uuid}" if self.mapper_uuid else ""
+
+    @property
     def number(self) -> str:
         return text_of(self.folder / "dev")
 

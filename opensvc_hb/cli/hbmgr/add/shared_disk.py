@@ -46,8 +46,16 @@ def _by_each_name(disks: Mapping[str, DiskFacts]) -> dict[str, DiskFacts]:
     return by_name
 
 
-def disk_errors(name: str, disks: Mapping[str, DiskFacts], stated_values: Sequence[str]) -> list[str]:
-    """Return why a disk that exists cannot be shared; `disks` has this node first."""
+def disk_errors(
+    service: str, name: str, disks: Mapping[str, DiskFacts], stated_values: Sequence[str]
+) -> list[str]:
+    """Return why a service cannot have a disk; `disks` has this node first."""
+    are_luns = all(disk.is_multipath and disk.group is None for disk in disks.values())
+    if are_luns and len({disk.lasting_id for disk in disks.values()}) > 1:
+        # The problems of a LUN that the operator did not mean would mislead.
+        return _difference_errors(name, disks)
+    if any(disk.problem for disk in disks.values()):
+        return _problem_errors(service, name, disks)
     own_node, own = next(iter(disks.items()))
     if own.is_inactive and own.group is not None:
         return [f"{own_node}: {name} is not active: first run vgchange -a y {own.group.name}"]
@@ -56,16 +64,25 @@ def disk_errors(name: str, disks: Mapping[str, DiskFacts], stated_values: Sequen
         has_section = disk.group is not None and disk.group.is_array and "md" in stated_values
         if disk.group is not None and disk.group.obstacle and len(disks) > 1 and not has_section:
             errors.append(f"{node}: {name} {disk.group.obstacle}")
+    return errors or _difference_errors(name, disks)
+
+
+def _problem_errors(service: str, name: str, disks: Mapping[str, DiskFacts]) -> list[str]:
+    errors = [f"{node}: {name} {disk.problem}" for node, disk in disks.items() if disk.problem]
+    errors.append(f"on a terminal, hbmgr add {service} --dry-run lists the free shared disks")
+    if all(disk.is_erasable for disk in disks.values()):
+        errors.append("to erase a disk whose data nobody needs, see docs/disks.md")
+    return errors
+
+
+def _difference_errors(name: str, disks: Mapping[str, DiskFacts]) -> list[str]:
+    own = next(iter(disks.values()))
     reasons = {node: difference(own, disk) for node, disk in disks.items()}
     differing = [node for node, reason in reasons.items() if reason]
-    if differing and not errors:
-        remedy = (
-            f"; name it {own.names[0]}" if own.is_multipath and own.names and own.names[0] != name else ""
-        )
-        errors.append(
-            f"{name}: is another disk on {' and '.join(differing)}: {reasons[differing[0]]}{remedy}"
-        )
-    return errors
+    if not differing:
+        return []
+    remedy = f"; name it {own.names[0]}" if own.is_multipath and own.names and own.names[0] != name else ""
+    return [f"{name}: is another disk on {' and '.join(differing)}: {reasons[differing[0]]}{remedy}"]
 
 
 class GroupSteps(NamedTuple):

@@ -258,12 +258,7 @@ class AddRequest:
     def check_disk(self, may_format: bool) -> None:
         """Refuse a disk that the nodes do not see alike, or that has no file system and may get none."""
         disks = {node: facts.disk for node, facts in self.node_facts.items() if self.disk}
-        errors = [f"{node}: {self.disk} {disk.problem}" for node, disk in disks.items() if disk.problem]
-        if errors:
-            remedy = f"on a terminal, hbmgr add {self._options.service} --dry-run lists the free shared disks"
-            erasure = "to erase a disk whose data nobody needs, see docs/disks.md"
-            raise SetupRefused("\n".join([*errors, remedy, erasure]))
-        errors = disk_errors(self.disk, disks, self._stated_values) if disks else []
+        errors = disk_errors(self._options.service, self.disk, disks, self._stated_values) if disks else []
         if errors:
             raise SetupRefused("\n".join(errors))
         if self.is_disk_blank and not may_format:

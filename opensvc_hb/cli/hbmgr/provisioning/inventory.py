@@ -211,15 +211,16 @@ def disk_facts(root: Root, node: str, disk: str, service: str) -> DiskFacts:
     fs_type = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else ""
     problem = ""
     usage = not fs_type and (facts.in_use_by or props.get("TYPE") or disk_content(dev) or props.get("PTTYPE"))
+    is_erasable = bool(usage) and usage != FOREIGN_SLOT and not facts.in_use_by
     if usage:
         usage = "a heartbeat's slot" if usage == FOREIGN_SLOT else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"
     label = props.get("LABEL", "").replace("\\", "")
-    content = DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"))
+    content = DiskFacts(problem, facts.size_bytes, fs_type, label, props.get("UUID"), is_erasable=is_erasable)
     if found is None:
         return content
     if through_multipath(found) != found:
-        return DiskFacts(problem=f"is one path of {through_multipath(found).path}: name that device")
+        return DiskFacts(problem=f"is one path of {through_multipath(found).lasting_path}: name that device")
     has_group = activated_layer(found) is not None
     return replace(
         content,

@@ -72,8 +72,7 @@ def _missing_devices(service: NewService, definition: str) -> list[str]:
 def _disk_name_warnings(disk: str) -> list[str]:
     found = disk_at(disk)
     if found is not None and is_friendly_name(disk):
-        lasting_name = f"/dev/disk/by-id/dm-uuid-{found.mapper_uuid}"
-        return [f"{disk} may be another disk after a reinstallation: use --disk {lasting_name}"]
+        return [f"{disk} may be another disk after a reinstallation: use --disk {found.lasting_path}"]
     facts = device_facts(disk)
     if isinstance(facts, str) or not facts.stable_name:
         return []

@@ -71,6 +71,7 @@ class DiskFacts:
     names: tuple[str, ...] = ()  # its persistent names, the best one first
     group: Optional[GroupFacts] = None
     is_inactive: bool = False  # True for a logical volume without a device here; its content is unknown
+    is_erasable: bool = False  # True if its only problem is a content that nothing here uses
 
 
 @dataclass(frozen=True)

@@ -359,8 +359,8 @@ def test_other_unit_that_uses_the_data_is_named_before_anything_stops(cluster):
     assert cluster.is_as_before()
 
 
-def removed(cluster):
-    run = Procedure(types.SimpleNamespace(format="json"))
+def removed(cluster, form="json"):
+    run = Procedure(types.SimpleNamespace(format=form))
     remove.remove_service("web", run, {name: cluster.ask(name) for name in NODES})
     return run
 
@@ -391,6 +391,17 @@ def test_remove_advises_no_mount_of_a_disk_that_another_service_has(cluster, dae
     cluster.add_all()
     (cluster.roots["n1"].etc / "shop.env").write_text("[fs#1]\ntype = ext4\ndev = /d\nmnt = /srv/shop\n")
     assert removed(cluster).output[-1] == "Its disk still belongs to shop: do not mount it by hand"
+
+
+@pytest.mark.parametrize(("answer", "is_kept"), [("\n", True), ("y\n", False)])
+def test_remove_of_several_stacks_needs_a_yes(cluster, daemon, monkeypatch, capsys, answer, is_kept):
+    cluster.add_all()
+    stacks = [types.SimpleNamespace(resource=types.SimpleNamespace(label=name)) for name in ("blog", "shop")]
+    monkeypatch.setattr(remove, "stacks_of", lambda *_: stacks)
+    monkeypatch.setattr("sys.stdin", Terminal(answer))
+    removed(cluster, form="text")
+    assert "Stop and remove blog, shop?" in capsys.readouterr().out
+    assert [bool(files) for files in cluster.files().values()] == [is_kept, is_kept]
 
 
 def test_adding_removed_service_with_different_empty_disk_is_refused(cluster, daemon):

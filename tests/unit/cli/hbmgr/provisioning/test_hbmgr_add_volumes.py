@@ -50,6 +50,22 @@ def test_volume_without_a_device_on_a_node_is_not_in_use_there(tmp_path):
     assert run_service_step(Root(tmp_path), "n2", request)["in_use_by"] == ""
 
 
+def test_name_of_two_luns_is_refused_with_the_lasting_name_whatever_the_other_lun_holds(with_volume):
+    with_volume.seen["n1"]["disk"] = {"is_multipath": True, "lasting_id": "36a", "names": ["/by-id/36a"]}
+    with_volume.seen["n2"]["disk"] = {"is_multipath": True, "lasting_id": "36b", "problem": "is in use"}
+    with pytest.raises(SetupRefused, match=r"another disk on n2: its ID .*; name it /by-id/36a$"):
+        with_volume.add_all()
+
+
+@pytest.mark.parametrize("is_erasable_on_n2", [True, False])
+def test_erasure_is_only_suggested_for_a_disk_that_no_node_uses(with_volume, is_erasable_on_n2):
+    with_volume.seen["n1"]["disk"] = {"problem": "has swap", "is_erasable": True}
+    with_volume.seen["n2"]["disk"] = {"problem": "has swap", "is_erasable": is_erasable_on_n2}
+    with pytest.raises(SetupRefused) as refusal:
+        with_volume.add_all()
+    assert ("to erase" in str(refusal.value)) == is_erasable_on_n2
+
+
 def test_failed_add_gives_the_group_back(with_volume):
     with_volume.seen["n2"]["service write"] = True
     with pytest.raises(StepsFailed, match="all steps were undone"):
