@@ -29,7 +29,7 @@ EOF
     ;;
 off)
     [ -e FOLDER/broken ] && { echo "no route to the strip" >&2; exit 1; }
-    : >"FOLDER/$plug.told"
+    : >"FOLDER/$plug.ordered"
     while [ -e FOLDER/slow ]; do sleep 0.05; done
     : >"FOLDER/$plug.off"
     while [ -e "FOLDER/$plug.on" ]; do sleep 0.01; done # as real agents: until it is off
@@ -98,7 +98,7 @@ class PowerStrip:
 
     def has_order_for(self, node):
         """Tell whether an agent was ever asked to switch a node off."""
-        return (self.folder / f"{node}.told").exists()
+        return (self.folder / f"{node}.ordered").exists()
 
     def sections(self):
         """Return the sections of hb.conf for all nodes."""

@@ -116,7 +116,7 @@ def test_every_decision_rule_fires_in_some_simulated_scenario(decided):
             assert outcome.violation is None, failure
         if rows - decided <= NOT_BY_TRIALS:
             break
-    assert rows - decided == NOT_BY_TRIALS, f"not hit in {ROUNDS_MAX} rounds, or more than is said above"
+    assert rows - decided == NOT_BY_TRIALS, f"not hit in {ROUNDS_MAX} rounds, or hit although listed above"
     for path in CONVERSATIONS:
         if not path.stem.endswith("rules"):
             conversation.perform(path.read_text(encoding="utf-8"))

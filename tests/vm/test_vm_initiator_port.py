@@ -49,7 +49,7 @@ def test_node_with_new_iscsi_initiator_port_regains_its_reservation(bed, tell):
     deb1.run(LOG_IN_ANEW, 120).check()
     tree = deb1.run(f"svcmgr -s {WEB} print status").out.replace("|", " ")
     assert "may refuse this node's writes" in " ".join(tree.split())
-    tell("deb1 is back by another port, and told so")
+    tell("deb1 is back by another port, and reports that")
 
     deb1.run(f"svcmgr -s {WEB} start", 120).check()
     deb1.run(WRITE).check()

@@ -28,7 +28,7 @@ def app_pid(node):
 def test_package_installs_runs_under_systemd_and_hands_service_over_at_reboot(bed, tell):
     deb1, deb2 = bed.nodes
     waits_for_a_configuration(deb1)
-    tell("the unit waits for a configuration, and a wrong one is told")
+    tell("the unit waits for a configuration, and a wrong one is reported")
 
     cluster = Cluster(bed)
     cluster.configure(WEB, APP_ONLY)

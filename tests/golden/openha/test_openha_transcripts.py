@@ -58,7 +58,7 @@ DIFFERENT = {
         "cat /etc/default/openha; cat $EZ_MONITOR; time",
     ): "the daemon refuses a wrong line",
     ("12", "mv $EZ_NODES /root/nodes.off; /etc/init.d/openha start"): "it says what is missing",
-    ("15", "/etc/init.d/ezha start"): "nothing of a missing state file is said",
+    ("15", "/etc/init.d/ezha start"): "a missing state file is not reported",
     (
         "16",
         'printf "0\\0" > $EZ_VAR/services/registry/STATE.n2',

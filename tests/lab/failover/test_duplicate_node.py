@@ -25,7 +25,7 @@ def test_cloned_node_starts_no_service_and_original_node_keeps_running(lab):
     clone = copied(lab, "n1")
     clone.start_daemon()
     lab.wait(lambda: "another machine uses the name n1" in alarms(clone), "the clone finds its original")
-    lab.wait(lambda: "another machine sends heartbeats as n1" in alarms(lab.node("n1")), "n1 is told of it")
+    lab.wait(lambda: "another machine sends heartbeats as n1" in alarms(lab.node("n1")), "n1 has the alarm")
     lab.wait(lambda: "two machines use the name n1" in alarms(lab.node("n2")), "n2 finds both")
     lab.wait(lambda: clone.status()["services"]["web"]["rule"]["id"] == "T1", "the clone has looked at web")
     lab.hold(lambda: clone.state("web") == "STOPPED", 2 * TIMEOUT_S, "the clone starts nothing")

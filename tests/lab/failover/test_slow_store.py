@@ -49,7 +49,7 @@ def test_node_whose_local_disk_hangs_is_not_declared_dead(lab):
         assert freeze.running
         disk.resume("n1")
         assert freeze.wait(LIMIT_S) == 0
-        lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_START", "n2 is told")
+        lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_START", "n2 knows of the freeze")
         lab.wait(lambda: not alarms(n1), "all is well")
         assert decisions(n1, "L1") == decisions(n2, "U12") == []
         judged = [e["text"] for e in n2.events() if e["kind"] == "peer" and e["text"].startswith("n1 is ")]

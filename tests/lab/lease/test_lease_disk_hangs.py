@@ -54,7 +54,7 @@ def test_hung_lease_disk_causes_no_failover_while_networks_work(hanging_lab):
         assert alarms(node, "web") == []
         assert not [text for text in alarms(node) if "did not run" in text]
         assert decisions(node, "L1") == decisions(node, "U12") == []
-    assert any("dio:" in text for text in alarms(n2)), "that the disk is silent is said"
+    assert any("dio:" in text for text in alarms(n2)), "the silent disk has an alarm"
     assert n1.stop_daemon() == 0
     n1.start_daemon()
     lab.wait_state("n1", "web", "STARTED")

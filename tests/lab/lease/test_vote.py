@@ -64,7 +64,7 @@ def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
     n1, n2 = lab.nodes
     lab.wait(lambda: hears_all(n1) and hears_all(n2), "every link brings beats")
     lab.hang()
-    lab.wait(lambda: not hears_all(n2), "that etcd is silent is said")
+    lab.wait(lambda: not hears_all(n2), "n2 reports the silent etcd")
     lab.hold(lambda: places(lab) == ["n1"], TIMEOUT_S, "web stays")
     for node in lab.nodes:
         assert decisions(node, "L1") == decisions(node, "U12") == []

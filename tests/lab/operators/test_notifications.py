@@ -23,7 +23,7 @@ cat >>{folder}/events
 
 def notified(node):
     """The events that the command of a node has noted."""
-    path = node.root / "told/events"
+    path = node.root / "notified/events"
     return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
 
@@ -32,13 +32,13 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes
     for node in lab.nodes:
-        folder = node.root / "told"
+        folder = node.root / "notified"
         folder.mkdir()
         script = folder / "tell"
         script.write_text(TELL.format(folder=folder))
         script.chmod(0o755)
         node.write(
-            "etc/opensvc/hb/conf.d/told.conf", f"[hb]\nnotify = {script}\nmetrics_directory = {folder}\n"
+            "etc/opensvc/hb/conf.d/notify.conf", f"[hb]\nnotify = {script}\nmetrics_directory = {folder}\n"
         )
     lab.start_daemons()
     lab.hand_over("web")
@@ -58,7 +58,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     assert (done["service"], done["peer"], done["to"]) == ("web", "n1", "STARTED")
     assert done["text"] == f"web runs on n2, taken over from n1, away for {done['away_s']:.1f} s"
     assert TIMEOUT_S <= done["away_s"] < 60
-    hangs = n2.root / "told/hangs"
+    hangs = n2.root / "notified/hangs"
     process = lab.wait(
         lambda: hangs.exists() and hangs.read_text().count("\n") == 5 and hangs.read_text(), "it hangs"
     )
@@ -74,7 +74,7 @@ def test_takeover_is_notified_even_if_notify_command_hangs(lab):
     metrics = n2.hbmgr("metrics").check().out
     assert "\nopensvc_hb_takeovers_total 1\n" in metrics
     assert '\nopensvc_hb_service_running{service="web",nodes="n1 n2"} 1\n' in metrics
-    kept = n2.root / "told/opensvc_hb.prom"
+    kept = n2.root / "notified/opensvc_hb.prom"
     lab.wait(lambda: kept.exists() and "\nopensvc_hb_takeovers_total 1\n" in kept.read_text(), "it is fresh")
     n2.stop_daemon()
     assert "\nopensvc_hb_written_timestamp_seconds " in kept.read_text()

@@ -58,7 +58,7 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    script, marker = lab.script_of("web"), lab.workdir / "told"
+    script, marker = lab.script_of("web"), lab.workdir / "marker"
     hangs = '[ "$1:$OSVC_NODENAME" != status:n1 ] || exec sleep 600'
     script.write_text(script.read_text().replace("#!/bin/sh", f"#!/bin/sh\n{hangs}"))
     asked = n1.spawn([sys.executable, "-m", "opensvc_hb.cli.hbmgr", "force-stop", "web"], marker)

@@ -91,7 +91,7 @@ def test_node_reset_is_detected_from_guardian_log_when_no_daemon_was_running(tmp
     assert len(guardian.reports) == 1
     assert guardian.last_reset() == reports
     guardian.say("the guardian of / begins, process 71, release 0.2.0; SCHED_FIFO")
-    assert guardian.last_reset() is None, "it was told after the boot before"
+    assert guardian.last_reset() is None, "the reset was reported after the previous boot"
 
 
 def test_announced_reset_that_did_not_happen_is_not_reported(tmp_path):

@@ -27,8 +27,8 @@ SAYS = """
 import json, sys
 for line in sys.stdin:
     for svcname, epoch, how in json.loads(line)["services"]:
-        said = {"svcname": svcname, "epoch": epoch, "how": how, "is_news": %s, "what": "%s"}
-        print(json.dumps(said), flush=True)
+        report = {"svcname": svcname, "epoch": epoch, "how": how, "is_news": %s, "what": "%s"}
+        print(json.dumps(report), flush=True)
 """
 
 
@@ -114,7 +114,7 @@ def test_replicated_disks_are_watched_even_when_service_is_stopped_locally():
 
 def test_replica_state_is_reported_to_decision_logic(keys):
     seen = json.dumps({"lacks": "it is old", "is_cut": False})
-    again = f'        said["what"] = {seen!r}\n        print(json.dumps(said), flush=True)\n'
+    again = f'        report["what"] = {seen!r}\n        print(json.dumps(report), flush=True)\n'
     watch, events = keys(SAYS % (False, "it does not answer") + again)
     watch.follow(replicating(State.STOPPED))
     event = events.get(timeout=LIMIT_S)
@@ -125,7 +125,9 @@ def test_replica_state_is_reported_to_decision_logic(keys):
 def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
     watch, events = keys(SAYS % (False, "/dev/sdb does not answer"))
     watch.follow(node(State.STARTED))
-    assert wait_for(lambda: watch.problems, "the trouble to be told") == {"svc0": "/dev/sdb does not answer"}
+    assert wait_for(lambda: watch.problems, "the trouble to be reported") == {
+        "svc0": "/dev/sdb does not answer"
+    }
     watch.follow(node(State.STOPPED))
     assert watch.problems == {}
     assert events.empty()
@@ -148,7 +150,7 @@ if not place.exists():
 
 
 def test_no_disk_watch_process_runs_without_reserved_disks(keys):
-    watch, events = keys(SAYS % (True, "never said"))
+    watch, events = keys(SAYS % (True, "never reported"))
     watch.follow(node(State.STARTED, reserves=False))
     watch.follow(node(State.STARTED))
     assert events.get(timeout=LIMIT_S)

@@ -166,7 +166,7 @@ def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk,
     thread.write_again(record(3))
     assert thread.answer() == (1, 0)
     disk.may_end.release()
-    wait_for(lambda: "Input/output error" in thread.problem, "the problem to be told")
+    wait_for(lambda: "Input/output error" in thread.problem, "the problem to be reported")
     assert thread.answer() == (1, 0)
     disk.broken = False
     disk.may_end.release()

@@ -25,7 +25,7 @@ def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
         (tmp_path / "svc1.env").write_text("[DEFAULT]")
         return reported.wait(1.0)
 
-    wait_for(is_reported, "the change to be told")
+    wait_for(is_reported, "the change to be reported")
     watch.close()
 
 

@@ -98,9 +98,9 @@ def test_error_explains_run_command_that_docker_treats_as_program_name(top):
         assert definition.explain(message).endswith(message)
 
 
-@pytest.mark.parametrize("case", ["told to keep it", "image is not here"])
+@pytest.mark.parametrize("case", ["recreate is off", "image is not here"])
 def test_old_container_is_kept_when_it_cannot_or_may_not_be_recreated(top, case):
-    written = {"recreate": "false"} if case == "told to keep it" else {"run_image": "nosuch:1"}
+    written = {"recreate": "false"} if case == "recreate is off" else {"run_image": "nosuch:1"}
     service = Service(top, **written)
     with engine(service, named(1, state="exited", labels={"opensvc.definition": "of before"})) as asked:
         service.first.start()

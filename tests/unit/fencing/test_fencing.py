@@ -331,7 +331,7 @@ def test_cancelled_fence_request_kills_agent_and_reports_which_device_may_still_
     slow.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/began\nexec sleep 600\n")
     slow.chmod(0o755)
     next_one = tmp_path / "next"
-    next_one.write_text(f"#!/bin/sh\ntouch {tmp_path}/told\n")
+    next_one.write_text(f"#!/bin/sh\ntouch {tmp_path}/called\n")
     next_one.chmod(0o755)
     text = "[fence#{0}]\nnode = n2\ncommand = {1}\nlevel = {0}\n"
     devices = read(tmp_path, text.format(1, slow) + text.format(2, next_one))
@@ -343,13 +343,13 @@ def test_cancelled_fence_request_kills_agent_and_reports_which_device_may_still_
     fences.request(fx.CancelFencing(7, "n2"))
     reported = answers.get(timeout=LIMIT_S)
     assert (reported.token, reported.is_off, reported.taken_by) == (7, False, f"fence#1 ({slow})")
-    assert not (tmp_path / "told").exists()
+    assert not (tmp_path / "called").exists()
     wait_for(lambda: not Path(f"/proc/{began.read_text().strip()}").exists(), "the agent's end")
 
 
 def test_fence_request_cancelled_before_start_reaches_no_device(tmp_path):
     program = tmp_path / "off"
-    program.write_text(f"#!/bin/sh\ntouch {tmp_path}/told\nsleep 600\n")
+    program.write_text(f"#!/bin/sh\ntouch {tmp_path}/called\nsleep 600\n")
     program.chmod(0o755)
     leash = CancelToken(kill_process_group)
     leash.cancel()
@@ -357,7 +357,7 @@ def test_fence_request_cancelled_before_start_reaches_no_device(tmp_path):
     for perform in (worker.perform, fences_module.perform):
         answer = perform("off", devices, leash)
         assert (answer.is_off, answer.taken_by) == (False, "")
-    assert not (tmp_path / "told").exists()
+    assert not (tmp_path / "called").exists()
 
 
 def test_ctrl_c_terminates_running_fence_agent(tmp_path):

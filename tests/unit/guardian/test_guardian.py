@@ -296,7 +296,9 @@ def test_restarted_daemon_waits_until_guardian_finishes_stopping_service(site):
     keeper = GuardianSupervisor(site.root, site.environment, queue.Queue())
     found = keeper.connect_or_start()
     assert found.is_stopping
-    assert not keeper.await_idle(found, within_s=0.05).reports[1:], "it said that the stop has ended"
+    assert not keeper.await_idle(found, within_s=0.05).reports[1:], (
+        "the guardian reported that the stop has ended"
+    )
     (site.top / "go").touch()
     found = keeper.await_idle(found)
     assert ["has stopped svc1" in acted.what for acted in found.reports] == [False, True]

@@ -416,7 +416,7 @@ def test_watchdog_device_is_armed_only_while_services_are_guarded():
     assert fake.watchdog.left_s == 28
     dog.guard(None, 3.0)
     assert fake.watchdog.left_s is None
-    assert dog.guard(60.0, 4.0) is None, "what it can do is told once"
+    assert dog.guard(60.0, 4.0) is None, "the watchdog's limit is reported once"
     dog.configure(ResetKind.AUTO, "")
     assert fake.watchdog.left_s is None
 

@@ -215,7 +215,7 @@ def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends,
     for sequence in (1, 2):
         end.send(make_beat(sequence))
         found = take_until(end.inbox, lambda event: isinstance(event, SlotFound))
-        assert found == [SlotFound(end.link.id, incarnation, 5)], "told again by every beat, and no failure"
+        assert found == [SlotFound(end.link.id, incarnation, 5)], "each beat reports it, and no failure"
     assert (end.disk.content, end.disk.written) == (content, [])
     counters = wait_for(
         lambda: end.links.counters()[0].note and end.links.counters()[0], "a note on the slot"

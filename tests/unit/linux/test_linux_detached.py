@@ -19,7 +19,7 @@ open(sys.argv[2], "w").write(text)
 def test_detached_helper_process_is_not_counted_as_part_of_service_that_spawned_it(tmp_path, monkeypatch):
     for name, value in action_tags(Path("/srv/n1"), "web", "start").items():
         monkeypatch.setenv(name, value)
-    record = tmp_path / "told"
+    record = tmp_path / "record"
     assert os.waitpid(spawn_detached(TELLS, [package_folder(), str(record)]), 0)[1] == 0
     lines = record.read_text().splitlines()
     assert lines[:4] == ["/dev/null"] * 3 + ["True"]

@@ -47,10 +47,10 @@ def test_blocked_consumer_wakes_when_item_is_queued():
 
 def test_signal_handler_can_queue_item_while_its_thread_waits():
     items = TimedQueue()
-    before = signal.signal(signal.SIGUSR1, lambda *_: items.put("told"))
+    before = signal.signal(signal.SIGUSR1, lambda *_: items.put("signalled"))
     try:
         threading.Timer(0.05, os.kill, [os.getpid(), signal.SIGUSR1]).start()
-        assert items.get(timeout=LIMIT_S) == "told"
+        assert items.get(timeout=LIMIT_S) == "signalled"
     finally:
         signal.signal(signal.SIGUSR1, before)
 

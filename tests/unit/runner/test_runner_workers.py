@@ -259,10 +259,10 @@ def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
     world.service(
         "declare",
         "import os\n"
-        "def told(pid):\n"
+        "def read(pid):\n"
         "    group = open(f'/proc/{pid}/autogroup').read().split()[-1]\n"
         "    return [os.getpriority(os.PRIO_PROCESS, pid), group]\n"
-        "def declare(): return (), [repr(told(pid)) for pid in (os.getppid(), os.getpid())]\n",
+        "def declare(): return (), [repr(read(pid)) for pid in (os.getppid(), os.getpid())]\n",
     )
     answers = []
     world.runner().declare(answers.append)
@@ -881,12 +881,12 @@ def test_start_queued_in_worker_can_be_cancelled(world):
 
 
 def test_cancelling_one_start_does_not_affect_other_starts(world):
-    os.mkfifo(world.top / "told")
-    descriptor = os.open(world.top / "told", os.O_RDWR)
+    os.mkfifo(world.top / "fifo")
+    descriptor = os.open(world.top / "fifo", os.O_RDWR)
     runner = world.runner()
     names = [f"svc{number:03}" for number in range(150)]
     for name in names:
-        world.service(name, f"def start(): open(HERE + '/told', 'wb', 0).write(b'{name[3:]}')\n")
+        world.service(name, f"def start(): open(HERE + '/fifo', 'wb', 0).write(b'{name[3:]}')\n")
     actions = [world.ask(runner, name) for name in names]
     cancelled = set()
     for _ in names:

@@ -166,7 +166,7 @@ def test_action_runner_main_process_does_not_import_custom_drivers(site, tmp_pat
 
 
 def test_ip_addresses_of_running_service_are_announced_on_network_at_each_status_check(site, tmp_path):
-    record = tmp_path / "told"
+    record = tmp_path / "record"
     loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(record)!r}).touch()\n")
     background_status(loader, "site")
     assert not record.exists()

@@ -41,7 +41,7 @@ DEAD = Observation(is_tracked=True)
     ("seen", "deeds"),
     [
         pytest.param(
-            (None, Observation(was_stopped=True)), [STOP], id="its stop has said so, and nothing is seen"
+            (None, Observation(was_stopped=True)), [STOP], id="its stop has succeeded, and nothing is seen"
         ),
         pytest.param((None, RUNS, DEAD, DEAD), [STOP, KILL], id="all that it had begun was seen, and killed"),
         pytest.param((None, RUNS, HOLDS, HOLDS), [STOP, KILL, CUT, RESET], id="its file system is mounted"),

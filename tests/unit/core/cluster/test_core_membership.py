@@ -150,7 +150,7 @@ def test_peer_times_out_after_longest_link_timeout_whichever_link_was_heard_last
     timeout_s = max(TIMEOUT_S, reported_s)
     state, _, now = wait(replace(state, peers={"deb2": peer}), timeout_s - 0.01)
     assert liveness(state) is Liveness.UNPROVEN
-    assert make_our_beat(state).acks[0].links, "who takes its place is told that it may live"
+    assert make_our_beat(state).acks[0].links, "the new machine gets an acknowledgement"
     state, _, _ = wait(state, 0.01, now)
     assert liveness(state) is Liveness.UNKNOWN
     assert make_our_beat(state).acks[0].links == ()

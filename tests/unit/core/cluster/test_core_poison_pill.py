@@ -121,7 +121,7 @@ def test_poison_pill_is_resent_until_acknowledged():
         state, make_beat(state.config, [make_entry(State.STOPPED)], sequence=61, acked=since), NOW + 1.1
     )
     assert state.peers["deb2"].acquired is None
-    assert only(effects, fx.Persist), "not said again after a restart"
+    assert only(effects, fx.Persist), "not reported again after a restart"
     assert True not in says_so(effects)
 
 
@@ -267,7 +267,7 @@ def test_poison_pill_resets_node_by_watchdog_before_any_further_heartbeat_or_ser
     stored = only(effects, fx.Persist)[0].stored
     booted, effects = step(new_node(state.config), DaemonStarted(state.config, stored, booted=True), NOW)
     assert "this node was reset" in [entry.text for entry in only(effects, fx.Journal)]
-    assert not only(effects, fx.Persist)[0].stored.peers["deb2"].has_reset_us, "said once"
+    assert not only(effects, fx.Persist)[0].stored.peers["deb2"].has_reset_us, "reported once"
     (alarm,) = takeovers(AlarmInput(booted, NOW + 5.0))
     assert alarm.line.startswith("deb2 had taken over, so this node was reset")
 

@@ -52,7 +52,7 @@ def world(tmp_path):
 
 @pytest.fixture
 def make(world):
-    """A teller of a command, whose runner is a real process."""
+    """A notifier of a command, whose runner is a real process."""
 
     def build(command, pauses_s=(0.1,), limit_s=30.0):
         return NotificationQueue(command, world.runner().notify, delays_s=pauses_s, limit_s=limit_s)
@@ -65,10 +65,10 @@ def lines(path):
 
 
 def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_path):
-    teller = make(script(tmp_path, NOTE))
+    notifier = make(script(tmp_path, NOTE))
     for number, kind in enumerate((STATE_EVENT, STATE_EVENT, TAKEOVER_EVENT), 1):
-        teller.put(happening(number, kind))
-    wait_for(lambda: teller.statistics().told == 3, "three events told")
+        notifier.put(happening(number, kind))
+    wait_for(lambda: notifier.statistics().told == 3, "three events are delivered")
     events = [json.loads(line) for line in lines(tmp_path / "events")]
     assert [event["text"] for event in events] == ["change 1", "change 2", "change 3"]
     assert [event["event"] for event in events] == ["state", "state", "takeover"]
@@ -82,12 +82,12 @@ def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
         "#!/bin/sh\ncase $OPENSVC_TEXT in\n*1) echo $$ >>{folder}/hangs\n"
         "sleep 1000 & echo $! >>{folder}/hangs\nwait ;;\n*) cat >>{folder}/events ;;\nesac\n"
     )
-    teller = make(script(tmp_path, text), limit_s=EXCLUSIVE_S + 5.0, pauses_s=[])
-    teller.put(happening(1))
-    teller.put(happening(2))
-    wait_for(lambda: lines(tmp_path / "events"), "the second event is told")
+    notifier = make(script(tmp_path, text), limit_s=EXCLUSIVE_S + 5.0, pauses_s=[])
+    notifier.put(happening(1))
+    notifier.put(happening(2))
+    wait_for(lambda: lines(tmp_path / "events"), "the second event is delivered")
     figures = wait_for(
-        lambda: teller.statistics() if teller.statistics().failed else None, "the first is given up"
+        lambda: notifier.statistics() if notifier.statistics().failed else None, "the first is given up"
     )
     assert (figures.told, figures.failed) == (1, 1)
     assert "its time limit of 8 s passed" in figures.problem
@@ -98,43 +98,43 @@ def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
 
 def test_reload_resends_last_undelivered_notification_and_clears_delivery_alarm(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
-    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
-    teller.put(happening())
-    wait_for(lambda: teller.statistics().failed, "the event is given up")
-    teller.use(script(tmp_path, NOTE))
-    wait_for(lambda: not teller.statistics().problem, "the event is delivered")
-    teller.use(teller.command)
-    teller.put(happening(2))
-    wait_for(lambda: teller.statistics().told >= 2, "the next event is delivered")
+    notifier = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
+    notifier.put(happening())
+    wait_for(lambda: notifier.statistics().failed, "the event is given up")
+    notifier.use(script(tmp_path, NOTE))
+    wait_for(lambda: not notifier.statistics().problem, "the event is delivered")
+    notifier.use(notifier.command)
+    notifier.put(happening(2))
+    wait_for(lambda: notifier.statistics().told >= 2, "the next event is delivered")
     assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
 
 
 def test_failed_notify_command_is_retried(make, tmp_path):
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
-    teller = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
-    teller.put(happening())
-    assert wait_for(lambda: teller.statistics().problem, "a try has failed") == "exit status 7: no route"
+    notifier = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
+    notifier.put(happening())
+    assert wait_for(lambda: notifier.statistics().problem, "a try has failed") == "exit status 7: no route"
     (tmp_path / "route").touch()
-    wait_for(lambda: teller.statistics().told == 1, "a later try ends well")
-    assert teller.statistics().problem == ""
+    wait_for(lambda: notifier.statistics().told == 1, "a later try ends well")
+    assert notifier.statistics().problem == ""
     assert json.loads(lines(tmp_path / "events")[0])["attempt"] > 1
 
 
 def test_unrunnable_notify_command_is_reported_with_reason(make, tmp_path):
-    teller = make(tmp_path / "absent", pauses_s=[])
-    teller.put(happening())
-    wait_for(lambda: teller.statistics().failed == 1, "given up")
-    assert teller.statistics().problem == "cannot be run: No such file or directory"
+    notifier = make(tmp_path / "absent", pauses_s=[])
+    notifier.put(happening())
+    wait_for(lambda: notifier.statistics().failed == 1, "given up")
+    assert notifier.statistics().problem == "cannot be run: No such file or directory"
 
 
 def test_number_of_dropped_notifications_is_reported_in_next_one():
     asked = []
-    teller = NotificationQueue(
+    notifier = NotificationQueue(
         "/command", lambda notice, answer: asked.append((notice.event, answer)), queue_max=2
     )
     for number in range(IN_FLIGHT_MAX + 5):
-        teller.put(happening(number))
-    assert teller.statistics().dropped == 3
+        notifier.put(happening(number))
+    assert notifier.statistics().dropped == 3
     for _event, answer in asked[:2]:
         answer(Finished(0, ActionResult.DONE))
     assert [(event["text"], event["dropped"]) for event, _ in asked[IN_FLIGHT_MAX:]] == [
@@ -149,37 +149,37 @@ def test_notification_is_sent_again_after_notify_runner_process_is_killed(make, 
         "#!/bin/sh\n[ -e {folder}/go ] || {{ echo $PPID >{folder}/worker; exec sleep 1000; }}\n"
         "cat >>{folder}/events\n"
     )
-    teller = make(script(tmp_path, text))
-    teller.put(happening(1))
+    notifier = make(script(tmp_path, text))
+    notifier.put(happening(1))
     worker = int(wait_for(lambda: lines(tmp_path / "worker"), "it has begun")[0])
     (tmp_path / "go").touch()
     os.kill(worker if victim == "the worker" else parent_of(worker), signal.SIGKILL)
-    wait_for(lambda: teller.statistics().told == 1, "it is told")
+    wait_for(lambda: notifier.statistics().told == 1, "the event is delivered")
     [event] = [json.loads(line) for line in lines(tmp_path / "events")]
     assert (event["text"], event["attempt"]) == ("change 1", 2)
 
 
 def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
-    teller = make(script(tmp_path, NOTE))
+    notifier = make(script(tmp_path, NOTE))
     count = IN_FLIGHT_MAX + 10
-    teller.put(happening(0))
-    wait_for(lambda: teller.statistics().told, "the runner is ready")
+    notifier.put(happening(0))
+    wait_for(lambda: notifier.statistics().told, "the runner is ready")
     for number in range(1, count):
-        teller.put(happening(number))
-    teller.close()
+        notifier.put(happening(number))
+    notifier.close()
     world.runners[0].close()
-    wait_for(lambda: len(lines(tmp_path / "variables")) == count, "all are told")
+    wait_for(lambda: len(lines(tmp_path / "variables")) == count, "all are delivered")
     texts = [json.loads(line)["text"] for line in lines(tmp_path / "events")]
     assert texts == [f"change {number}" for number in range(count)]
 
 
 def test_system_halt_does_not_wait_for_queued_notifications(make, world, tmp_path):
-    teller = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
+    notifier = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
     for number in range(5):
-        teller.put(happening(number))
+        notifier.put(happening(number))
     worker = int(wait_for(lambda: lines(tmp_path / "worker"), "it has begun")[0])
     runner = parent_of(worker)
-    teller.close()
+    notifier.close()
     world.runners[0].close()
     for line in lines(tmp_path / "worker"):
         os.kill(int(line), signal.SIGTERM)
@@ -226,17 +226,17 @@ def test_notify_command_inherits_neither_priority_nor_file_descriptors_of_daemon
         "mine += [int(ignored[0].split()[1], 16) & 0x4003, os.getcwd(), len(os.listdir('/proc/self/fd'))]\n"
         "open('{folder}/seen', 'w').write(repr(mine))\n"
     )
-    teller = make(script(tmp_path, text))
-    teller.put(happening())
-    wait_for(lambda: teller.statistics().told == 1, "told")
+    notifier = make(script(tmp_path, text))
+    notifier.put(happening())
+    wait_for(lambda: notifier.statistics().told == 1, "the event is delivered")
     assert (tmp_path / "seen").read_text() == repr([0, os.SCHED_OTHER, "0", 0, "/", 4])
 
 
 def test_no_events_are_queued_without_notify_command():
-    teller = NotificationQueue(None, partial(pytest.fail, "nothing is run"))
-    teller.put(happening())
-    assert teller.command is None
-    assert not teller._queued_events
+    notifier = NotificationQueue(None, partial(pytest.fail, "nothing is run"))
+    notifier.put(happening())
+    assert notifier.command is None
+    assert not notifier._queued_events
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
@@ -245,7 +245,7 @@ def test_no_events_are_queued_without_notify_command():
 )
 def test_notify_command_runs_as_configured_user(make, open_folder, user, why):
     command = script(open_folder, '#!/bin/sh\necho "$(id -un) $USER"; exit 7\n')
-    teller = make(command)
-    teller.use(command, user)
-    teller.put(happening())
-    assert why in wait_for(lambda: teller.statistics().problem, "it was tried")
+    notifier = make(command)
+    notifier.use(command, user)
+    notifier.put(happening())
+    assert why in wait_for(lambda: notifier.statistics().problem, "it was tried")

@@ -143,7 +143,7 @@ def test_tampered_state_files_are_repaired_after_delay(files, tree, clock):
 def test_unwritable_state_directory_is_reported_until_writable_again(files, tree, clock):
     tree.write_text("a file in the place of the directory")
     files.offer(node())
-    wait_for(lambda: files.problem, "the problem to be told")
+    wait_for(lambda: files.problem, "the problem to be reported")
     assert str(tree) in files.problem
     tree.unlink()
     clock.now += REWRITE_RETRY_S

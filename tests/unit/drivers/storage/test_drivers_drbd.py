@@ -148,7 +148,7 @@ def test_drbd_watch_reports_replica_consistency_and_time_of_disconnect(disk):
     look = replica_check([disk], outdate=False)
     disk.recorder.transcript = [(LOOK, says()), (LOOK, says()), (LOOK, says(**LOST)), (LOOK, ABSENT)]
     whole, again, lost, absent = [look() for _ in range(4)]
-    assert whole == again, "it is told once"
+    assert whole == again, "it is reported once"
     report = json.loads(lost[1])
     assert report.pop("connected_at") > 0
     assert report == {"lacks": "", "is_cut": True, "is_behind": True, "is_split": False}
