@@ -257,6 +257,7 @@ class InstanceHealth:
     check_round: CheckRound = CheckRound()  # the requests for fresh results
     disk_question: DiskQuestion = DiskQuestion()
     detail: str = ""  # the message of the last action, for people
+    cleanup_problem: str = ""  # why the stop of a failed start has failed; `detail` keeps the start's error
     status_unknown: bool = False  # whether the probe of a frozen, stopped service failed; peers see UNKNOWN
     force_started: bool = False  # whether the service is up only according to `force-start`; no restarts
     after_boot: bool = False  # whether any active resources can only have been activated by the node's boot

@@ -296,6 +296,7 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     if problem is not None:
         # An unknown status counts as a failed stop too, because resources may still be active.
         if action.success_state is State.START_FAILED:  # this stop cleaned up after a failed start
+            instance = instance_health.note_cleanup_problem(instance, event.detail or problem)
             instance = pending_stop.set_outcome(instance, action.success_state, instance.pending_stop.freeze)
         change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
         return

@@ -37,6 +37,10 @@ def with_disk_question(instance: Instance, question: DiskQuestion) -> Instance:
     return replace(instance, health=replace(instance.health, disk_question=question))
 
 
+def note_cleanup_problem(instance: Instance, problem: str) -> Instance:
+    return replace(instance, health=replace(instance.health, cleanup_problem=problem))
+
+
 def note_detail(instance: Instance, detail: str) -> Instance:
     return replace(instance, health=replace(instance.health, detail=detail))
 
@@ -64,6 +68,7 @@ def carry_over(instance: Instance, state: State) -> InstanceHealth:
     return replace(
         instance.health,
         missing_prerequisite=prerequisite,
+        cleanup_problem=instance.health.cleanup_problem if state is State.STOP_FAILED else "",
         failed_resources=(),
         all_up=False,
         has_lost_storage=instance.health.has_lost_storage and state in (State.STOPPING, State.STOP_FAILED),

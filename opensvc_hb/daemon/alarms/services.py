@@ -59,7 +59,8 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Finding]:
 def _failed_action_alarm(state: NodeState, instance: Instance, rule: Rule) -> Finding:
     # Resources that are down after a failure are its result, so they are not listed.
     name = instance.service
-    detail = failure_cause(instance.health.detail, state.config.services[name].svcname)
+    health = instance.health
+    detail = failure_cause(health.cleanup_problem or health.detail, state.config.services[name].svcname)
     if instance.state is State.STOP_FAILED:
         alarm = Finding("stop-failed", ERROR, name, rule.id)
     else:
