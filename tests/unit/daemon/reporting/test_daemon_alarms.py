@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceReport
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.link_events import SlotView
 from opensvc_hb.core.model.messages import CANNOT_START
@@ -14,7 +14,9 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, ProbeStatus, 
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
 from opensvc_hb.core.rules.table import RULES
+from opensvc_hb.core.step import step
 from opensvc_hb.core.storage.reservations import BY_WATCH
+from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.core.writers import instance_health
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
@@ -490,3 +492,17 @@ def test_takeover_with_older_file_keeps_its_alarm_while_the_peer_is_dead(ours, w
         any("it runs here with an older version of svc1.env" in text for text in alarm_lines(state))
         is has_alarm
     )
+
+
+def test_alarm_of_a_failed_start_that_cannot_be_stopped_gives_the_reason_of_the_stop():
+    turn = Turn(pair(State.STARTED), NOW)
+    failed = instance_health.note_detail(turn.instances["svc1"], "mount failed")
+    begin_stop(turn, failed, Purpose.RULE, State.START_FAILED, "its start has failed")
+    stop = turn.instances["svc1"].action
+    end = ActionFinished(
+        "svc1", stop.action_id, stop.verb, ActionResult.DONE, Avail.MIXED, detail="vg#1 is up"
+    )
+    state, _ = step(turn.current(), end, NOW)
+    [alarm] = [alarm for alarm in alarms(AlarmInput(state, NOW)) if alarm.id == "stop-failed"]
+    assert alarm.facts["detail"] == "vg#1 is up"
+    assert state.instances["svc1"].health.detail == "mount failed"
