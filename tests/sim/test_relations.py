@@ -305,7 +305,7 @@ BROKEN = {
     "R6": (
         test_pending_start_of_dependent_service_is_cancelled_when_its_parent_stops,
         Edit(
-            related.relation_rule, 'return _make_rule(state, "R6", relation, Verdict.WITHDRAW)', "return None"
+            related.relation_rule, "return _with_detail(_WITHDRAWS, describe(state, relation))", "return None"
         ),
     ),
     "R7": (
@@ -370,3 +370,9 @@ def test_dependency_scenario_fails_if_the_rule_it_covers_is_broken(rule):
 @pytest.mark.slow
 def test_forced_start_overrides_affinity_even_if_takeover_needs_operator_consent():
     assert campaign.run(Profile.PLACEMENT, 35, 4600).failure is None
+
+
+def test_each_edit_that_breaks_a_rule_still_fits_the_source():
+    for rule, (_scenario, edit) in BROKEN.items():
+        with applied(Mutant(rule, rule, Profile.PLACEMENT, (edit,))):
+            pass
