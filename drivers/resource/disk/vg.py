@@ -105,9 +105,9 @@ class DiskVg(Resource):
             volume_group = lvm.volume_group(self.context.run, self.name)
             settings = lvm.lvm_settings(self.context.run) if volume_group is not None else {}
         except ActionError as error:
+            self._unreachable_text = f"LVM cannot read the disks: {error}"
             if not isinstance(error, TimedOutError) or self._mapper_names():
                 return self.report(Status.WARN, str(error))
-            self._unreachable_text = f"LVM cannot read the disks: {error}"
             return self.report(Status.DOWN, self._unreachable_text)
         if volume_group is None:
             self._unreachable_text = self._not_found_text()

@@ -108,8 +108,9 @@ def test_stated_reset_also_waits_for_the_answer(action):
     assert only(node.at(END + 2, WAITS, disk_answer=node.question.sent), fx.ResetNode)
 
 
-@pytest.mark.parametrize("avail", [Avail.DOWN, Avail.MIXED])
+@pytest.mark.parametrize("avail", [Avail.DOWN, Avail.MIXED, Avail.UNKNOWN])
 def test_spare_node_answers_with_a_new_status_and_what_that_has_found(avail):
+    """The sum is UNKNOWN if a resource only warns, as a volume group does that is active on a spare node."""
     running = make_entry(State.STARTED)
     peer = settled(make_peer(CONFIG, [running], now=NOW), NOW)
     state = make_node(CONFIG, [make_instance(State.STOPPED)], peer, NOW)
@@ -118,7 +119,8 @@ def test_spare_node_answers_with_a_new_status_and_what_that_has_found(avail):
     assert [probe.discards_running for probe in only(effects, fx.ProbeService)] == [True]
     assert state.instances["svc1"].health.disk_question.answered == 0
     idle = ResourcesReported("svc1", avail, (), missing="", is_idle=True)
-    for unchecked in (replace(idle, is_idle=False), replace(idle, avail=Avail.UNKNOWN)):
+    timed_out = (ResourceReport("vg#1", ProbeStatus.UNKNOWN, ""),)
+    for unchecked in (replace(idle, is_idle=False), replace(idle, failed=timed_out)):
         assert step(state, unchecked, NOW)[0].instances["svc1"].health.disk_question.answered == 0
     assert needs_processing(state, idle)
     state, _ = step(state, replace(idle, missing="fs#1: no path"), NOW)

@@ -216,13 +216,14 @@ def test_spare_node_is_ready_only_if_it_has_read_the_disk(node):
     assert "has no path" in causes(node.file_system(), Occasion.STANDBY)[0]
 
 
-def test_spare_node_on_which_lvm_hangs_cannot_start(node):
+@pytest.mark.parametrize(("vgname", "status"), [("inactive", Status.DOWN), ("data", Status.WARN)])
+def test_spare_node_on_which_lvm_hangs_cannot_start(node, vgname, status):
     node.hanging.add("vgs")
-    group = node.resource("disk.vg", "vg#1", vgname="inactive")
+    group = node.resource("disk.vg", "vg#1", vgname=vgname)
     assert causes(group, Occasion.STANDBY) == [
         "LVM cannot read the disks: vgs did not end within 5 s, killed"
     ]
-    assert group.status() is Status.DOWN
+    assert group.status() is status
 
 
 @pytest.mark.parametrize(
