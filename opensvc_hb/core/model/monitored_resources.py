@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Optional
 
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import AWAITED_FAULTS, Cause, ProbeStatus
+from opensvc_hb.core.model.states import AWAITED_FAULTS, NODE_FAULTS, Cause, ProbeStatus
 
 RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource that is up
 
@@ -31,6 +31,7 @@ class WatchedResource:
     restarts_spent: bool = False  # whether the reporter has already restarted the resource without success
     rule_id: str = ""  # the monitor rule that matched last, kept so that only changes are journaled
     upgrading_since: Optional[float] = None  # when the resource was found stopped for a package upgrade
+    awaits_start: bool = False  # whether the resource was stopped cleanly, and no restart has ended since
     cause: Optional[Cause] = None  # why the resource is down, if that is known
     link_lost_at: Optional[float] = None  # since when the resource has no link, or its disk waits
 
@@ -81,16 +82,19 @@ def record_probe(
     cause: Optional[Cause] = None,
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
-    # A resource that is down after a package upgrade counts as cleanly stopped. If it is still stopped after
-    # the restart that follows, it counts as down.
-    if status is ProbeStatus.DOWN and resource.status is ProbeStatus.UPGRADING:
+    # A clean stop or a package upgrade is no failure until a restart has been tried. If the resource is still
+    # stopped after that restart, it counts as down.
+    is_down = status in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
+    if is_down and resource.awaits_start and cause not in NODE_FAULTS:
         status = ProbeStatus.STOPPED
-    status = ProbeStatus.DOWN if status is ProbeStatus.STOPPED and resource.downs_count else status
+    elif is_down and resource.downs_count:
+        status = ProbeStatus.DOWN
     # A network manager may remove an address while its link is away. That counts as a clean stop.
     was_unplugged = resource.link_lost_at is not None and resource.cause is not Cause.DISK_WAITS
     if was_unplugged and cause is None and status is ProbeStatus.DOWN:
         status = ProbeStatus.STOPPED
-    is_down = status in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
+    if status is not ProbeStatus.UNKNOWN:
+        resource = replace(resource, awaits_start=status in (ProbeStatus.STOPPED, ProbeStatus.UPGRADING))
     downs_count = resource.downs_count + 1 if is_down else 0
     is_spent = is_down and (restarts_spent or resource.restarts_spent)
     return replace(
@@ -116,8 +120,17 @@ def within_upgrade_limit(
     return replace(resource, upgrading_since=upgrade_start), ProbeStatus.STOPPED if is_past_limit else status
 
 
+def record_restart_end(monitored: MonitoredResources) -> MonitoredResources:
+    """Record that a restart has run to its end. Its resource has no status until the next probe."""
+    resources = (
+        replace(resource, awaits_start=False) if resource.status is None else resource
+        for resource in monitored.resources
+    )
+    return replace(monitored, resources=tuple(resources))
+
+
 def forget_restart(monitored: MonitoredResources, at: float) -> MonitoredResources:
-    """Remove the restart recorded at `at`, because it never began."""
+    """Remove the restart recorded at `at`, because it never began or was cancelled."""
     resources = (
         replace(
             resource, restarts=tuple(restarted_at for restarted_at in resource.restarts if restarted_at != at)

@@ -65,7 +65,7 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
         _on_start_finished(turn, instance, action, event)
     elif action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE):
         if not _stop_on_cancel(turn, instance, f"the {action.verb.value} was cancelled; the service stops"):
-            on_attempt_finished(turn, instance, action, event)
+            on_attempt_finished(turn, instance, action, event, was_cancelled)
     elif action.verb is ActionVerb.STOP:
         _on_stop_finished(turn, instance, action, event)
     elif action.purpose is Purpose.ADOPT:

@@ -27,6 +27,7 @@ from opensvc_hb.core.model.monitored_resources import (
     record_link,
     record_move,
     record_probe,
+    record_restart_end,
     within_upgrade_limit,
     within_window,
 )
@@ -295,14 +296,18 @@ def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule:
     turn.run(instance, ActionVerb.RESTART, Purpose.MONITOR, State.STARTED, limit_s, deadline, **details)
 
 
-def on_attempt_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+def on_attempt_finished(
+    turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished, was_cancelled: bool
+) -> None:
     """Record the end of a restart or `pre_monitor_action`; the next probe shows the result."""
     watch_state = instance.monitored
     if event.verb is ActionVerb.PREPARE:
         watch_state = replace(watch_state, is_prepared=True)
     else:
-        if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
+        if was_cancelled or event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
             watch_state = forget_restart(watch_state, action.started_at)
+        else:
+            watch_state = record_restart_end(watch_state)
         watch_state = replace(watch_state, paused_until=turn.now + RESTART_PAUSE_S)
     turn.put(replace(instance, monitored=watch_state))
 

@@ -280,6 +280,28 @@ def test_deliberately_stopped_resource_is_restarted_and_never_moves_service():
         assert actions(effects) == []
 
 
+@pytest.mark.parametrize(
+    ("restarts", "before", "after"), [(0, STOPPED, STOPPED), (0, STOPPED, DOWN), (1, DOWN, DOWN)]
+)
+def test_restart_that_a_command_cancelled_is_repeated_and_moves_nothing(restarts, before, after):
+    state, _ = tell(running_node(watched_config(restarts=restarts)), before)
+    state, _ = command(state, Verb.UNFREEZE)
+    state, _ = finish(state, ActionResult.TIMED_OUT)
+    state, effects = tell(state, after, now=NOW + 1.2)
+    assert actions(effects) == [ActionVerb.RESTART]
+
+
+def test_start_after_a_clean_stop_is_repeated_if_it_never_began():
+    state, _ = tell(running_node(watched_config()), STOPPED)
+    state, _ = finish(state, ActionResult.NOT_RUN)
+    assert actions(tell(state, STOPPED)[1]) == [ActionVerb.RESTART]
+
+
+def test_unknown_status_during_a_package_upgrade_does_not_make_it_a_failure():
+    _, effects = tell(running_node(watched_config()), UPGRADING, UNKNOWN, DOWN, DOWN)
+    assert actions(effects) == [ActionVerb.RESTART]
+
+
 def test_resource_stopped_again_right_after_restart_counts_as_down():
     state, _ = tell(running_node(watched_config()), STOPPED)
     state, _ = finish(state)
