@@ -54,12 +54,16 @@ def test_md_array_is_assembled_only_on_node_that_runs_service(bed, tell):
     deb1.run(f"hbmgr switch {WEB}", 120).check()
     deb2.wait_state(WEB, "STARTED")
     assert (has_array(deb1), has_array(deb2)) == (False, True)
+    # The spare node does not learn that a disk fails after it has assembled the array.
+    deb1.run(f"mdadm --assemble /dev/md/early --uuid={UUID}", 120).check()
+    deb2.run(f"mdadm {DEVICE} --fail {STACK_DISK}", 120).check()
     deb2.run(f"echo two >>{MOUNT_POINT}/log && sync").check()
     tell("deb2 has both")
 
     deb2.kill()
     deb1.wait_state(WEB, "STARTED")
     assert deb1.run(f"cat {MOUNT_POINT}/log").out.split() == ["one", "two"]
+    assert "[_U]" in deb1.run("cat /proc/mdstat").out
     deb2.power_on()
     deb2.wait_booted()
     wait(lambda: deb1.known_states(WEB).get(deb2.name) == "STOPPED", STATE_LIMIT_S, "deb2 is back")

@@ -26,16 +26,19 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
+from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.storage.device_use import is_claimed
 
-from .._commands import require_ok, run_ok, run_retrying
+from .._commands import require_ok, run_logged, run_ok, run_retrying
 from .._installed_programs import is_installed
 from .._keywords import required_word
 from .._reservation_check import require_reservation
 
 QUERY_TIMEOUT_S = 30.0
 MAX_TRIES = 5  # tries to stop or find the array: udev, or the last user, may still have the device open
+LINK_POLL_S = 0.02
 NAME_CHARS = 16  # how many characters of the UUID go into the array's name for mdadm
 _ARRAY_UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
 _ABSENT_STATES = ("", "clear")
@@ -139,6 +142,8 @@ class DiskMd(Resource):
     def start(self) -> None:
         self.activated = False
         require_reservation(self)
+        if self.context.cluster:
+            self._stop_if_unused()
         if self._name_and_state()[1] in _RUNNING_STATES:
             self._create_link()
             self.context.info(f"{self.label} is already up")
@@ -164,6 +169,18 @@ class DiskMd(Resource):
         require_ok(run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s, MAX_TRIES))
         if self._name_and_state()[1] not in _ABSENT_STATES:
             raise ActionError(f"{self.label} is still here, though mdadm has stopped it")
+
+    def _stop_if_unused(self) -> None:
+        """Another node may have dropped a disk since the array was assembled here. Its data are then old."""
+        name, array_state = self._name_and_state()
+        if array_state in _ABSENT_STATES or is_claimed(str(self.dev_path / name)):
+            return
+        # mdadm refuses if a program has the device open.
+        result = run_logged(self.context, ["mdadm", "--stop", f"/dev/{name}"], self.context.limit_s("stop"))
+        if result.status == 0:
+            self.context.warning(f"{self.label} was assembled here before the start: it is assembled again")
+            # Otherwise udev could remove the old link just when the service mounts it.
+            wait_until(lambda: not self._name_and_state()[0], MAX_TRIES * self.retry_s, LINK_POLL_S)
 
     def _create_link(self) -> None:
         """Create the link /dev/md/UUID, which the service's file uses."""

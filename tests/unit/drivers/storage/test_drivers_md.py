@@ -21,7 +21,7 @@ ARRAY /dev/md/web  level=raid1 metadata=1.2 num-devices=2 UUID={UUID} name=n1:we
 class Node:
     """A node that may have the array, and the resource that looks at it."""
 
-    def __init__(self, tmp_path, transcript=()):
+    def __init__(self, tmp_path, transcript=(), cluster=False):
         self.folder = tmp_path / "sys/block/md127/md"
         self.link = tmp_path / f"dev/disk/by-id/md-uuid-{UUID}"
         self.link.parent.mkdir(parents=True)
@@ -29,14 +29,14 @@ class Node:
         self.recorder = Recorder(transcript)
         kind = driver("disk.md")
         options = converted(kind, type="md", uuid=UUID.upper(), devs="/dev/sdb /dev/sdc", level="raid1")
-        self.resource = kind("disk#1", options, context(tmp_path, self.recorder))
+        self.resource = kind("disk#1", options, context(tmp_path, self.recorder, cluster=cluster))
         self.resource.sys_path, self.resource.dev_path = tmp_path / "sys", tmp_path / "dev"
         self.resource.configuration = (tmp_path / "mdadm.conf",)
         self.resource.retry_s = 0.0
         self.holdings = NodeHoldings(sys=str(tmp_path / "sys"), dev=str(tmp_path / "dev"))
 
     def assembled(self, state="read-auto", degraded=0):
-        self.folder.mkdir(parents=True)
+        self.folder.mkdir(parents=True, exist_ok=True)
         (self.folder / "array_state").write_text(f"{state}\n")
         (self.folder / "degraded").write_text(f"{degraded}\n")
         self.link.symlink_to("../../md127")
@@ -69,6 +69,23 @@ def test_array_is_assembled_and_stopped(tmp_path):
     assert not (tmp_path / "dev/md" / UUID).exists()
     array.stop()
     assert (array.held(), node.holdings.still_held(held)) == ((), ())
+
+
+def test_takeover_assembles_an_array_again_that_the_spare_node_had_assembled(tmp_path):
+    node = Node(tmp_path, cluster=True)
+    node.assembled()
+    node.recorder.transcript = [(STOP, node.ended), (ASSEMBLE, node.assembled)]
+    node.resource.start()
+    assert node.resource.activated
+    assert node.resource.status() is Status.UP
+
+
+def test_start_keeps_an_array_that_a_program_has_open(tmp_path):
+    node = Node(tmp_path, [(STOP, BUSY)], cluster=True)
+    node.assembled()
+    node.resource.start()
+    assert not node.resource.activated
+    assert node.resource.status() is Status.UP
 
 
 def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
