@@ -16,13 +16,16 @@ from tests.lab.ssh_node import SshNodes
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 TIMEOUT_S = 2.0
-NAMES = {"SVC": "web", "NEW": "web", "db": "web", "registry": "web", "NODE": "n2", "n3": "n2"}
+SERVICE_NAMES = ("SVC", "NAME", "NEW", "db", "registry", "shop", "stacks")
+NAMES = {**dict.fromkeys(SERVICE_NAMES, "web"), "NODE": "n2", "n3": "n2"}
 """What the documents call a service and a node."""
 NEEDS_MORE = {
     r"hbmgr (setup|add|drill|remove)\b|.*fs#1\.dev": "a new cluster: test_two_nodes_steps.py",
     r"hbmgr (move-data|mount|unmount|off redis)\b": "a data disk: test_stock_applications.py",
     r"hbmgr (un)?install$": "an installation with pip: test_pip_upgrade_under_systemd.py",
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
+    r"svcmgr -s \w+ docker\b|.* registry,workers\b": "docker engines: test_openha_docker_page.py",
+    r".* --rid container#": "compose stacks: tests/lab/stacks",
     r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
     r"hbmgr (fence (test|describe)|replica)\b": "a device, DRBD: test_fence_agents.py, tests/vm",
     r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, test_hbmgr_web.py",
@@ -34,7 +37,7 @@ ALONE = "confirm-dead"
 """What is typed while the other node is dead, last."""
 NAMED_ONLY = re.compile(
     r"hbmgr (on|off|hold|retry|switch|start|stop|freeze-\w+|unfreeze|force-\w+|confirm-dead)$|svcmgr [a-z]"
-    r"|hbmgr giveback$|svcmgr -s SVC$"
+    r"|hbmgr (giveback|sync)$|svcmgr -s SVC$"
 )
 """The name of a command, in a sentence."""
 REFUSED = {

@@ -34,7 +34,7 @@ def with_commands(lab):
     """Install the commands on every node, as the package does, below the lab's directory."""
     programs = lab.workdir / "bin"
     programs.mkdir()
-    modules = {"svcmgr": "svcmgr", "allupservices": "mass_command allupservices"}
+    modules = {"hbmgr": "hbmgr", "svcmgr": "svcmgr", "allupservices": "mass_command allupservices"}
     for name, module in modules.items():
         (programs / name).write_text(f'#!/bin/sh\nexec {sys.executable} -m opensvc_hb.cli.{module} "$@"\n')
         (programs / name).chmod(0o755)
