@@ -35,6 +35,9 @@ log = logging.getLogger("configuration")
 
 # Patterns of the daemon's files in `var/lib/opensvc`: the store, boot ID, and records about OpenHA.
 STATE_FILE_GLOBS = ("hb.*", "openha_tree.json")
+# The daemon's directories there. debian/opensvc-hb.postrm names them too.
+STATE_FOLDERS = ("hb.restart-policies", "hb.stacks", "hb/last-disks", "hb/local-data", "proven", "unsent")
+REMOVED_SERVICES_FOLDER = "hb/removed"  # people wrote these files, so that script does not name it
 LOG_FILE_GLOBS = ("hb.*", "guardian.log*")
 
 
@@ -53,6 +56,8 @@ def separate_from_agent(root: Root) -> Root:
     try:
         for parent_dir, patterns in (("var/lib", STATE_FILE_GLOBS), ("var/log", LOG_FILE_GLOBS)):
             _move_files(root.top / parent_dir / SHARED, root.top / parent_dir / OWN_DIR, patterns)
+        for name in (*STATE_FOLDERS, REMOVED_SERVICES_FOLDER):
+            _merge_folder(root.top / "var/lib" / SHARED / name, root.top / "var/lib" / OWN_DIR / name)
         if standard_dir.is_dir():
             _move_file(standard_dir, own_dir)
             _make_symlink(own_dir, standard_dir)
@@ -115,6 +120,18 @@ def _move_files(old_path: Path, new_path: Path, patterns: tuple[str, ...]) -> No
         for path in sorted(old_path.glob(pattern)):
             if path.is_file():
                 _move_file(path, new_path / path.name)
+
+
+def _merge_folder(old_path: Path, new_path: Path) -> None:
+    """Move a directory file by file, because a killed move may have made the new one already."""
+    if not old_path.is_dir():
+        return
+    new_path.mkdir(mode=old_path.stat().st_mode & 0o777, parents=True, exist_ok=True)
+    for path in sorted(old_path.iterdir()):
+        move = _merge_folder if path.is_dir() else _move_file
+        move(path, new_path / path.name)
+    with contextlib.suppress(OSError):
+        old_path.rmdir()
 
 
 def _move_file(old_path: Path, new_path: Path) -> None:

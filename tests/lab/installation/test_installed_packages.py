@@ -13,6 +13,7 @@ import sys
 import pytest
 from conftest import LABS
 
+from opensvc_hb.daemon.configuration.directories import STATE_FOLDERS
 from tests import released
 from tests.lab.agents.trees import make_tree
 from tests.lab.installed_lab import SUITES, CleanSystem, InstalledLab
@@ -174,6 +175,8 @@ def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, sys
     used.run("mkdir -p /etc/opensvc/hb/conf.d && echo '[fence#1]' >/etc/opensvc/hb/conf.d/password.conf")
     copies = "/var/lib/opensvc/replaced"
     used.run(f"install -D /etc/opensvc/web.env {copies}/etc/opensvc/web.env.20260101-120000")
+    for folder in STATE_FOLDERS:
+        used.run(f"install -D /dev/null /var/lib/opensvc/{folder}/record")
     result = used.run("apt-get purge --yes 'opensvc-hb*'")
     used.run(f"rm -r {copies} && rmdir /var/lib/opensvc")
     names = ("hb/conf.d/password.conf", "hb/key", "hb/monitor", "hb/nodes", "web.env")

@@ -116,7 +116,11 @@ class Story(StackHost):
         others = {line for line in self.start_times(self.n1) if not line.startswith("/blog-")}
         self.n1.run("docker kill blog-blog-1 blog-db-1")
         self.expect_data_on(self.n1)
-        assert others <= self.start_times(self.n1)
+        self.expect_protected()
+        before_restart = self.start_times(self.n1)
+        self.n1.run(f"svcmgr -s {SERVICE} restart --cluster --rid container#blog", LIMIT_S)
+        self.expect_data_on(self.n1)
+        assert before_restart & self.start_times(self.n1) == others
         self.expect_protected()
 
     def cut_power(self) -> None:

@@ -32,6 +32,19 @@ def test_purging_opensvc_agent_removes_none_of_our_files(tmp_path):
     assert [path.read_text() for path in left] == ["key", "hb.store", "hb.journal"]
 
 
+def test_records_in_directories_are_still_found_after_an_agent_is_installed(tmp_path):
+    root = _filled(Root(make_tree(tmp_path, "2.1")))
+    records = ["hb/last-disks/web/fs#1", "hb/removed/old.env", "hb.stacks/shop.json", "proven/web.env"]
+    for name in records:
+        (root.var / name).parent.mkdir(mode=0o700, parents=True)
+        (root.var / name).write_text(name)
+    (tmp_path / "var/lib/opensvc-hb/hb/last-disks/db").mkdir(parents=True)  # left by a killed move
+    moved = separate_from_agent(root)
+    assert [(moved.var / name).read_text() for name in records] == records
+    assert (moved.var / "proven").stat().st_mode & 0o777 == 0o700
+    assert not (tmp_path / "var/lib/opensvc/proven").exists()
+
+
 def test_interrupted_move_of_data_directories_resumes_at_next_start(tmp_path):
     root = _filled(Root(make_tree(tmp_path, "1.8")))
     (tmp_path / "var/lib/opensvc-hb").mkdir()
