@@ -49,11 +49,15 @@ def test_service_address_moves_to_node_with_healthy_proxy_and_later_fails_back(l
     def rule(node):
         return (node.status()["services"]["proxy"]["placement"] or {}).get("id")
 
+    def shows_passed_check(node):
+        page = node.svcmgr("-s", "proxy", "print", "status").out
+        return "check#haproxy passes here" in " ".join(page.split())
+
     proxies = [start_proxy(node) for node in lab.nodes]
     lab.start_daemons()
     lab.hand_over("proxy")
     lab.wait(lambda: not any(node.status()["alarms"] for node in lab.nodes), "no node has an alarm")
-    assert "check#haproxy passes here" in " ".join(n2.svcmgr("-s", "proxy", "print", "status").out.split())
+    lab.wait(lambda: all(map(shows_passed_check, lab.nodes)), "each node has run its first check")
 
     for proxy in proxies[:2]:
         proxy.signal(signal.SIGTERM)

@@ -66,7 +66,7 @@ def test_hung_service_stop_reports_blocking_process_and_continues_when_it_is_kil
     lab.wait(lambda: "its stop has run for" in alarms(n1), "the long stop is an alarm")
     raised = alarms(n1)
     assert "(app#1, process " in raised
-    assert raised.endswith("at once: hbmgr stop web --force")
+    assert raised.endswith("to end it now: hbmgr stop web --force")
     n1.hbmgr("stop", "web", "--force", timeout_s=90).check()
     stop.join()
     assert ended[0].status == 0
