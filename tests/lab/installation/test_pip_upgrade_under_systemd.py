@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests import released
+from tests.lab.installation.released_playbooks import run_steps_after_upgrade
 from tests.lab.installed_lab import LAUNCHER, SERVICE, CleanSystem
 from tests.lab.systemd_node import SystemdNode
 
@@ -86,6 +87,7 @@ def test_pip_upgrade_leaves_service_running_and_failover_works_afterwards(system
                 upgrade(node)
                 for each in (n1, n2):
                     each.wait(STATES, "STARTED STOPPED")
+                run_steps_after_upgrade(node, HBMGR)
             assert "Never two at once" in n1.run(f"{HBMGR} demo")  # its nodes and service have our names
             assert n1.run("/srv/web status && cat /run/web.pid") == process
             assert "STOPPED -> STARTING" not in n2.run(f"{HBMGR} events web --all")

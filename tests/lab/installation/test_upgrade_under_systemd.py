@@ -11,6 +11,7 @@ import pytest
 from opensvc_hb import __version__
 from tests import released
 from tests.lab.agents.trees import make_tree
+from tests.lab.installation.released_playbooks import run_steps_after_upgrade
 from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem
 from tests.lab.systemd_node import SystemdNode
 
@@ -107,6 +108,8 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
         assert node.run("cat /etc/opensvc/hb/hb.conf") == SETTINGS
         for each in (n1, n2):
             each.wait(STATES, "STARTED       STOPPED")
+        if release == released.LAST:  # the first release has no playbook
+            run_steps_after_upgrade(node)
         assert n1.run("/srv/web status && cat /run/web.pid") == process
         if node is n1:
             versions = f"n1 runs {__version__}, n2 runs {released.shown_version(release)}"
