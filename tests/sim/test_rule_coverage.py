@@ -33,6 +33,7 @@ SUBJECTS = (
     (Profile.RESOURCES, ("resource_upgraded",)),
     (Profile.RELOAD, ("silent_with_other_timeout",)),
     (Profile.PARTITION, ("unheard_owner",)),
+    (Profile.RESOURCES, ("slow_on_both",)),
 )
 THREE_NODES = ("silent_with_other_timeout",)
 """Plots that bring about what is rare in the whole of their profile, and every profile."""
@@ -67,6 +68,15 @@ class RareScenarios(profiles.PlacementScenarios):
         fault = self.random.choice(["fails", "hangs"])
         repair = delay_lines(["heal", f"{action} works"], self._rnd_s(2.0, 3.0))
         return [f"{action} {fault}", f"cut all {node}>{self.other(node)}", *repair]
+
+    def slow_on_both(self, node):
+        """The application gets ready too late on each node, so the last one that tries waits for it."""
+        name = self._service()
+        late_s = 2 * self.spec.ready_s + self.t
+        actions = [f"action {name} start on {each}" for each in (node, self.other(node))]
+        faults = [f"{action} late {late_s:.3f}s" for action in actions]
+        repair = delay_lines([f"{action} works" for action in actions], 3 * late_s)
+        return [*faults, f"switch {name} on {node}", *repair]
 
     def resource_upgraded(self, node):
         """A package manager stops a monitored resource, and leaves it stopped."""
