@@ -16,7 +16,6 @@ _SAMPLE = re.compile(r"^(opensvc_\w+)(\{.*\})? (\S+)$", re.MULTILINE)
 _METRIC_TYPE = re.compile(r"^# TYPE (\S+) (\S+)$", re.MULTILINE)
 _MEASURED_SUFFIXES = ("_seconds", "_total", "_bytes")
 _FOR_PEOPLE = "inputs"  # the key of a decision whose content docs/compatibility.md does not promise
-_SILENCE = "json.silences[].silent_s"  # null, unless a busy machine has happened to delay heartbeats
 
 Facts = Mapping[str, "set[str]"]  # for each place in an answer, the types and words that stand there
 
@@ -52,8 +51,7 @@ def json_types(status: int, output: str) -> Facts:
     """Return the exit code, keys and types of a JSON document whose words depend on the timing of a run."""
     facts = defaultdict(set, exit_code(status, output))
     for place, value in _places_in(output):
-        is_unmeasured = place == _SILENCE and value is None
-        facts[place].add("<number>" if is_unmeasured else _type_of(value))
+        facts[place].add(_type_of(value))
     return facts
 
 

@@ -14,7 +14,7 @@ from tests.lab.installation.test_two_nodes_steps import BEATS, DATA, ROOT
 from tests.lab.releases.release_facts import exit_code, json_types, json_values, metrics
 from tests.lab.releases.release_twins import NOTIFIED, Cluster, ClusterPair
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 NODES = ("n1", "n2")
 JSON = "--format json"
