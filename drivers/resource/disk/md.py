@@ -16,6 +16,7 @@ from typing import ClassVar, Iterator
 
 from opensvc_hb.agent.resource import (
     ActionError,
+    CommandResult,
     Finding,
     Holding,
     HoldingKind,
@@ -31,7 +32,7 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.device_use import is_claimed
 
-from .._commands import require_ok, run_logged, run_ok, run_retrying
+from .._commands import require_ok, run_ok, run_retrying
 from .._installed_programs import is_installed
 from .._keywords import required_word
 from .._reservation_check import require_reservation
@@ -165,8 +166,7 @@ class DiskMd(Resource):
         if array_state in _ABSENT_STATES:
             self.context.info(f"{self.label} is already down")
             return
-        argv = ["mdadm", "--stop", f"/dev/{name}"]
-        require_ok(run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s, MAX_TRIES))
+        require_ok(self._try_to_stop(name))
         if self._name_and_state()[1] not in _ABSENT_STATES:
             raise ActionError(f"{self.label} is still here, though mdadm has stopped it")
 
@@ -175,12 +175,20 @@ class DiskMd(Resource):
         name, array_state = self._name_and_state()
         if array_state in _ABSENT_STATES or is_claimed(str(self.dev_path / name)):
             return
-        # mdadm refuses if a program has the device open.
-        result = run_logged(self.context, ["mdadm", "--stop", f"/dev/{name}"], self.context.limit_s("stop"))
-        if result.status == 0:
-            self.context.warning(f"{self.label} was assembled here before the start: it is assembled again")
-            # Otherwise udev could remove the old link just when the service mounts it.
-            wait_until(lambda: not self._name_and_state()[0], MAX_TRIES * self.retry_s, LINK_POLL_S)
+        # mdadm refuses if a program has the device open. That may be the service itself.
+        if self._try_to_stop(name).status != 0:
+            self.context.warning(
+                f"{self.label} was assembled here before the start, and mdadm cannot stop it: it is used as "
+                f"it is. Compare mdadm --detail /dev/{name} with mdadm --examine of its disks"
+            )
+            return
+        self.context.warning(f"{self.label} was assembled here before the start: it is assembled again")
+        # Otherwise udev could remove the old link just when the service mounts it.
+        wait_until(lambda: not self._name_and_state()[0], MAX_TRIES * self.retry_s, LINK_POLL_S)
+
+    def _try_to_stop(self, name: str) -> CommandResult:
+        argv = ["mdadm", "--stop", f"/dev/{name}"]
+        return run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s, MAX_TRIES)
 
     def _create_link(self) -> None:
         """Create the link /dev/md/UUID, which the service's file uses."""

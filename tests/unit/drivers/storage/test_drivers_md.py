@@ -1,5 +1,7 @@
 """md RAID arrays: their state in the kernel, udev's names, and mdadm's output."""
 
+import sys
+
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
@@ -74,16 +76,27 @@ def test_array_is_assembled_and_stopped(tmp_path):
 def test_takeover_assembles_an_array_again_that_the_spare_node_had_assembled(tmp_path):
     node = Node(tmp_path, cluster=True)
     node.assembled()
-    node.recorder.transcript = [(STOP, node.ended), (ASSEMBLE, node.assembled)]
+    node.recorder.transcript = [(STOP, BUSY), (STOP, node.ended), (ASSEMBLE, node.assembled)]
     node.resource.start()
     assert node.resource.activated
     assert node.resource.status() is Status.UP
 
 
-def test_start_keeps_an_array_that_a_program_has_open(tmp_path):
-    node = Node(tmp_path, [(STOP, BUSY)], cluster=True)
+def test_start_keeps_an_array_that_a_program_has_open_and_warns(tmp_path):
+    node = Node(tmp_path, [(STOP, BUSY)] * 5, cluster=True)
     node.assembled()
     node.resource.start()
+    assert "mdadm cannot stop it: it is used as it is" in node.recorder.texts("WARNING")[-1]
+    assert not node.resource.activated
+    assert node.resource.status() is Status.UP
+
+
+def test_start_does_not_try_to_stop_an_array_that_is_mounted(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys.modules[driver("disk.md").__module__], "is_claimed", lambda _path: True)
+    node = Node(tmp_path, cluster=True)
+    node.assembled()
+    node.resource.start()
+    assert node.recorder.ran == []
     assert not node.resource.activated
     assert node.resource.status() is Status.UP
 
