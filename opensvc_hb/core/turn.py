@@ -195,8 +195,10 @@ class Turn:
         action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
         if verb is ActionVerb.STOP:
             action_fields["grace_s"] = _stop_grace_s(self, instance, ok_state)
-        self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields))
-        return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, ok_state, self.now)))
+        order = fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields)
+        self.effects.append(order)
+        action = RunningAction(action_id, verb, purpose, ok_state, self.now, rid=order.rid)
+        return self.put(replace(instance, action=action))
 
     def cancel_probe(self, instance: Instance, stops: bool = False) -> Instance:
         """Cancel a running probe or announcement, because another action follows."""

@@ -107,6 +107,7 @@ class RunningAction:
     # for a parent's queued stop: the child service that must stop first; "" until that child is known
     awaited_child: Optional[str] = None
     checks_first: bool = False  # whether the queued stop is skipped if a resource would stay busy
+    rid: str = ""  # the resource that a restart is for
 
 
 @dataclass(frozen=True)

@@ -120,24 +120,15 @@ def within_upgrade_limit(
     return replace(resource, upgrading_since=upgrade_start), ProbeStatus.STOPPED if is_past_limit else status
 
 
-def record_restart_end(monitored: MonitoredResources) -> MonitoredResources:
-    """Record that a restart has run to its end. Its resource has no status until the next probe."""
-    resources = (
-        replace(resource, awaits_start=False) if resource.status is None else resource
-        for resource in monitored.resources
-    )
-    return replace(monitored, resources=tuple(resources))
+def record_restart_end(resource: WatchedResource) -> WatchedResource:
+    """Record that a restart has run to its end."""
+    return replace(resource, awaits_start=False)
 
 
-def forget_restart(monitored: MonitoredResources, at: float) -> MonitoredResources:
+def forget_restart(resource: WatchedResource, at: float) -> WatchedResource:
     """Remove the restart recorded at `at`, because it never began or was cancelled."""
-    resources = (
-        replace(
-            resource, restarts=tuple(restarted_at for restarted_at in resource.restarts if restarted_at != at)
-        )
-        for resource in monitored.resources
-    )
-    return replace(monitored, resources=tuple(resources))
+    other_restarts = tuple(restarted_at for restarted_at in resource.restarts if restarted_at != at)
+    return replace(resource, restarts=other_restarts)
 
 
 def clear_probes(monitored: MonitoredResources) -> MonitoredResources:

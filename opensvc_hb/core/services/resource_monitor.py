@@ -301,14 +301,13 @@ def on_attempt_finished(
 ) -> None:
     """Record the end of a restart or `pre_monitor_action`; the next probe shows the result."""
     watch_state = instance.monitored
+    has_run = not was_cancelled and event.outcome not in (ActionResult.NOT_RUN, ActionResult.UNSTORED)
     if event.verb is ActionVerb.PREPARE:
-        watch_state = replace(watch_state, is_prepared=True)
+        watch_state = replace(watch_state, is_prepared=has_run)
     else:
-        if was_cancelled or event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
-            watch_state = forget_restart(watch_state, action.started_at)
-        else:
-            watch_state = record_restart_end(watch_state)
-        watch_state = replace(watch_state, paused_until=turn.now + RESTART_PAUSE_S)
+        record = watch_state.resource(action.rid)
+        record = record_restart_end(record) if has_run else forget_restart(record, action.started_at)
+        watch_state = replace(watch_state.with_resource(record), paused_until=turn.now + RESTART_PAUSE_S)
     turn.put(replace(instance, monitored=watch_state))
 
 

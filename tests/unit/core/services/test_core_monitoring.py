@@ -297,6 +297,17 @@ def test_start_after_a_clean_stop_is_repeated_if_it_never_began():
     assert actions(tell(state, STOPPED)[1]) == [ActionVerb.RESTART]
 
 
+def test_restart_of_another_resource_does_not_use_up_a_cancelled_restart():
+    rids = ("app#1", "app#2")
+    state, _ = step(running_node(watched_config(rids=rids)), report(STOPPED, STOPPED, rids=rids), NOW)
+    state, _ = command(state, Verb.UNFREEZE)
+    state, effects = finish(state, ActionResult.TIMED_OUT)
+    assert [action.rid for action in only(effects, fx.RunAction)] == ["app#2"]
+    state, _ = finish(state)
+    _, effects = step(state, report(STOPPED, UP, rids=rids), NOW)
+    assert actions(effects) == [ActionVerb.RESTART]
+
+
 def test_unknown_status_during_a_package_upgrade_does_not_make_it_a_failure():
     _, effects = tell(running_node(watched_config()), UPGRADING, UNKNOWN, DOWN, DOWN)
     assert actions(effects) == [ActionVerb.RESTART]
@@ -488,6 +499,16 @@ def test_pre_monitor_command_runs_before_service_moves():
     state, effects = tell(running_node(watched_config(prepares=True)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.PREPARE]
     state, effects = finish(state, ActionResult.FAILED, verb=ActionVerb.PREPARE)
+    assert actions(effects) == [ActionVerb.STOP]
+
+
+@pytest.mark.parametrize("outcome", [ActionResult.TIMED_OUT, ActionResult.NOT_RUN])
+def test_pre_monitor_command_that_a_command_cancelled_runs_again_before_service_moves(outcome):
+    state, _ = tell(running_node(watched_config(prepares=True)), DOWN, DOWN)
+    state, _ = command(state, Verb.UNFREEZE)
+    state, effects = finish(state, outcome, verb=ActionVerb.PREPARE)
+    assert actions(effects) == [ActionVerb.PREPARE]
+    state, effects = finish(state, ActionResult.TIMED_OUT, verb=ActionVerb.PREPARE)
     assert actions(effects) == [ActionVerb.STOP]
 
 
