@@ -211,7 +211,9 @@ def disk_facts(root: Root, node: str, disk: str, service: str) -> DiskFacts:
     fs_type = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else ""
     problem = ""
     usage = not fs_type and (facts.in_use_by or props.get("TYPE") or disk_content(dev) or props.get("PTTYPE"))
-    is_erasable = bool(usage) and usage != FOREIGN_SLOT and not facts.in_use_by
+    # A member of a volume group, an array or a DRBD resource looks unused while its service is off.
+    is_member = props.get("USAGE") == "raid"
+    is_erasable = bool(usage) and usage != FOREIGN_SLOT and not facts.in_use_by and not is_member
     if usage:
         usage = "a heartbeat's slot" if usage == FOREIGN_SLOT else usage
         problem = f"is in use: {usage}" if facts.in_use_by else f"has no file system, but {usage}"

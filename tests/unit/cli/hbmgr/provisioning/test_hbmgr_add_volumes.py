@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.cli.hbmgr.add.shared_disk import common_disks
 from opensvc_hb.cli.hbmgr.procedure import StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import volume_groups
+from opensvc_hb.cli.hbmgr.provisioning import inventory, volume_groups
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import DiskFacts, GroupFacts
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import run_service_step
@@ -55,6 +55,18 @@ def test_name_of_two_luns_is_refused_with_the_lasting_name_whatever_the_other_lu
     with_volume.seen["n2"]["disk"] = {"is_multipath": True, "lasting_id": "36b", "problem": "is in use"}
     with pytest.raises(SetupRefused, match=r"another disk on n2: its ID .*; name it /by-id/36a$"):
         with_volume.add_all()
+
+
+@pytest.mark.parametrize(
+    ("content", "usage", "is_erasable"),
+    [("swap", "other", True), ("LVM2_member", "raid", False), ("linux_raid_member", "raid", False)],
+)
+def test_member_of_an_inactive_group_is_not_erasable(tmp_path, monkeypatch, content, usage, is_erasable):
+    disk = tmp_path / "disk"
+    disk.touch()
+    monkeypatch.setattr(inventory, "stdout_of", lambda *_argv: f"TYPE={content}\nUSAGE={usage}\n")
+    facts = inventory.disk_facts(Root(tmp_path), "n1", str(disk), "web")
+    assert (facts.problem, facts.is_erasable) == (f"has no file system, but {content}", is_erasable)
 
 
 @pytest.mark.parametrize("is_erasable_on_n2", [True, False])
