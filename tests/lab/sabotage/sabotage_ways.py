@@ -377,6 +377,9 @@ check = /srv/bin/answers
     ),
 )
 
+# Images are compared by their layers and settings, so a second import alone gives the same image.
+OTHER_IMAGE = "--change 'ENV VERSION=2' $SHARED/image.tar"
+
 DOCKER = Scene(
     has_engines=True,
     setup="""
@@ -408,7 +411,7 @@ containers = docker:side
 """,
     ways=(
         synced(untagged("docker", "work:1", "#1.run_image", "container.run_image:image")),
-        synced(Way("docker has another side:1", "image .*side:1", "docker import $SHARED/image.tar side:1")),
+        synced(Way("docker has another side:1", "image .*side:1", f"docker import {OTHER_IMAGE} side:1")),
         synced(untagged("docker", "side:1", "side:1 is missing")),
         synced(gone("/srv/variables", "#1.run_args", "container.run_args:other")),
         synced(gone("/srv/bin/docker", "DEFAULT.docker_exe", "DEFAULT.docker_exe:program")),
