@@ -18,6 +18,7 @@ from opensvc_hb.linux.containers.commands import (
 )
 from opensvc_hb.linux.containers.declared import Containers, total_grace_s
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
+from opensvc_hb.linux.containers.quadlet import remove_dead_container
 from opensvc_hb.linux.managers import external_manager, unit_groups, unit_ties
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
@@ -135,6 +136,7 @@ class Belongings(DeclaredHoldings):
                 self._forget_answers()
             drop_ins.ensure(self._unit_holdings, svcname, properties)
         for unit in self.all_units:
+            remove_dead_container(unit, self._run)
             unit_groups.permit(self._runtime_dir, unit, svcname)
 
     def _refuse_second_copy(self) -> None:

@@ -220,6 +220,12 @@ DAEMON = "$(systemctl show --property MainPID --value opensvc-hb)"
 Applications = Mapping[str, tuple[str, ...]]
 
 
+def write_files(root: Path, files: Mapping[str, str]) -> None:
+    for place, text in files.items():
+        (root / place).parent.mkdir(parents=True, exist_ok=True)
+        (root / place).write_text(text)
+
+
 class Watch(threading.Thread):
     """Looks again and again which node has a process of which service.
 
@@ -278,9 +284,7 @@ class Site:
             f"etc/opensvc/{name}.env": SERVICE.format(definition[0])
             for name, definition in applications.items()
         }
-        for place, text in {**files, **services}.items():
-            (first.root / place).parent.mkdir(parents=True, exist_ok=True)
-            (first.root / place).write_text(text)
+        write_files(first.root, {**files, **services})
         first.run(INSTALL)
         subprocess.run(["cp", "--archive", first.root, workdir / "n2"], check=True)
         self.disk = SharedDisk(workdir / "disk.img", workdir / "disk")
@@ -440,11 +444,42 @@ def test_each_application_runs_on_only_one_node_through_switches_crashes_and_reb
     site.all_run_on(n2, "halt of n1")
 
 
-def test_private_docker_engine_finds_its_container_whatever_store_the_node_uses(workdir, needs_root):
+@pytest.fixture
+def system(workdir, needs_root):
+    """The files of a single node with today's packages."""
     system = CleanSystem(workdir / "n1", SUITE, NEEDS)
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
-    write_image(system.root / "srv/image.tar", {"work": WORK})
+    write_image(system.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
     system.run(f"dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*; systemctl mask {NOT_HERE}")
+    return system
+
+
+def test_quadlet_unit_starts_at_the_first_try_after_a_kill_during_its_stop(system):
+    settings = "etc/containers/containers.conf.d/lab.conf"
+    files = {
+        settings: FILES[settings],
+        "etc/containers/systemd/quadlet.container": QUADLET.replace("/bin/work", "/bin/deaf"),
+        "etc/containers/systemd/other.container": QUADLET,
+        # The guardian's second kill ends podman's cleanup.
+        "etc/systemd/system/quadlet.service.d/no-cleanup.conf": "[Service]\nExecStopPost=\n",
+        "etc/opensvc/quadlet.conf": "[DEFAULT]\nnodes = n1\n[app#1]\nunit = quadlet\n",
+    }
+    write_files(system.root, files)
+    with SystemdNode(system, "n1") as node:
+        node.run("podman import /srv/image.tar work:1; systemctl start other")
+        other = node.run("podman ps --quiet")
+        node.run("svcmgr -s quadlet start; systemctl stop --no-block quadlet")
+        node.wait("podman inspect --format '{{.State.Status}}' systemd-quadlet", "stopping")
+        node.status("systemctl kill --signal KILL quadlet")
+        node.wait("systemctl is-active quadlet", "failed")
+        node.run("svcmgr -s quadlet start")
+        running = node.run("podman ps --quiet")
+        assert len(running.split()) == 2
+        assert other in running
+        assert node.run("svcmgr -s quadlet start >&2; podman ps --quiet") == running
+
+
+def test_private_docker_engine_finds_its_container_whatever_store_the_node_uses(system):
     container = "type = docker\nrun_image = work:1\nrun_command = /bin/work\nrun_args = --pull never\n"
     choose = """echo '{"features": {"containerd-snapshotter": %s}}' >/etc/docker/daemon.json"""
     with SystemdNode(system, "n1") as node:

@@ -1,0 +1,23 @@
+"""How does a Quadlet unit start after it was killed?
+
+The kill also ends podman's monitor process, and podman's next removal of that container fails once. The
+unit's `podman run --replace` would be that removal. Runs in: the process of an action.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.systemd_unit import Run, Unit, unit_text
+
+_QUADLET_SECTION = "[X-Container]"  # Quadlet copies the section [Container] into its unit under this name
+_REMOVAL_LIMIT_S = 10.0
+
+
+def remove_dead_container(unit: str, run: Run) -> None:
+    """If a Quadlet unit has ended, remove the container that its start would replace."""
+    if _QUADLET_SECTION not in unit_text(unit).splitlines() or not Unit(unit, run).has_ended():
+        return
+    with contextlib.suppress(HbError):  # the unit's start reports a podman that does not work
+        run(["podman", "rm", "--force", f"--filter=label=PODMAN_SYSTEMD_UNIT={unit}"], _REMOVAL_LIMIT_S)
