@@ -10,13 +10,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
+import psutil
 import pytest
 
 from opensvc_hb.agent.adapters.comparison import stacks
 from opensvc_hb.agent.monitoring import hung_resources
 from opensvc_hb.agent.resource import ActionError, Cause, CommandResult, Holding, HoldingKind, Status
 from opensvc_hb.agent.service.model import ServiceResource
-from opensvc_hb.linux.containers import declared, restart_policies
+from opensvc_hb.linux.containers import declared, deployments, restart_policies
 from opensvc_hb.linux.containers.docker_networks import Network, Subnet
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackNetwork
 from opensvc_hb.linux.kernel_files import command_line
@@ -254,6 +255,12 @@ def test_stop_ends_a_job_of_compose_run(node):
 
 
 # -- a deployment ------------------------------------------------------------------------------------
+
+
+@pytest.fixture(autouse=True)
+def only_own_processes(monkeypatch):
+    """A test in another process may be deploying its own project `blog`."""
+    monkeypatch.setattr(deployments, "all_pids", lambda: [child.pid for child in psutil.Process().children()])
 
 
 @pytest.fixture
