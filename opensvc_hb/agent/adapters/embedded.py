@@ -132,7 +132,7 @@ class EmbeddedAgent(Agent):
         return self._with_service(svcname, run_action)
 
     def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
-        if self._is_ended_by_guardian(svcname):  # a script's check may then trust a stale lock file
+        if self._complete_guardians_kill(svcname):  # a script's check may then trust a stale lock file
             return ProbeResult(Avail.DOWN, "the guardian has ended it")
         last_lock_use = lock_snapshot(self._root, svcname)
         probe_result = super().verify(svcname, after_stop)
@@ -140,11 +140,15 @@ class EmbeddedAgent(Agent):
             self._clear_started_flag(svcname, last_lock_use)
         return replace(probe_result, document=None)  # it lacks the heartbeat and the alarms
 
-    def _is_ended_by_guardian(self, svcname: str) -> bool:
+    def _complete_guardians_kill(self, svcname: str) -> bool:
+        """If the guardian has killed the service, end what no kill ends; tell whether nothing is left."""
         if not started_flag.was_killed_by_guardian(self._root, svcname):
             return False
         try:
-            return probe_leftovers(self.loader().running(svcname), VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
+            service = self.loader().running(svcname)
+            for application in belongings_of(service).values():
+                application.complete_kill()
+            return probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
         except HbError:  # the probe that follows reports the error
             return False
 

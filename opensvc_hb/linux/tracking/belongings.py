@@ -21,11 +21,11 @@ from opensvc_hb.linux.containers.docker_engine import restart_warnings
 from opensvc_hb.linux.containers.quadlet import remove_dead_container
 from opensvc_hb.linux.managers import external_manager, unit_groups, unit_ties
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
-from opensvc_hb.linux.managers.systemd_unit import Run, Unit
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
-from opensvc_hb.linux.managers.unit_triggers import Trigger, binding_line, loose_triggers
+from opensvc_hb.linux.managers.unit_triggers import TRIGGER_SUFFIXES, Trigger, binding_line, loose_triggers
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.application import Application
@@ -288,6 +288,13 @@ class Belongings(DeclaredHoldings):
             raise ActionError(str(error)) from error
         wait_for_escaped((*self.units, *units), deadline - boottime())
         former_holdings.forget(self._runtime_dir, (*self.units, *units))
+
+    def complete_kill(self) -> None:
+        """Stop the application's timer, socket or path unit, which has no process that a kill could end."""
+        for unit in self.units:
+            if unit.endswith((".timer", *TRIGGER_SUFFIXES)) and not self.is_permitted(unit):
+                # No other unit's ExecStop= may run, because another node may already have the service.
+                self._run(["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit], ORDER_LIMIT_S)
 
     def check_stop(self, at_once: bool, holdings: ServiceHoldings, is_ordered: Callable[[], bool]) -> None:
         """Raise UnprovenStopError if the unit has untracked work, and its stop has failed now or earlier.

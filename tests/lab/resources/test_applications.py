@@ -479,6 +479,38 @@ def test_quadlet_unit_starts_at_the_first_try_after_a_kill_during_its_stop(syste
         assert node.run("svcmgr -s quadlet start >&2; podman ps --quiet") == running
 
 
+# What the guardian leaves behind if no stop has reached systemd, and the daemon's probe after that.
+VERIFY_AFTER_KILL = """
+import sys
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.linux.managers.unit_groups import withdraw
+from opensvc_hb.linux.tracking.started_flag import set_terminated
+from opensvc_hb.node.paths import root
+
+withdraw(str(root().run), sys.argv[1:])
+set_terminated(root(), "idle")
+print(EmbeddedAgent(root(), "n1").verify("idle").avail.name)
+"""
+
+
+def test_killed_service_is_down_although_its_timer_socket_and_path_had_no_process(system):
+    units = {
+        "idle.timer": "[Timer]\nOnActiveSec=1d\n",
+        "idle.socket": "[Socket]\nListenStream=127.0.0.1:7777\n",
+        "idle.path": "[Path]\nPathExists=/srv/absent\n",
+    }
+    write_files(system.root / "etc/systemd/system", {**units, "idle.service": UNITS["aid.service"]})
+    sections = "".join(f"[app#{number}]\nunit = {unit}\n" for number, unit in enumerate(units))
+    service = f"[DEFAULT]\nnodes = n1\n{sections}"
+    write_files(system.root, {"etc/opensvc/idle.conf": service, "srv/verify.py": VERIFY_AFTER_KILL})
+    names = " ".join(units)
+    with SystemdNode(system, "n1") as node:
+        node.run("svcmgr -s idle start")
+        assert node.run("python3 /srv/verify.py").strip() == "UP", "a start has permitted the units again"
+        assert node.run(f"python3 /srv/verify.py {names}").strip() == "DOWN"
+        assert node.status(f"systemctl is-active {names}").split() == ["inactive"] * 3
+
+
 def test_private_docker_engine_finds_its_container_whatever_store_the_node_uses(system):
     container = "type = docker\nrun_image = work:1\nrun_command = /bin/work\nrun_args = --pull never\n"
     choose = """echo '{"features": {"containerd-snapshotter": %s}}' >/etc/docker/daemon.json"""
