@@ -44,7 +44,7 @@ def container_findings(
 ) -> Iterator[Finding]:
     """Yield what this node lacks to run a container; if docker is down, the image is not checked."""
     try:
-        engine_state = engine.query(spec.image)
+        engine_state = engine.query(spec.image, names=[spec.name])
     except EngineDownError:
         if daemon is None:
             yield ENGINE_DOWN

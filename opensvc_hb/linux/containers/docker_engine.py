@@ -11,7 +11,7 @@ import signal
 import time
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Callable, Mapping, Optional
+from typing import Any, Callable, Collection, Mapping, Optional
 from urllib.parse import quote
 
 from opensvc_hb.linux.containers.docker_api import Conversation, EngineTimeout, parsing_docker_reply
@@ -111,7 +111,7 @@ class Image:
 
 @dataclass(frozen=True)
 class Snapshot:
-    """All containers of a daemon at one moment, and the images that were asked for."""
+    """The containers and images that a daemon was asked for, at one moment."""
 
     containers: tuple[Container, ...] = ()
     images: Mapping[str, Image] = field(default_factory=dict)
@@ -137,12 +137,16 @@ class Engine:
     def ping(self, limit_s: Optional[float] = None) -> None:
         self._connect(self._query_limit_s if limit_s is None else limit_s)
 
-    def query(self, *images: str) -> Snapshot:
-        """Return all containers, and these images; a list of all images may take many seconds."""
+    def query(self, *images: str, names: Optional[Collection[str]] = None) -> Snapshot:
+        """Return these images, and the containers with these `names`; by default all containers.
+
+        A list of all images may take many seconds. The daemon describes no container while that starts.
+        """
         api = self._connect(self._query_limit_s)
         inspect_json = (
             api.request("GET", f"/containers/{container_summary['Id']}/json")
             for container_summary in api.request("GET", "/containers/json?all=1") or ()
+            if names is None or any(name[1:] in names for name in container_summary["Names"] or ())
         )
         with parsing_docker_reply():
             containers = tuple(parse_entry(entry) for entry in inspect_json if entry is not None)

@@ -275,6 +275,26 @@ def test_start_waits_for_busy_docker_daemon(top):
         assert asked.named("svc1.container.1").state == "running"
 
 
+def test_start_does_not_inspect_the_other_containers_of_its_service(top):
+    """The daemon does not answer for a container while that starts."""
+    service = Service(top)
+    with engine(service, named(1, state="exited"), named(2)) as asked:
+        service.first.start()
+        assert asked.named("svc1.container.1").state == "running"
+        assert [request for request in asked.requests if named(2).id in request] == []
+
+
+def test_container_that_hangs_outside_the_service_delays_nothing(top):
+    service = Service(top)
+    stranger = FakeContainer("stranger", 9)
+    with engine(service, named(1, state="exited"), stranger) as asked:
+        service.first.start()
+        assert service.first.status() is Status.UP
+        service.first.stop()
+        assert service.first.held() == ()
+        assert [request for request in asked.requests if stranger.id in request] == []
+
+
 def test_start_leaves_running_container_alone(top):
     service = Service(top)
     with engine(service, named(1)):
