@@ -284,7 +284,7 @@ def test_start_does_not_inspect_the_other_containers_of_its_service(top):
         assert [request for request in asked.requests if named(2).id in request] == []
 
 
-def test_container_that_hangs_outside_the_service_delays_nothing(top):
+def test_start_status_and_stop_do_not_inspect_a_container_outside_the_service(top):
     service = Service(top)
     stranger = FakeContainer("stranger", 9)
     with engine(service, named(1, state="exited"), stranger) as asked:
