@@ -156,6 +156,6 @@ def test_agent_1_8_validates_our_keywords_before_any_file_has_a_heartbeat(root):
     (library / "svcDict.py").write_text(store.read_text() + KEY_DICT)
     query = "from svcDict import KeyDict; print(KeyDict()['hb'].getkey('type').candidates)"
     run(["agent", "install"])
-    assert "OpenHA" in subprocess.check_output([sys.executable, "-c", query], cwd=library, text=True)
+    assert "OpenHA" in subprocess.check_output([sys.executable, "-E", "-c", query], cwd=library, text=True)
     run(["agent", "remove"])
     assert not (library / "svcDict").exists()
