@@ -38,6 +38,8 @@ _ENGINE_MOUNTS = re.compile(
 )
 _VOLUME_PATH = re.compile(r".*/volumes/([^/]+)/_data")  # the directory of a docker or podman volume
 _ENGINE_FOLDER = re.compile(r"/var/lib/(docker|containerd|containers)/|.*/\.local/share/containers/")
+# Podman has no daemon, so the processes of a service write its database, images and containers.
+_PODMAN_FILES = re.compile(r"(/var/lib|.*/\.local/share)/containers/(cache/|storage/(?!volumes/))")
 # The node needs these directories, so no disk of a service may replace one.
 _NODE_FOLDERS = re.compile(
     r"/(bin|boot|dev|etc|home|lib|lib64|media|mnt|opt|proc|root|run|sbin|srv|sys|tmp|usr|var)?"
@@ -157,9 +159,11 @@ class DataFinder:
             yield from self._of_container(pid, program, mounts, user)
             return
         for path, _ in written_files(pid):
-            yield from self.of_file(path, f"{program} writes there")
+            if not _PODMAN_FILES.match(path):
+                yield from self.of_file(path, f"{program} writes there")
         folder = link_of(pid, "cwd")  # some programs keep no data file open
-        if folder.startswith(("/var/lib/", "/var/spool/")) and self.is_on_local_disk(folder):
+        may_have_data = folder.startswith(("/var/lib/", "/var/spool/")) and not _PODMAN_FILES.match(folder)
+        if may_have_data and self.is_on_local_disk(folder):
             yield from self.of_folder(data_folder(f"{folder}/file", self._skipped), f"{program} works there")
 
     def _of_container(

@@ -77,6 +77,23 @@ def test_writable_directory_is_data_unless_it_is_the_nodes_or_the_engines(monkey
     assert bool(list(DataFinder(parse_mountinfo(NODE), []).of_mount([path], "/var/log/flow"))) is is_data
 
 
+@pytest.mark.parametrize(
+    "storage", ["/var/lib/containers/storage", "/home/a/.local/share/containers/storage"]
+)
+@pytest.mark.parametrize(
+    ("file", "is_data"),
+    [("db.sql", False), ("overlay-containers/c/userdata/config.json", False), ("volumes/v/_data/rows", True)],
+)
+def test_podman_in_a_unit_writes_data_only_in_volumes(monkeypatch, storage, file, is_data):
+    texts = {"/proc/7/comm": "podman", "/proc/7/mountinfo": NODE}
+    links = {"root": "/", "cwd": f"{storage}/overlay-containers/c/userdata"}
+    monkeypatch.setattr(data_paths, "text_of", texts.get)
+    monkeypatch.setattr(data_paths, "link_of", lambda _pid, name: links[name])
+    monkeypatch.setattr(data_paths, "written_files", lambda _pid: [(f"{storage}/{file}", "1")])
+    monkeypatch.setattr(data_paths.Path, "is_file", lambda _path: True)
+    assert bool(list(DataFinder(parse_mountinfo(NODE), []).of_process(7))) is is_data
+
+
 def test_volume_without_a_name_stays_accepted_by_its_path_in_the_container():
     finder = DataFinder(parse_mountinfo(NODE), ["/data"], node_paths=["/data"])
     assert not list(finder.of_mount([UNNAMED], "/data", MountUser("cache", keeps_volumes=True)))
