@@ -86,14 +86,19 @@ def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
             raise DaemonRefused({"code": ExitCode.REFUSED, "error": mount_flag.mounted_text(name, node)})
 
 
-def _verb(*, has_force: bool = True, has_destination: bool = False) -> Command:
+def _verb(
+    *,
+    has_force: bool = True,
+    force_help: str = "do it although it is refused as unsafe",
+    has_destination: bool = False,
+) -> Command:
     def add_options(parser: argparse.ArgumentParser) -> None:
         add_value(parser, "services", "SVC[,SVC...]", "service names or hb names", nargs="?")
         add_more_services(parser)
         add_flag(parser, "--all", "every service of this node")
         parser.set_defaults(force=False, to=None)
         if has_force:
-            add_flag(parser, "--force", "do it although it is refused as unsafe")
+            add_flag(parser, "--force", force_help)
         if has_destination:
             add_value(parser, "--to", "NODE", "the node that is to run it; works on any node")
         add_reason(parser)
@@ -110,7 +115,9 @@ COMMANDS = {
     "freeze-start": _verb(),
     "unfreeze": _verb(),
     "start": _verb(),
-    "stop": _verb(),
+    "stop": _verb(
+        force_help="although it is refused as unsafe; cancels a start; kills only if a stop already runs"
+    ),
     "force-start": _verb(),
     "force-stop": _verb(),
     "switch": _verb(has_destination=True),
