@@ -6,13 +6,16 @@ import re
 import textwrap
 
 # Inside a sentence, a command or a line for a file stands between pairs of spaces.
-_SET_OFF = re.compile(r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)")
+_SET_OFF = r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)"
+# At the end of a clause, a short command follows a colon. The limit keeps out most sentences about a command.
+_AFTER_COLON = r"(?<=: )(?:hbmgr|svcmgr|systemctl)(?: [^ ;]+){1,4}(?=;|$)"
+_UNBROKEN = re.compile(f"{_SET_OFF}|{_AFTER_COLON}")
 _UNBROKEN_SPACE = "\0"
 
 
 def wrap_sentence(text: str, width: int, later_indent: str = "") -> list[str]:
     """Return the lines; one is longer than `width` if a path or a command is."""
-    marked = _SET_OFF.sub(lambda match: match[0].replace(" ", _UNBROKEN_SPACE), text)
+    marked = _UNBROKEN.sub(lambda match: match[0].replace(" ", _UNBROKEN_SPACE), text)
     lines = textwrap.wrap(
         marked, width, subsequent_indent=later_indent, break_on_hyphens=False, break_long_words=False
     )

@@ -173,6 +173,13 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
     assert reported == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
 
 
+@pytest.mark.parametrize("command", ["hbmgr unfreeze web", "svcmgr -s web --cluster start"])
+def test_command_after_a_colon_stays_on_one_line(command):
+    text = f"web: it is frozen on n2; there: {command}; it is frozen on n3; there: {command}"
+    for width in range(40, 81):
+        assert wrap_text(text, width).count(command) == 2
+
+
 def test_long_line_is_wrapped_with_indent_on_terminal():
     text = f"note: {'word ' * 20}\n  one network  stays: {'beat ' * 15}over eth2"
     lines = wrap_text(text).split("\n")
