@@ -71,9 +71,11 @@ def end_after(
     """
     survivors = _signal_and_wait(find_processes, 0, wait_s)
     if survivors:
-        kill_note = f" (killed after {grace_s:.0f} s)" if grace_s >= LOGGED_GRACE_S else ""
+        action_text = (
+            f"gets SIGTERM now and SIGKILL in {grace_s:.0f} s" if grace_s >= LOGGED_GRACE_S else "ended"
+        )
         pids_text = ", ".join(f"{process.pid} ({command_of(process.pid)})" for process in survivors)
-        log(f"still running after the stop, ended{kill_note}: {pids_text}")
+        log(f"still running after the stop, {action_text}: {pids_text}")
         if _signal_and_wait(find_processes, signal.SIGTERM, grace_s):
             _signal_and_wait(find_processes, signal.SIGKILL, KILLED_WITHIN_S)
 
