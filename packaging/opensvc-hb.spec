@@ -220,8 +220,18 @@ if [ $1 = 0 ]; then
     [ -z "$left" ] || echo "opensvc-hb: files of yours, states and logs are left: $left"
     # hbmgr import has switched OpenHA off.
     rm -f /etc/systemd/system/opensvc-openha.service.d/opensvc-hb.conf
-    # Units that services had are the boot's again.
-    rm -f /etc/systemd/system/*.d/zz-opensvc-hb.conf
+    units=
+    for drop_in in /etc/systemd/system/*.d/zz-opensvc-hb.conf; do
+        [ -e "$drop_in" ] || continue
+        folder=$(dirname "$drop_in")
+        units="$units $(basename "$folder" .d)"
+        rm -f "$drop_in"
+        rmdir "$folder" 2>/dev/null || true
+    done
+    if [ -n "$units" ]; then
+        echo "opensvc-hb: the next boot may start units of former services, even if another node runs them:$units."
+        echo "opensvc-hb: To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
+    fi
     [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
     for programs in /usr/lib/openha/bin /usr/local/cluster/bin; do
         [ ! -e $programs/nmond ] || [ -x $programs/nmond ] || echo "opensvc-hb: OpenHA stays off: chmod a+x $programs/*"

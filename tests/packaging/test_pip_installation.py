@@ -64,7 +64,10 @@ def test_install_can_be_repeated_and_uninstall_leaves_only_the_settings(pip_hbmg
     assert json.loads(pip_hbmgr("install", "--format", "json").stdout)["changed"] is False
     assert files_of(top) == before
 
-    assert pip_hbmgr("uninstall").returncode == 0
+    write(top, f"{UNITS}/backup.timer.d/zz-opensvc-hb.conf", "[Unit]\n")
+    result = pip_hbmgr("uninstall")
+    assert result.returncode == 0
+    assert "even if another node runs them: backup.timer." in result.stdout
     assert list(files_of(top)) == ["etc/opensvc/hb/hb.conf"]
     assert not (top / "usr/local/share/doc/opensvc-hb").exists()
     assert pip_hbmgr("uninstall").stdout == "nothing to do\n"

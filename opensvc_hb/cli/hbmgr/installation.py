@@ -43,8 +43,9 @@ DAEMON = "opensvc-hb.service"
 WEB = "opensvc-hb-web.service"
 TIMER = "opensvc-hb-sync.timer"
 _EMBEDDED_AGENT_FILE = re.compile(r"svc|all\w*services|opensvc-hb-(boot|sync|agent\.sh)")
+_SERVICE_DROP_INS = "*.d/zz-opensvc-hb.conf"
 # The links that enable our units, the drop-ins of services' units, and the one that keeps OpenHA off.
-_LATER_FILES = ("*.wants/opensvc-hb*", "*.d/zz-opensvc-hb.conf", "opensvc-openha.service.d/opensvc-hb.conf")
+_LATER_FILES = ("*.wants/opensvc-hb*", _SERVICE_DROP_INS, "opensvc-openha.service.d/opensvc-hb.conf")
 
 
 class InstallRefused(HbError):
@@ -162,9 +163,16 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
             raise InstallRefused(f"{options.command} needs root")
         os.umask(0o022)
         os.chdir("/")  # in a clone, `python -m` would run the clone's program
+        service_units = sorted(path.parent.stem for path in (root.top / UNITS).glob(_SERVICE_DROP_INS))
         procedure.run_steps([*(installation.install_steps() if is_install else installation.removal_steps())])
         warnings = [f"{path} was changed here, and is kept" for path in installation.edited]
         warnings += [*incomplete_units(root), writable_warning(str(SHIPPED))] if is_install else []
+        if service_units and not is_install and not has_package(root):
+            warnings.append(
+                "the next boot may start units of former services, even if another node runs them: "
+                f"{' '.join(service_units)}. "
+                "To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
+            )
         if procedure.changed and is_locked(str(root.lock)) and not has_systemd(root):
             warnings.append("the daemon still runs the previous program: restart it now")
         lines = [f"warning: {warning}" for warning in warnings if warning]

@@ -177,7 +177,10 @@ def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, sys
     used.run(f"install -D /etc/opensvc/web.env {copies}/etc/opensvc/web.env.20260101-120000")
     for folder in STATE_FOLDERS:
         used.run(f"install -D /dev/null /var/lib/opensvc/{folder}/record")
+    used.run("mkdir /var/lib/opensvc/hb/adding")
+    used.run("install -D /dev/null /etc/systemd/system/backup.timer.d/zz-opensvc-hb.conf")
     result = used.run("apt-get purge --yes 'opensvc-hb*'")
+    assert "even if another node runs them: backup.timer." in result
     used.run(f"rm -r {copies} && rmdir /var/lib/opensvc")
     names = ("hb/conf.d/password.conf", "hb/key", "hb/monitor", "hb/nodes", "web.env")
     yours = [f"/etc/opensvc/{name}" for name in names]
@@ -192,7 +195,9 @@ def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_ha
     red_hat.rpm("--install", *packages.values())
     assert red_hat.rpm("--verify", *packages) == ""
     used = take_over(workdir, red_hat.system, request)
+    used.run("install -D /dev/null /etc/systemd/system/backup.timer.d/zz-opensvc-hb.conf")
     result = red_hat.rpm("--erase", *packages, root=used.root)
+    assert "even if another node runs them: backup.timer." in result
     assert "are left: /etc/opensvc /var/lib/opensvc /var/log/opensvc" in result
     places = ("/etc/opensvc", "/var/lib/opensvc", "/var/tmp/opensvc")
     assert [path for path in used.run(FIND_OURS).split() if not path.startswith(places)] == []
