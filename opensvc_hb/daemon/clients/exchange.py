@@ -17,6 +17,7 @@ from opensvc_hb.daemon.clients.inherited_clients import InheritedClients
 from opensvc_hb.daemon.clients.kernel import Kernel
 from opensvc_hb.daemon.clients.own_clients import OwnClients
 from opensvc_hb.daemon.clients.service_addresses import AddressUse, address_use, addresses_by_svcname
+from opensvc_hb.daemon.clients.stale_connections import StaleConnections
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.links.wire.documents import CLIENTS_TOPIC, Documents
@@ -38,6 +39,7 @@ class ClientExchange(Worker):
         self._runtime_dir = runtime_dir
         self._own = OwnClients(kernel)
         self._inherited = InheritedClients(kernel)
+        self._stale = StaleConnections(kernel)
         self._use = AddressUse()
         self._refresh_at = 0.0
         self._sent: object = None  # the contents of this node's document; None before the first
@@ -62,8 +64,10 @@ class ClientExchange(Worker):
     def take_news(self, state: NodeState, holdings: Mapping[str, Sequence[Holding]], now: float) -> None:
         """Take note of the services' states and addresses, and of the lists that have arrived."""
         self._use = address_use(state, addresses_by_svcname(holdings, all_records(self._runtime_dir)))
-        received = self.documents.received() if self._use.active else {}
+        self._stale.follow(self._use)
+        received = self.documents.received() if self._use.active or self._stale.connections else {}
         lists = {node: document.get("connections", {}) for node, (_, document) in received.items()}
+        self._stale.close_replaced(lists)
         self._inherited.follow(self._use, lists)
         self._own.follow(self._use, now)
 

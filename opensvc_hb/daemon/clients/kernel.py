@@ -8,9 +8,14 @@ from typing import AbstractSet, Iterable, Optional
 
 from opensvc_hb.daemon.clients.connection_list import by_address
 from opensvc_hb.linux.network.addresses import read_network
-from opensvc_hb.linux.network.connections import IPV4_BYTES, Connection, activity_counters, socket_connections
-from opensvc_hb.linux.network.conntrack import translated_connections
-from opensvc_hb.linux.network.sockets import TcpState, tcp_sockets
+from opensvc_hb.linux.network.connections import (
+    Connection,
+    activity_counters,
+    close_sockets,
+    socket_connections,
+)
+from opensvc_hb.linux.network.conntrack import forget_connections, translated_connections
+from opensvc_hb.linux.network.sockets import IPV4_BYTES, TcpState, tcp_sockets
 from opensvc_hb.linux.network.tickle import tickle
 
 log = logging.getLogger("daemon")
@@ -64,6 +69,14 @@ class Kernel:
                 tickle(group, present[group[0].address])
             except OSError as error:
                 self._warn("the kernel refuses a raw socket", error)
+
+    def close(self, connections: AbstractSet[Connection]) -> None:
+        """Close the sockets of dead connections, and have the packet filter forget them."""
+        for remove in (close_sockets, forget_connections):
+            try:
+                remove(connections)
+            except OSError as error:
+                self._warn("the kernel does not close the old connections of a service that has moved", error)
 
     def _warn(self, problem: str, error: OSError) -> None:
         if problem not in self._logged:

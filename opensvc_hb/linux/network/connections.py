@@ -7,12 +7,11 @@ Source: /proc/net/snmp and /proc/net/snmp6, with the names of RFC 1213 and RFC 2
 
 from __future__ import annotations
 
-from typing import Iterator, NamedTuple, Optional
+from typing import AbstractSet, Iterator, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.network.sockets import TcpState, tcp_ends
+from opensvc_hb.linux.network.sockets import TcpState, destroy, tcp_ends, tcp_sockets
 
-IPV4_BYTES = 4
 # In these states the client has not acknowledged an end of the connection, so it may still wait.
 _OPEN_STATES = (TcpState.ESTABLISHED, TcpState.CLOSE_WAIT, TcpState.FIN_WAIT_1, TcpState.LAST_ACK)
 _COUNTER_NAMES = (b"PassiveOpens", b"CurrEstab", b"ForwDatagrams")
@@ -31,6 +30,17 @@ class Connection(NamedTuple):
 def socket_connections() -> Iterator[Connection]:
     """Yield the connections on which a client may wait; raises OSError."""
     return map(Connection._make, tcp_ends(_OPEN_STATES))
+
+
+def close_sockets(connections: AbstractSet[Connection]) -> None:
+    """Abort the sockets of these connections; raises OSError."""
+    found = [
+        each
+        for each in tcp_sockets(_OPEN_STATES)
+        if Connection(each.address, each.port, each.peer_address, each.peer_port) in connections
+    ]
+    for tcp_socket in found:
+        destroy(tcp_socket)
 
 
 def activity_counters(with_ipv6: bool) -> Optional[tuple[bytes, ...]]:

@@ -15,8 +15,9 @@ from typing import Iterable, Iterator
 
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network import netlink
-from opensvc_hb.linux.network.connections import IPV4_BYTES, Connection
+from opensvc_hb.linux.network.connections import Connection
 from opensvc_hb.linux.network.netlink import attributes, pack_attribute
+from opensvc_hb.linux.network.sockets import IPV4_BYTES
 
 _NETLINK_NETFILTER = 12
 _GET = 0x101
@@ -73,14 +74,32 @@ def forget_outgoing(connections: Iterable[Connection]) -> None:
     with _open() as channel:
         channel.setblocking(False)  # the kernel answers during the request, so a wait would only cost time
         for connection in connections:
-            first_packet = _outgoing_packet(connection)
-            family = socket.AF_INET if len(connection.address) == IPV4_BYTES else socket.AF_INET6
-            request = _HEADER.pack(family) + pack_attribute(_NESTED | _FIRST_PACKET, first_packet)
+            request = _entry_request(connection)
             with contextlib.suppress(netlink.NetlinkError):  # there is no such entry
                 reply = next(netlink.replies(channel, _GET, netlink.REQUEST, request))
                 # The kernel finds an entry by either direction, and its reply begins with the first packet.
                 if reply[_HEADER.size :].startswith(request[_HEADER.size :]):
                     list(netlink.replies(channel, _DELETE, netlink.REQUEST | netlink.ACKNOWLEDGE, request))
+
+
+def forget_connections(connections: Iterable[Connection]) -> None:
+    """Delete the entries that match a packet of these connections, in either direction; raises OSError."""
+    if not _is_tracking():
+        return
+    with _open() as channel:
+        for outgoing in connections:
+            incoming = Connection(
+                outgoing.client_address, outgoing.client_port, outgoing.address, outgoing.port
+            )
+            for request in map(_entry_request, (incoming, outgoing)):
+                with contextlib.suppress(netlink.NetlinkError):  # there is no such entry
+                    list(netlink.replies(channel, _DELETE, netlink.REQUEST | netlink.ACKNOWLEDGE, request))
+
+
+def _entry_request(connection: Connection) -> bytes:
+    """Return the request that names the entry of a packet from the connection's address to its client."""
+    family = socket.AF_INET if len(connection.address) == IPV4_BYTES else socket.AF_INET6
+    return _HEADER.pack(family) + pack_attribute(_NESTED | _FIRST_PACKET, _outgoing_packet(connection))
 
 
 def _is_tracking() -> bool:

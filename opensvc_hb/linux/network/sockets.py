@@ -1,4 +1,4 @@
-"""Which TCP sockets does a network namespace have? The kernel lists them; no packet is sent.
+"""Which TCP sockets does a network namespace have? The kernel lists them, and aborts one on request.
 
 A list of listeners is cheap. For any other state the kernel walks its whole table of connections.
 
@@ -8,6 +8,7 @@ Source: sock_diag(7), linux/inet_diag.h, `struct tcp_info` in linux/tcp.h.
 from __future__ import annotations
 
 import enum
+import errno
 import socket
 import struct
 from pathlib import Path
@@ -16,16 +17,20 @@ from typing import Iterable, Iterator, NamedTuple
 from opensvc_hb.linux.libc import last_error, libc
 from opensvc_hb.linux.network import netlink
 
+IPV4_BYTES = 4
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
+_SOCK_DESTROY = 21
 _CLONE_NEWNET = 0x40000000
 _INFO_ATTRIBUTE = 2
 _MEMORY_ATTRIBUTE = 7
 _COUNTER_EXTENSIONS = 1 << (_INFO_ATTRIBUTE - 1) | 1 << (_MEMORY_ATTRIBUTE - 1)
 # struct inet_diag_req_v2: family, protocol, extensions, states, local port
 _REQUEST = struct.Struct("=BBBxIH46x")
-# struct inet_diag_msg: family, state, two ports, two addresses, cookie, two queues, inode
-_REPLY = struct.Struct("=BB2xHH16s16s4xQ4xII4xI")
+# the same for one socket: family, protocol, two ports, two addresses, interface, cookie
+_SOCKET_REQUEST = struct.Struct("=BB6xHH16s16sIQ")
+# struct inet_diag_msg: family, state, two ports, two addresses, interface, cookie, two queues, inode
+_REPLY = struct.Struct("=BB2xHH16s16sIQ4xII4xI")
 _ENDS = struct.Struct("!B3xHH16s16s")  # its beginning: family, two ports, two addresses
 _BYTE_COUNTERS = struct.Struct("=120xQQ")  # of struct tcp_info: acknowledged, received
 _DROP_COUNTER = struct.Struct("=32xI")  # SK_MEMINFO_DROPS
@@ -62,6 +67,7 @@ class TcpSocket(NamedTuple):
     queued: int  # a listener's connections that are not accepted yet; a connection's unread bytes
     handled_bytes: int = 0  # the bytes that the program has read and written; needs `with_counters`
     dropped: int = 0  # the packets that were dropped, as by a full listener; needs `with_counters`
+    interface_index: int = 0  # 0 if the socket is bound to no interface
 
 
 def tcp_sockets(
@@ -81,6 +87,29 @@ def tcp_ends(states: Iterable[TcpState]) -> Iterator[tuple[bytes, int, bytes, in
     for reply in _listing(states, port=0, namespace="", extensions=0):
         family, port, peer_port, address, peer = _ENDS.unpack_from(reply)
         yield _packed_address(family, address), port, _packed_address(family, peer), peer_port
+
+
+def destroy(tcp_socket: TcpSocket) -> None:
+    """Abort a connection as `ss --kill` does, unless it has ended meanwhile; raises OSError."""
+    # An IPv6 socket with an IPv4 client is found as an IPv4 socket.
+    family = socket.AF_INET if len(tcp_socket.address) == IPV4_BYTES else socket.AF_INET6
+    request = _SOCKET_REQUEST.pack(
+        family,
+        socket.IPPROTO_TCP,
+        socket.htons(tcp_socket.port),
+        socket.htons(tcp_socket.peer_port),
+        tcp_socket.address,
+        tcp_socket.peer_address,
+        tcp_socket.interface_index,
+        tcp_socket.cookie,  # without it, the kernel would take the listener for a connection that has ended
+    )
+    with _open() as sock:
+        sock.settimeout(netlink.REPLY_LIMIT_S)
+        try:
+            list(netlink.replies(sock, _SOCK_DESTROY, netlink.REQUEST | netlink.ACKNOWLEDGE, request))
+        except netlink.NetlinkError as error:
+            if error.errno not in (errno.ENOENT, errno.ESTALE):
+                raise
 
 
 def _listing(states: Iterable[TcpState], port: int, namespace: str, extensions: int) -> Iterator[bytes]:
@@ -113,7 +142,9 @@ def _enter(namespace_fd: int) -> None:
 
 
 def _decode(reply: bytes) -> TcpSocket:
-    family, state, port, peer_port, address, peer, cookie, queued, unsent, inode = _REPLY.unpack_from(reply)
+    family, state, port, peer_port, address, peer, interface, cookie, queued, unsent, inode = (
+        _REPLY.unpack_from(reply)
+    )
     attributes = netlink.attributes(reply[_REPLY.size :])
     info = attributes.get(_INFO_ATTRIBUTE, b"")
     memory = attributes.get(_MEMORY_ATTRIBUTE, b"")
@@ -129,6 +160,7 @@ def _decode(reply: bytes) -> TcpSocket:
         peer_address=_packed_address(family, peer),
         peer_port=socket.ntohs(peer_port),
         cookie=cookie,
+        interface_index=interface,
         inode=inode,
         queued=queued,
         handled_bytes=handled_bytes,
@@ -137,4 +169,4 @@ def _decode(reply: bytes) -> TcpSocket:
 
 
 def _packed_address(family: int, field: bytes) -> bytes:
-    return field[:4] if family == socket.AF_INET else field.removeprefix(_MAPPED_IPV4_PREFIX)
+    return field[:IPV4_BYTES] if family == socket.AF_INET else field.removeprefix(_MAPPED_IPV4_PREFIX)

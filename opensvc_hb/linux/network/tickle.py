@@ -15,7 +15,8 @@ import time
 from typing import Sequence
 
 from opensvc_hb.linux.network import conntrack
-from opensvc_hb.linux.network.connections import IPV4_BYTES, Connection
+from opensvc_hb.linux.network.connections import Connection
+from opensvc_hb.linux.network.sockets import IPV4_BYTES
 
 # A TCP header: ports, sequence number, acknowledged number, length and flags, window, checksum.
 _HEADER = struct.Struct("!HHIIHHH2x")

@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import sys
 import tarfile
 import uuid
 
 import pytest
 
+from opensvc_hb.linux.network.sockets import TcpState, destroy, tcp_sockets
 from tests import released
 from tests.lab.docker_node import DockerNodes, write_image
 from tests.lab.lab_config import ProbeService
@@ -85,13 +87,18 @@ class Waiters:
         self.process = client.spawn([*PROGRAM, "wait", *map(str, target), str(count)], self._log)
         assert lab.wait(self._log.read_text, "the clients connect") == "waiting\n"
 
-    def expect_reset(self, next_server):
-        """Each client gets a reset, and one connects again from its former port, as NFS does."""
+    def wait_for_resets(self):
+        """Wait until each client has got a reset; return the port of the last one."""
         self._lab.wait(lambda: not self.process.running, f"the clients of {self._target} stop waiting")
         outcome = json.loads(self._log.read_text().splitlines()[-1])
         assert outcome["resets"] == self._count
+        return outcome["port"]
+
+    def expect_reset(self, next_server):
+        """Each client gets a reset, and one connects again from its former port, as NFS does."""
+        own_port = self.wait_for_resets()
         self._lab.wait(lambda: greeting(self._client, self._target), f"{self._target} answers")
-        assert greeting(self._client, self._target, outcome["port"]) == next_server
+        assert greeting(self._client, self._target, own_port) == next_server
 
 
 def greeting(client, target, own_port=0):
@@ -157,6 +164,37 @@ def test_clients_are_reset_after_switch_and_power_cut_and_no_file_names_them(lab
     written = b"".join(contents).decode(errors="replace")
     assert IPV4 in written
     assert [address for address in CLIENT_ADDRESSES if address in written] == []
+
+
+def test_clients_that_use_their_ports_again_are_reset_when_the_service_returns(lab, client):
+    """The first node still has their old sockets, which would take their packets and send no reset."""
+    start_web(lab)
+    # Twice 20 connections from 30 ports have at least 10 ports in common.
+    client.run(["sh", "-c", "echo 40000 40029 >/proc/sys/net/ipv4/ip_local_port_range"]).check()
+    groups = [Waiters(lab, client, target) for target in TARGETS]
+    lab.node("n1").hbmgr("switch", "web").check()
+    for group in groups:
+        group.wait_for_resets()
+
+    groups = [Waiters(lab, client, target) for target in TARGETS]
+    cut_power(lab, "n2", groups)
+    for group in groups:
+        group.wait_for_resets()
+    assert [greeting(client, target) for target in TARGETS] == ["n1"] * len(TARGETS)
+
+
+def test_abort_of_a_connection_that_has_ended_spares_the_listener(needs_root):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address, port = server.getsockname()
+        with socket.create_connection((address, port), timeout=10) as connection, server.accept()[0]:
+            own_ends = (socket.inet_aton(address), connection.getsockname()[1])
+            listed = tcp_sockets([TcpState.ESTABLISHED], port)
+            (accepted,) = (each for each in listed if (each.address, each.peer_port) == own_ends)
+            destroy(accepted)
+            with pytest.raises(ConnectionResetError):
+                connection.recv(1)
+            destroy(accepted)
+        assert len(list(tcp_sockets([TcpState.LISTEN], port))) == 1
 
 
 def test_clients_behind_a_firewall_are_reset_after_a_move_of_the_monitor(lab, client):

@@ -43,6 +43,9 @@ class FakeKernel:
     def served(self, connections):
         return {connection for connection in connections if connection.port in self.listening_ports}
 
+    def close(self, connections):
+        self.connections -= connections
+
     def tickle(self, connections):
         self.tickled.append(set(connections))
 
@@ -163,6 +166,28 @@ def test_in_a_split_brain_clients_are_tickled_only_when_their_node_has_yielded(o
     assert spare.kernel.tickled == []
     spare.sees(State.STARTED, State.STOPPED)
     assert spare.kernel.tickled == [{FIRST}]
+
+
+@pytest.mark.parametrize("state_at_arrival", [State.STOPPED, State.STARTING])
+def test_former_owner_closes_only_the_connections_that_the_new_owner_has_too(owner, spare, state_at_arrival):
+    owner.kernel.connections = {FIRST, SECOND}
+    owner.sees(State.STOPPED, State.STARTED)
+    owner.sees(state_at_arrival, State.STOPPED)
+    spare.kernel.connections = {FIRST}
+    spare.sees(State.STARTED, State.STOPPED)
+    spare.sends_to(owner)
+    assert owner.kernel.connections == {SECOND}
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_node_on_which_the_service_is_up_closes_no_connection(owner, spare, has_moved):
+    if has_moved:
+        owner.sees(State.STOPPED, State.STARTED)
+    owner.sees(State.STARTED, State.STARTED)
+    spare.kernel.connections = {FIRST}
+    spare.sees(State.STARTED, State.STARTED)
+    spare.sends_to(owner)
+    assert FIRST in owner.kernel.connections
 
 
 def test_stop_ends_the_tickles(owner, spare):
