@@ -78,7 +78,7 @@ def test_writable_directory_is_data_unless_it_is_the_nodes_or_the_engines(monkey
 
 
 @pytest.mark.parametrize(
-    "storage", ["/var/lib/containers/storage", "/home/a/.local/share/containers/storage"]
+    "storage", ["/var/lib/containers/storage", "/srv/app/.local/share/containers/storage"]
 )
 @pytest.mark.parametrize(
     ("file", "is_data"),
