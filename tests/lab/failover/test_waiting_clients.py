@@ -171,6 +171,8 @@ def test_clients_that_use_their_ports_again_are_reset_when_the_service_returns(l
     start_web(lab)
     # Twice 20 connections from 30 ports have at least 10 ports in common.
     client.run(["sh", "-c", "echo 40000 40029 >/proc/sys/net/ipv4/ip_local_port_range"]).check()
+    node_address = lab.switch.address(1, "eth1")
+    Waiters(lab, client, (node_address, IPV4_PORT))
     groups = [Waiters(lab, client, target) for target in TARGETS]
     lab.node("n1").hbmgr("switch", "web").check()
     for group in groups:
@@ -181,6 +183,8 @@ def test_clients_that_use_their_ports_again_are_reset_when_the_service_returns(l
     for group in groups:
         group.wait_for_resets()
     assert [greeting(client, target) for target in TARGETS] == ["n1"] * len(TARGETS)
+    bystanders = lab.node("n1").run(["ss", "-Htn", "state", "established", "src", node_address]).check()
+    assert len(bystanders.out.splitlines()) == 20
 
 
 def test_abort_of_a_connection_that_has_ended_spares_the_listener(needs_root):
