@@ -4,8 +4,8 @@ A test gets two nodes that have just booted from disks of their own, the package
 configured, and it may break whatever it likes. A boot takes half a minute: a test is a story of several
 chapters, each of which begins where the last one ended.
 
-A pair of machines needs two processors. On a host with four, `-n 2` tells two stories side by side. The process that
-distributes the tests keeps what they share, and removes it.
+A pair of machines needs two processors. On a host with four, `-n 2` tells two stories side by side.
+The process that distributes the tests keeps what they share, and removes it.
 """
 
 from __future__ import annotations
