@@ -181,9 +181,9 @@ def _add_waiter(turn: Turn, instance: Instance, event: CommandGiven) -> Instance
     return turn.put(replace(instance, pending=(*instance.pending, waiter)))
 
 
-def _wait_for_probe(turn: Turn, instance: Instance, event: CommandGiven, warning_text: str) -> None:
+def _wait_for_probe(turn: Turn, instance: Instance, event: CommandGiven, reply_text: str) -> None:
     """Postpone the answer to a command until a probe has shown whether the service really runs."""
-    waiter = Waiter(event.command_id, event.verb, warning_text)
+    waiter = Waiter(event.command_id, event.verb, reply_after_probe=reply_text)
     turn.put(replace(next_start.request_retry(instance), pending=(*instance.pending, waiter)))
 
 

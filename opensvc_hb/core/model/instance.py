@@ -119,6 +119,7 @@ class Waiter:
     note: str = ""  # why the service was stopped while the command waited; added to the reply
     deadline: float = math.inf  # the time when the command is answered, whatever its outcome
     wanted_node: str = ""  # the node that a switch has named; set when the hand-over begins
+    reply_after_probe: str = ""  # the reply if the service keeps its state until a probe has ended
 
 
 @dataclass(frozen=True)

@@ -81,7 +81,7 @@ def _answer_operators(turn: Turn, instance: Instance, has_started: bool) -> None
     for waiter in start_waiters:
         succeeded = not failure_text or waiter.verb is Verb.FREEZE_START  # a freeze needs nothing to be up
         exit_code = ExitCode.DONE if succeeded and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
-        reply_text = waiter.note
+        reply_text = waiter.reply_after_probe or waiter.note
         if failure_text:
             reply_text += f"; but {failure_text}"
         elif has_started and exit_code is ExitCode.DONE:

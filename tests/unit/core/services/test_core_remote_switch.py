@@ -144,6 +144,15 @@ def test_start_of_a_dead_service_says_that_it_has_started_something():
     assert replies_in(step(state, done, NOW + 0.1)[1]) == [(ExitCode.DONE, text)]
 
 
+def test_failed_start_of_a_dead_service_does_not_say_that_it_is_already_started():
+    state, action_id = repairing()
+    failed = ActionFinished(
+        "svc1", action_id, ActionVerb.START, ActionResult.FAILED, Avail.DOWN, detail="no such file"
+    )
+    text = "START_FAILED: nothing of it was up, and it could not be started: no such file"
+    assert replies_in(step(state, failed, NOW + 0.1)[1]) == [(ExitCode.FAILED, text)]
+
+
 def test_start_of_a_dead_service_says_that_another_command_has_cancelled_it():
     state, action_id = repairing()
     entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")
