@@ -13,6 +13,7 @@ from opensvc_hb.linux.network.connections import (
     activity_counters,
     close_sockets,
     socket_connections,
+    sockets_of,
 )
 from opensvc_hb.linux.network.conntrack import forget_connections, translated_connections
 from opensvc_hb.linux.network.sockets import IPV4_BYTES, TcpState, tcp_sockets
@@ -44,6 +45,14 @@ class Kernel:
             except OSError as error:
                 self._warn(f"the kernel does not list the {subject}", error)
         return found
+
+    def cookies(self, connections: AbstractSet[Connection]) -> dict[Connection, int]:
+        """Return the kernel's unique number of each connection's socket. A published port has no socket."""
+        try:
+            return {connection: found.cookie for connection, found in sockets_of(connections).items()}
+        except OSError as error:
+            self._warn("the kernel does not list the sockets", error)
+            return {}
 
     def served(self, connections: Iterable[Connection]) -> set[Connection]:
         """Return the connections whose address is on this node, and whose port has a listener."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import AbstractSet, Iterator, NamedTuple, Optional
 
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.network.sockets import TcpState, destroy, tcp_ends, tcp_sockets
+from opensvc_hb.linux.network.sockets import TcpSocket, TcpState, destroy, tcp_ends, tcp_sockets
 
 # In these states the client has not acknowledged an end of the connection, so it may still wait.
 _OPEN_STATES = (TcpState.ESTABLISHED, TcpState.CLOSE_WAIT, TcpState.FIN_WAIT_1, TcpState.LAST_ACK)
@@ -32,14 +32,19 @@ def socket_connections() -> Iterator[Connection]:
     return map(Connection._make, tcp_ends(_OPEN_STATES))
 
 
+def sockets_of(connections: AbstractSet[Connection]) -> dict[Connection, TcpSocket]:
+    """Return the sockets of those connections that have one here; raises OSError."""
+    found = {}
+    for each in tcp_sockets(_OPEN_STATES):
+        connection = Connection(each.address, each.port, each.peer_address, each.peer_port)
+        if connection in connections:
+            found[connection] = each
+    return found
+
+
 def close_sockets(connections: AbstractSet[Connection]) -> None:
     """Abort the sockets of these connections; raises OSError."""
-    found = [
-        each
-        for each in tcp_sockets(_OPEN_STATES)
-        if Connection(each.address, each.port, each.peer_address, each.peer_port) in connections
-    ]
-    for tcp_socket in found:
+    for tcp_socket in sockets_of(connections).values():
         destroy(tcp_socket)
 
 

@@ -30,6 +30,7 @@ class FakeKernel:
     def __init__(self):
         self.connections = set()
         self.listening_ports = set()
+        self.cookie = 1
         self.listings = 0
         self.tickled = []
 
@@ -39,6 +40,9 @@ class FakeKernel:
     def connections_to(self, addresses):
         self.listings += 1
         return {connection for connection in self.connections if connection.address in addresses}
+
+    def cookies(self, connections):
+        return dict.fromkeys(self.connections & connections, self.cookie)
 
     def served(self, connections):
         return {connection for connection in connections if connection.port in self.listening_ports}
@@ -177,6 +181,16 @@ def test_former_owner_closes_only_the_connections_that_the_new_owner_has_too(own
     spare.sees(State.STARTED, State.STOPPED)
     spare.sends_to(owner)
     assert owner.kernel.connections == {SECOND}
+
+
+def test_late_list_closes_no_new_socket_that_has_the_ports_of_an_old_one(owner, spare):
+    owner.sees(State.STOPPED, State.STARTED)
+    owner.sees(State.STARTING, State.STOPPED)
+    owner.kernel.cookie += 1
+    spare.kernel.connections = {FIRST}
+    spare.sees(State.STARTED, State.STOPPED)
+    spare.sends_to(owner)
+    assert FIRST in owner.kernel.connections
 
 
 @pytest.mark.parametrize("has_moved", [False, True])
