@@ -159,5 +159,6 @@ class Replay:
                 assert right, f"expected:\n{expected}\n{shown}\n{self.lab.report()}"
             self.pause(node, command)
         if "ez_svc_status" in command:
+            assert all(states_in(output) for output in seen), "\n".join(seen)
             assert in_order(seen), "\n".join(seen)
         return seen

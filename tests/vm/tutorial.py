@@ -22,8 +22,8 @@ from tests.lab.tutorial_services import TEXT, Services
 from tests.vm.cluster import hosts_file
 from tests.vm.vm import File
 
-PROCESSORS = 2
-"""Of each node. One node at a time has all the work, and so it can use the core that its peer leaves idle."""
+NODE_MIB = 2048
+"""If the kernel drops the pages of docker's large programs, qemu must translate them again."""
 PLACE = "/root/tutorial"
 """Where the tutorial's files are on the nodes."""
 PYTHON = "/usr/bin/python3"
@@ -120,7 +120,7 @@ def states_of(node):
 def boot_tutorial(bed):
     """Boot the nodes, give them the tutorial's files, and make its volumes on the shared disks."""
     for node in bed.nodes:
-        node.processors = PROCESSORS
+        node.memory_mib = NODE_MIB
     bed.boot()
     archive = write_image(bed.workdir / "image.tar", {"docker-registry": REGISTRY_PROGRAM})
     paths = (archive, Path(attach_and_detach.__file__), *TEXT.glob("*.env"))

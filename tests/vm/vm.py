@@ -2,7 +2,7 @@
 
 The machine is a process of qemu, which emulates a processor, so it runs wherever the tests run. SIGKILL
 of it is a power cut: what the machine had not written to its disk is lost, and nothing of it runs on.
-An emulated processor is ten times slower than a real one.
+It has one processor, which is ten times slower than a real one.
 
 A machine is reached by ssh over a link that is no part of any test. One connection is made when it has
 booted, and every command goes through that. It also leads to the daemon's control socket: `hbmgr status`
@@ -133,8 +133,6 @@ class Vm(ClusterNode):
         self.memory_mib = memory_mib
         self.disks = tuple(disks)
         self.settings = tuple(settings)
-        self.processors = 1
-        """How many processors it has at the next boot."""
         self.boots = 0
         """How often its kernel was started."""
         self._supply: Optional[threading.Thread] = None
@@ -251,7 +249,7 @@ class Vm(ClusterNode):
             *self.network,
             *("setpriv", "--pdeathsig", "KILL", "--", "qemu-system-x86_64", "-nodefaults", "-no-user-config"),
             *("-accel", f"tcg,tb-size={TRANSLATED_CODE_MIB}", "-cpu", "Nehalem"),
-            *("-smp", str(self.processors), "-m", str(self.memory_mib), "-no-reboot"),
+            *("-m", str(self.memory_mib), "-no-reboot"),
             *("-display", "none", "-qmp", "stdio", "-device", "virtio-rng-pci"),
             *("-chardev", f"file,id=console,path={self.console},append=on", "-serial", "chardev:console"),
             *("-kernel", str(self.image.kernel), "-initrd", str(self.image.initial)),
