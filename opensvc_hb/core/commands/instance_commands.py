@@ -96,7 +96,7 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
             # the operator's freeze replaces the automatic one, and outlasts it
             turn.put(replace(instance, freeze=merge_freezes(_operator_freeze(event), instance.freeze)))
             turn.persist()
-        caveat = _openha_warning(turn, instance) if event.verb is Verb.FREEZE_START else ""
+        caveat = _freeze_warnings(turn, instance) if event.verb is Verb.FREEZE_START else ""
         text = f"already {instance.state.name}{caveat}"
         if event.verb in START_VERBS and event.waits:
             _wait_for_probe(turn, turn.instances[event.service], event, text)
@@ -236,7 +236,7 @@ def _handle_freeze_stop(turn: Turn, instance: Instance, event: CommandGiven) -> 
 
 def _handle_freeze_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if instance.state is State.STARTED and instance.action is None:
-        message = _command_text(event) + _openha_warning(turn, instance)
+        message = _command_text(event) + _freeze_warnings(turn, instance)
         if not event.waits:
             instance = _add_waiter(turn, instance, event)
         instance = replace(instance, freeze=_operator_freeze(event))
@@ -251,6 +251,22 @@ def _handle_freeze_start(turn: Turn, instance: Instance, event: CommandGiven) ->
         _handle_start(turn, pending_stop.freeze_after(instance, _operator_freeze(event)), event)
         return
     _refuse_for_state(turn, instance, event)
+
+
+def _freeze_warnings(turn: Turn, instance: Instance) -> str:
+    return _openha_warning(turn, instance) + _absent_peer_warning(turn, instance)
+
+
+def _absent_peer_warning(turn: Turn, instance: Instance) -> str:
+    """Return a warning if a peer cannot acknowledge the freeze now; else ""."""
+    peers = [turn.peers[peer.node] for peer in rivals(turn.state, instance)]
+    nodes = [peer.node for peer in peers if not peer.is_openha and peer.liveness is not Liveness.ALIVE]
+    if not nodes or instance.lease_exempt:
+        return ""
+    return (
+        f"; but {' and '.join(nodes)} cannot acknowledge that now, "
+        "so the service is still stopped if this daemon ends: keep the daemon running"
+    )
 
 
 def _openha_warning(turn: Turn, instance: Instance) -> str:
