@@ -204,6 +204,11 @@ if [ -d /run/systemd/system ]; then
         echo "opensvc-hb is not removed: this node could not hand over its services (hbmgr status)" >&2
         exit 1
     fi
+    # A guardian outlives a stopped daemon. Without this package its stop would fail, and it would reset the node.
+    if [ -e /run/opensvc/guardian.lock ] && ! flock --shared --wait 10 /run/opensvc/guardian.lock true; then
+        echo "opensvc-hb is not removed: its guardian still has services to stop. Run systemctl start opensvc-hb, and try again" >&2
+        exit 1
+    fi
     systemctl disable --now opensvc-hb.service opensvc-hb-web.service >/dev/null 2>&1 || :
 fi
 if [ -d /usr/share/opensvc/bin ] || [ -d /opt/opensvc/bin ]; then
@@ -230,6 +235,7 @@ if [ $1 = 0 ]; then
     done
     if [ -n "$units" ]; then
         echo "opensvc-hb: the next boot may start units of former services, even if another node runs them:$units."
+        echo "opensvc-hb: They would lack their services' disks and addresses, and may start on empty directories."
         echo "opensvc-hb: To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
     fi
     [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
@@ -256,6 +262,11 @@ fi
 if [ -d /run/systemd/system ]; then
     if systemctl is-active --quiet opensvc-hb && ! hbmgr leave; then
         echo "opensvc-hb-agent is not removed: this node could not hand over its services (hbmgr status)" >&2
+        exit 1
+    fi
+    # A guardian outlives a stopped daemon. Without this package its stop would fail, and it would reset the node.
+    if [ -e /run/opensvc/guardian.lock ] && ! flock --shared --wait 10 /run/opensvc/guardian.lock true; then
+        echo "opensvc-hb-agent is not removed: its guardian still has services to stop. Run systemctl start opensvc-hb, and try again" >&2
         exit 1
     fi
     systemctl disable --now opensvc-hb-sync.timer >/dev/null 2>&1 || :

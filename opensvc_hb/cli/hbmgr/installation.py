@@ -171,6 +171,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
             warnings.append(
                 "the next boot may start units of former services, even if another node runs them: "
                 f"{' '.join(service_units)}. "
+                "They would lack their services' disks and addresses, and may start on empty directories. "
                 "To prevent that, use systemctl disable; from a Quadlet file, remove [Install]"
             )
         if procedure.changed and is_locked(str(root.lock)) and not has_systemd(root):

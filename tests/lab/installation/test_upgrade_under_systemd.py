@@ -28,6 +28,7 @@ SETTINGS = "[hb]\nwait_for_peer = 5\n"
 NEEDS = "systemd-sysv dbus iproute2 python3-cryptography python3-psutil python3-docker"
 INSTALL = "apt-get install -qq --yes --no-install-recommends"
 UPGRADE = f"cd /today && {INSTALL} ./opensvc-hb_*.deb ./opensvc-hb-agent_*.deb"
+PURGE = "apt-get purge --yes 'opensvc-hb*'"
 APT_LIMIT_S = 200.0
 AGENT_UNIT = """\
 [Unit]
@@ -89,6 +90,32 @@ def must_live_apart(n1, n2):
         assert node.run(show).strip() == group
 
 
+def must_refuse_removal_without_daemon(node):
+    process = node.run("cat /run/web.pid")
+    node.run("systemctl disable --now opensvc-hb")
+    assert "its guardian still has services to stop" in node.run(f"! {PURGE} 2>&1", APT_LIMIT_S)
+    node.run("systemctl start opensvc-hb")
+    node.wait(STATES, "STARTED       STOPPED")
+    assert node.run("/srv/web status && cat /run/web.pid") == process
+
+
+@pytest.mark.parametrize("release", [released.LAST])
+def test_package_removal_keeps_a_service_running_whose_freeze_the_peer_has_acknowledged(pair):
+    n1, n2 = pair
+    for node in pair:
+        node.run(UPGRADE, APT_LIMIT_S)
+    n1.run("hbmgr unfreeze web")
+    n1.wait(STATES, "STARTED")
+    process = n1.run("cat /run/web.pid")
+    assert "but" not in n1.run("hbmgr freeze-start web")
+    n2.wait(STATES, "FROZEN_START")
+    guardian = n1.run("cat /run/opensvc/guardian.lock").strip()
+    for node in (n2, n1):
+        node.run(f"systemctl disable --now opensvc-hb && {PURGE}", APT_LIMIT_S)
+    n1.run(f"test ! -e /proc/{guardian}")
+    assert n1.run("/srv/web status && cat /run/web.pid") == process
+
+
 def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair, release):
     n1, n2 = pair
     n2.wait(STATES, "FROZEN_STOP   FROZEN_STOP")
@@ -134,11 +161,13 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     n1.connect(n2)
     n1.wait(STATES, "STARTED       STOPPED")
 
-    n1.run("apt-get purge --yes 'opensvc-hb*'", APT_LIMIT_S)
+    must_refuse_removal_without_daemon(n1)
+    n1.run(PURGE, APT_LIMIT_S)
     n2.wait(STATES, "STARTED")
     n2.run("/srv/web status")
     assert n1.status("test -e /run/web.pid && echo runs") == ""
     assert n1.run(PAGE_PID) == "0\n"
+    assert "n1 cannot acknowledge" in n2.run("hbmgr freeze-start web")
 
 
 def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):
