@@ -265,7 +265,7 @@ def _absent_peer_warning(turn: Turn, instance: Instance) -> str:
         return ""
     return (
         f"; but {' and '.join(nodes)} cannot acknowledge that now, "
-        "so the service is still stopped if this daemon ends: keep the daemon running"
+        "so the guardian will stop the service if this daemon ends: keep the daemon running"
     )
 
 

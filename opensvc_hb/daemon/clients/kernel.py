@@ -46,13 +46,13 @@ class Kernel:
                 self._warn(f"the kernel does not list the {subject}", error)
         return found
 
-    def cookies(self, connections: AbstractSet[Connection]) -> dict[Connection, int]:
-        """Return the kernel's unique number of each connection's socket. A published port has no socket."""
+    def cookies(self, connections: AbstractSet[Connection]) -> Optional[dict[Connection, int]]:
+        """Return the kernel's unique number for each connection that has a socket; None if unknown."""
         try:
             return {connection: found.cookie for connection, found in sockets_of(connections).items()}
         except OSError as error:
             self._warn("the kernel does not list the sockets", error)
-            return {}
+            return None
 
     def served(self, connections: Iterable[Connection]) -> set[Connection]:
         """Return the connections whose address is on this node, and whose port has a listener."""

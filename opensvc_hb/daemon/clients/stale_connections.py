@@ -29,7 +29,8 @@ class StaleConnections:
         if moved - self._moved:
             left = self._kernel.connections_to(moved - self._moved)
             cookies = self._kernel.cookies(left) if left else {}
-            self.connections.update({connection: cookies.get(connection) for connection in left})
+            if cookies is not None:
+                self.connections.update({connection: cookies.get(connection) for connection in left})
         self._moved = moved
         away = use.configured - use.up
         self.connections = {
@@ -48,6 +49,8 @@ class StaleConnections:
             return
         # If the service is starting here again, a new socket may have the addresses and ports of an old one.
         cookies = self._kernel.cookies(replaced)
+        if cookies is None:
+            return
         renewed = {
             connection for connection in cookies if cookies[connection] != self.connections[connection]
         }

@@ -42,6 +42,8 @@ class FakeKernel:
         return {connection for connection in self.connections if connection.address in addresses}
 
     def cookies(self, connections):
+        if self.cookie is None:
+            return None
         return dict.fromkeys(self.connections & connections, self.cookie)
 
     def served(self, connections):
@@ -191,6 +193,19 @@ def test_late_list_closes_no_new_socket_that_has_the_ports_of_an_old_one(owner, 
     spare.sees(State.STARTED, State.STOPPED)
     spare.sends_to(owner)
     assert FIRST in owner.kernel.connections
+
+
+def test_old_socket_is_closed_only_when_the_kernel_identifies_it(owner, spare):
+    owner.sees(State.STOPPED, State.STARTED)
+    cookie = owner.kernel.cookie
+    owner.kernel.cookie = None
+    spare.kernel.connections = {FIRST}
+    spare.sees(State.STARTED, State.STOPPED)
+    spare.sends_to(owner)
+    assert FIRST in owner.kernel.connections
+    owner.kernel.cookie = cookie
+    owner.wakes()
+    assert FIRST not in owner.kernel.connections
 
 
 @pytest.mark.parametrize("has_moved", [False, True])
