@@ -16,9 +16,9 @@ from typing import Iterator, Optional, Sequence
 from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.safe_paths import other_writer, owner_name
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 
-_MAX_SYMLINKS = 40
 _SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
 # Matches `POSTGRES_PASSWORD=...` and `--password ...`, but not `PASSWORD_FILE=...` or a reference to a
 # keyword.
@@ -71,34 +71,16 @@ def _service_programs(service: Service) -> Iterator[tuple[str, str, str]]:
 
 def writable_warning(program: str) -> str:
     """Return which part of a path a user other than root can write, with a remedy; "" for none."""
-    walked_path = Path("/")
-    pending_parts = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
-    link_count = 0
-    while pending_parts:
-        name = pending_parts.pop()
-        if name == "..":
-            walked_path = walked_path.parent
-            continue
-        try:
-            file_stat = (walked_path / name).lstat()
-            link_target = (walked_path / name).readlink() if stat.S_ISLNK(file_stat.st_mode) else None
-        except OSError:
-            return ""
-        if link_target is not None:
-            link_count += 1
-            if link_count > _MAX_SYMLINKS:
-                return ""
-            walked_path = Path("/") if link_target.is_absolute() else walked_path
-            pending_parts.extend(
-                reversed(link_target.parts[1:] if link_target.is_absolute() else link_target.parts)
-            )
-            continue
-        walked_path /= name
-        writer = _non_root_writer(file_stat)
-        if writer:
-            fix_hint = f"chown root {walked_path}; chmod go-w {walked_path}"
-            return f"{walked_path} can be written by {writer}, who thus acts as root here: {fix_hint}"
-    return ""
+    try:
+        writer = other_writer(program) if program.startswith("/") else None
+    except OSError:
+        return ""
+    if writer is None:
+        return ""
+    fix_hint = f"chown root {writer.path}; chmod go-w {writer.path}"
+    if writer.path.is_symlink():  # chown and chmod would follow it
+        fix_hint = "name the file without this link"
+    return f"{writer.path} can be written by {writer.name}, who thus acts as root here: {fix_hint}"
 
 
 def non_root_reader(file_path: str) -> str:
@@ -112,28 +94,12 @@ def non_root_reader(file_path: str) -> str:
     return _non_root_user(file_stat, stat.S_IROTH, stat.S_IRGRP)
 
 
-def _non_root_writer(file_stat: os.stat_result) -> str:
-    if stat.S_ISDIR(file_stat.st_mode) and file_stat.st_mode & stat.S_ISVTX:
-        return _non_root_user(file_stat, 0, 0)  # in a sticky directory like /tmp, only the owner matters
-    return _non_root_user(file_stat, stat.S_IWOTH, stat.S_IWGRP)
-
-
 def _non_root_user(file_stat: os.stat_result, other_bit: int, group_bit: int) -> str:
     """Name who, other than root and the current user, owns a file or has these permissions; else ""."""
     if file_stat.st_uid not in (0, os.geteuid()):
-        return f"user {_owner_name(file_stat.st_uid, is_group=False)}"
+        return f"user {owner_name(file_stat.st_uid, is_group=False)}"
     if file_stat.st_mode & other_bit:
         return "everybody"
     if file_stat.st_mode & group_bit and file_stat.st_gid != 0:
-        return f"group {_owner_name(file_stat.st_gid, is_group=True)}"
+        return f"group {owner_name(file_stat.st_gid, is_group=True)}"
     return ""
-
-
-def _owner_name(owner_id: int, is_group: bool) -> str:
-    import grp
-    import pwd
-
-    try:
-        return grp.getgrgid(owner_id).gr_name if is_group else pwd.getpwuid(owner_id).pw_name
-    except KeyError:
-        return str(owner_id)
