@@ -23,7 +23,7 @@
 %global _docdir_fmt %%{NAME}
 
 Name: opensvc-hb
-Version: 0.5.0
+Version: 0.6.0
 Release: 1.el%{rhel}
 Summary: High availability for OpenSVC services on two nodes
 License: GPL-2.0-or-later

@@ -15,14 +15,16 @@ LATER = "7873d9f8"
 """A later one, whose clusters have two nodes."""
 PREVIOUS = "66a4db5f"
 """The last one that reports no version to its peers, and has no `hbmgr install`."""
-BEFORE_LAST = "916c2b40"
-LAST = "7b56ebec"
+FIRST_WITH_VERSION = "916c2b40"
+"""The first one that reports its version to its peers."""
+BEFORE_LAST = "7b56ebec"
+LAST = "47421736"
 """The newest one, from which most clusters are upgraded."""
-RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, BEFORE_LAST, LAST)
+RELEASES = (COMMIT, LATER, "4b3c2f24", PREVIOUS, FIRST_WITH_VERSION, BEFORE_LAST, LAST)
 """What each of them promised holds."""
 OLDEST_AND_NEWEST = (COMMIT[:7], LAST)
 LAST_TWO = (BEFORE_LAST, LAST)
-REPORTED_VERSIONS = {"916c2b40": "0.3.0", "7b56ebec": "0.4.0"}
+REPORTED_VERSIONS = {FIRST_WITH_VERSION: "0.3.0", BEFORE_LAST: "0.4.0", LAST: "0.5.0"}
 """The releases that report a version to their peers."""
 INSIDE_THE_PACKAGE = {"drivers": "drivers", "conf.d": "conf_d"}
 """Folders of the release's source tree that its installation has below the package, and their names there."""

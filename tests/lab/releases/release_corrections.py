@@ -20,42 +20,14 @@ class Correction(NamedTuple):
     change: str
 
 
-_HIDDEN_LINK = Correction(
-    "the overall status looked healthy although a heartbeat link was down",
-    state="link down",
-    command="svcmon .*|svcmgr -s web (print|json) status.*",
-    change=r".*\.overall: '?(up|down)'? -> '?warn'?",
-)
 CORRECTIONS = {
-    "916c2b40": (
-        _HIDDEN_LINK,
-        Correction(
-            "check passed although a takeover would fail",
-            state="check fails|start failed|node dead",
-            command="hbmgr check .*",
-            change="exit: 0 -> 1|json.ok: True -> False",
-        ),
-        Correction(
-            "the status of one service passed although its only other node was dead",
-            state="node dead",
-            command="hbmgr status web --exit-code .*",
-            change="exit: 0 -> 1",
-        ),
-        Correction(
-            "a start that works was predicted to fail",
-            state="start provides",
-            command="hbmgr check",
-            change="exit: 1 -> 0",
-        ),
-        Correction(
-            "the disk was unmounted under the running application",
-            state="by hand",
-            command="svcmgr -s web --cluster (stopfs|stop --rid fs#1)",
-            change="exit: 0 -> 1",
-        ),
-    ),
     "7b56ebec": (
-        _HIDDEN_LINK,
+        Correction(
+            "the overall status looked healthy although a heartbeat link was down",
+            state="link down",
+            command="svcmon .*|svcmgr -s web (print|json) status.*",
+            change=r".*\.overall: '?(up|down)'? -> '?warn'?",
+        ),
         Correction(
             "a repeated option was refused although nothing would be dropped",
             state="repeated options",

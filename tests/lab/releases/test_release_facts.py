@@ -33,6 +33,6 @@ def test_correction_covers_only_its_own_release_state_command_and_change():
     (change,) = changes(json_values(1, ""), json_values(0, ""))
     listed = Difference("advice", "n1", "hbmgr status --exit-code", change)
     assert wrong_result_of("7b56ebec", listed)
-    assert wrong_result_of("916c2b40", listed) is None
+    assert wrong_result_of("47421736", listed) is None
     for field in ("state", "command", "change"):
         assert wrong_result_of("7b56ebec", listed._replace(**{field: "another"})) is None

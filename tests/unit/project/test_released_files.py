@@ -20,7 +20,7 @@ from opensvc_hb.errors import ExitCode
 from tests import released
 
 
-@pytest.fixture(params=[*released.OLDEST_AND_NEWEST, released.PREVIOUS, released.BEFORE_LAST])
+@pytest.fixture(params=[released.COMMIT[:7], released.PREVIOUS, *released.REPORTED_VERSIONS])
 def files(request):
     """The folder with the files of one release."""
     return Path(__file__).resolve().parents[2] / f"data/released/node-{request.param}"

@@ -535,7 +535,7 @@ def test_step_sent_to_node_of_older_release_names_both_versions(
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(node_steps.remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
     request = {"do": step, "service": "web", "kind": "", "program": "", "disk": "", "programs": False}
-    problem = rf"^n2 has opensvc-hb 0\.[1-4]\.0, and this node has {__version__}: upgrade the older one$"
+    problem = rf"^n2 has opensvc-hb 0\.[1-5]\.0, and this node has {__version__}: upgrade the older one$"
     with pytest.raises(SetupRefused, match=problem):
         node_steps.ssh_client("n2")(request)
 
