@@ -7,6 +7,7 @@ from typing import Iterator, Optional
 from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext, Severity
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import Engine
+from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.containers.start_obstacles import argument_error, port_conflicts, published_ports
 from opensvc_hb.linux.managers.package_manager import install_command
 
@@ -63,7 +64,7 @@ def container_findings(
                 severity,
                 "run_image",
                 is_advisory=container is not None,
-                is_sendable=daemon is None,
+                is_sendable=daemon is None and not is_pinned(spec.image),
             )
         if container is not None and container.is_alive:
             return  # skip the port check: the running container itself holds the ports

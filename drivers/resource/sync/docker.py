@@ -11,6 +11,7 @@ import subprocess
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
+from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 
 from .rsync import Rsync
@@ -57,8 +58,11 @@ class DockerImages(Rsync):
             if self._image_id(remote_argv) == local_image_id:
                 continue
             load_argv = remote.ssh_argv(peer.node, (client_program, "load"))
-            stderr = self._pipe_image(container.client_command(("save", image)), load_argv)
+            save_argv = container.client_command(("save", name_to_save(image, local_image_id)))
+            stderr = self._pipe_image(save_argv, load_argv)
             if self._image_id(remote_argv) != local_image_id:
+                if is_pinned(image) and not stderr:
+                    stderr = f"a copy lacks the digest; on {peer.node}: {client_program} pull {image}"
                 raise ActionError(f"{image} has not arrived: {stderr or 'docker load gives no reason'}")
             sent_images.append(image)
         return f"{' '.join(sent_images)} sent to {peer.node}" if sent_images else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 
 from opensvc_hb.agent.service.exclusions import is_node_identity
+from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.node.comparison_records import DescribedFact
 
 ENGINE_BY_KIND = {"docker image": "docker", "podman image": "podman"}
@@ -12,12 +13,14 @@ ENGINE_BY_KIND = {"docker image": "docker", "podman image": "podman"}
 REQUIREMENT_KINDS = ("package of", "gid of", "group", "uid of", "user", "groups of")
 # Where an account has files on a spare node. In /var/lib its number may stand for a container's user.
 _OWNED_FOLDERS = "/etc /var/log /var/cache"
-_SYNCED_KINDS = ("file", "system file", "directory", "program", "unit", "permissions of", *ENGINE_BY_KIND)
+_SYNCED_KINDS = ("file", "system file", "directory", "program", "unit", "permissions of")
 _ADVICE = {"port": "stop the program that `ss -ltunp sport = {number}` shows"}
 
 
 def is_synced(fact: DescribedFact) -> bool:
     """Tell whether `hbmgr sync` sends the object, or else names the package that has it."""
+    if fact.kind in ENGINE_BY_KIND:
+        return not is_pinned(fact.name)
     return fact.kind in _SYNCED_KINDS and not is_node_identity(fact.name)
 
 
@@ -25,6 +28,8 @@ def advice_for(theirs: DescribedFact, own_value: str) -> str:
     """Return what a person does about a difference; "" if `hbmgr sync` is all."""
     if is_synced(theirs) or theirs.fix:
         return theirs.fix
+    if theirs.kind in ENGINE_BY_KIND:
+        return shlex.join([ENGINE_BY_KIND[theirs.kind], "pull", theirs.name])
     if theirs.kind in REQUIREMENT_KINDS and theirs.value:
         return requirement_command(theirs, own_value)
     return _ADVICE.get(theirs.kind, "make it equal").format(number=theirs.name.removesuffix("/udp"))

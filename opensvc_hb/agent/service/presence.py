@@ -18,6 +18,7 @@ from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Named, Names, Occasion, Severity
 from opensvc_hb.agent.run_tool import tool_environment
+from opensvc_hb.linux.containers.image_names import is_pinned
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.storage.disk_names import disk_name, disks_with
@@ -182,7 +183,8 @@ class Presence:
         if not re.search("no such|not known", result.stderr, re.IGNORECASE):
             raise ActionError(result.error_text)
         fix = shlex.join([named.engine, "pull", named.name])
-        return Finding(f"image {named.name} is not on this node", fix, Severity.UNKNOWN, is_sendable=True)
+        cause = f"image {named.name} is not on this node"
+        return Finding(cause, fix, Severity.UNKNOWN, is_sendable=not is_pinned(named.name))
 
 
 def _path(named: Named) -> Optional[Finding]:

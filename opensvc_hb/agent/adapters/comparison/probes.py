@@ -60,12 +60,14 @@ def package_version(path: str) -> str:
 
 
 def image_id(engine: str, name: str) -> str:
-    result = run((engine, "images", "--quiet", "--", name))
-    if result.status != 0:
+    """Return the ID of the image that a start would use; "" if it is missing."""
+    result = run((engine, "image", "inspect", "--format={{.Id}}", "--", name))
+    if result.status == 0:
+        return result.stdout.strip().removeprefix("sha256:")[:12]
+    # Unlike `inspect`, a list does not fail for a missing image. But it has all tags of a name without one.
+    if run((engine, "images", "--quiet", "--", name)).status != 0:
         raise ActionError(f"{engine} does not answer: start it")
-    if not result.stdout.strip():  # docker lists nothing for an ID, or a name that begins with docker.io/
-        result = run((engine, "image", "inspect", "--format={{.Id}}", "--", name))
-    return result.stdout.strip().removeprefix("sha256:")[:12]
+    return ""
 
 
 def image_content(engine: str, name: str) -> str:

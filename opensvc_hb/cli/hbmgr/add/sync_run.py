@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import progress, remote
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr.add.node_calls import Reply, query_node
@@ -28,8 +29,11 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     SyncRequest,
 )
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
+
+_PULL_LIMIT_S = 3600.0
 
 
 @dataclass
@@ -215,9 +219,30 @@ class SyncRun:
 
     def _send_image(self, delivery: Delivery, image: Image, content: str) -> None:
         request = SyncRequest(delivery.service, image=image, image_content=content)
-        if self.query(delivery.node, "image", request, Outcome).text == image.id:
+
+        def has_arrived() -> bool:
+            return self.query(delivery.node, "image", request, Outcome).text == image.id
+
+        if has_arrived():
             return
-        save = self._argv(delivery.source, (image.engine, "save", "--", image.name))
+        pull = (image.engine, "pull", image.name)
+        errors = ""
+        if is_pinned(image.name):  # the digest proves that the registry's image is the same one
+            errors = run(self._argv(delivery.node, pull), _PULL_LIMIT_S).stderr
+            if has_arrived():
+                self._procedure.report("  pulled from its registry, because a digest pins it")
+                return
+        errors += self._copy_image(delivery, image)
+        if not has_arrived():
+            problem = f"image {image.name} has not arrived with its name and ID ({remote.reason_of(errors)})"
+            remedy = (
+                "only a registry can give it its digest" if is_pinned(image.name) else "if a registry has it"
+            )
+            raise HbError(f"on {delivery.node}: {problem}; {remedy}: {shlex.join(pull)}")
+
+    def _copy_image(self, delivery: Delivery, image: Image) -> str:
+        """Return the error output of both engines."""
+        save = self._argv(delivery.source, (image.engine, "save", "--", name_to_save(image.name, image.id)))
         load = self._argv(delivery.node, (image.engine, "load"))
         display = progress.on_stderr()
         sent_bytes = 0
@@ -229,11 +254,8 @@ class SyncRun:
 
         with display.display(), display.step(f"{image.name}: being saved for"):
             errors = pipe_image(save, load, NO_TIME_LIMIT, show)
-        if self.query(delivery.node, "image", request, Outcome).text != image.id:
-            pull = shlex.join((image.engine, "pull", image.name))
-            problem = f"image {image.name} has not arrived with its name and ID ({remote.reason_of(errors)})"
-            raise HbError(f"on {delivery.node}: {problem}; if a registry has it: {pull}")
         self._procedure.report(f"  {size_text(sent_bytes)} sent")
+        return errors
 
     def _argv(self, node: str, words: Sequence[str]) -> Sequence[str]:
         return words if node == self._node else remote.ssh_argv(node, words)

@@ -17,6 +17,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.containers.image_names import name_to_save
 from opensvc_hb.linux.containers.stack import KeptStacks, Stack, StackMount, StackService
 from opensvc_hb.linux.managers import systemd_unit
 from opensvc_hb.linux.tracking import settings
@@ -221,7 +222,34 @@ def test_compose_project_images_are_compared_between_nodes_without_compose_file(
 def docker_with(image_id, layers, **settings):
     """Return a function that answers as docker's client does for one image."""
     image = {"RootFS": {"Layers": layers}, "Architecture": "amd64", "Config": {"Cmd": ["shop"], **settings}}
-    return lambda argv: CommandResult(argv, 0, json.dumps([image]) if "inspect" in argv else image_id, "")
+    return lambda argv: CommandResult(
+        argv, 0, image_id if "--format={{.Id}}" in argv else json.dumps([image]), ""
+    )
+
+
+def test_image_without_a_tag_is_not_known_by_the_youngest_tag_of_its_repository(monkeypatch):
+    def docker(argv):
+        return CommandResult(argv, 0, "sha256:latest" if "inspect" in argv else "alpine\nlatest", "")
+
+    monkeypatch.setattr(probes, "run", docker)
+    assert probes.image_id("docker", "cache") == "latest"
+
+
+@pytest.mark.parametrize(
+    ("name", "saved"),
+    [("cache", "cache:latest"), ("hub:5000/a", "hub:5000/a:latest"), ("a:1", "a:1"), ("abc1", "abc1")],
+)
+def test_only_one_tag_of_an_image_is_saved(name, saved):
+    assert name_to_save(name, "sha256:abc123") == saved
+
+
+def test_missing_image_that_a_digest_pins_is_to_be_pulled(nodes, monkeypatch):
+    running = Container("1", "shop-web-1", "abc", "running", image="shop:3@sha256:12")
+    monkeypatch.setattr(Containers, "existing", lambda _self: [running])
+    patch_comparison(monkeypatch, "run", docker_with("abc", ["1"]))
+    nodes.describe()
+    patch_comparison(monkeypatch, "run", lambda argv: CommandResult(argv, int("inspect" in argv), "", ""))
+    assert nodes.compare()["errors"].endswith("is missing (n1: abc): docker pull shop:3@sha256:12")
 
 
 @pytest.mark.parametrize(

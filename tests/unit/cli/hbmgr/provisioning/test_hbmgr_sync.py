@@ -42,7 +42,8 @@ export NODE=$1; shift; eval "$*"
 PODMAN = """#!/bin/sh
 image=$(dirname "$0")/$NODE.image
 case $1 in
-images|save) cat "$image" 2>/dev/null ;;
+image|save) cat "$image" ;;
+pull) cp "$(dirname "$0")/registry.image" "$image" ;;
 load) if [ -e "$image.full" ]; then echo no space left >&2; else cat >"$image"; fi ;;
 esac
 exit 0
@@ -358,6 +359,17 @@ def test_image_counts_as_sent_only_when_its_id_is_there(cluster):
     assert cluster.sync() is ExitCode.DONE
     assert "replace podman image localhost/shop:1 (was aaaa)" in cluster.printed
     assert image.read_text() == "bbbb"
+
+
+def test_image_that_a_digest_pins_is_pulled_by_the_spare_node(cluster):
+    cluster.configure("[container#1]\ntype = podman\nimage = localhost/shop@sha256:12")
+    cluster.write("bin", "n1.image", "bbbb")
+    cluster.write("bin", "n2.image.full", "")
+    assert cluster.sync() is ExitCode.FAILED
+    assert "only a registry can give it its digest: podman pull localhost/shop@sha256:12" in cluster.printed
+    cluster.write("bin", "registry.image", "bbbb")
+    assert cluster.sync() is ExitCode.DONE
+    assert cluster.files("bin")["n2.image"] == "bbbb"
 
 
 @pytest.mark.patient
