@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import stat
 from pathlib import Path
 from typing import BinaryIO, Iterator, NamedTuple, Optional, Union
@@ -35,7 +36,8 @@ class UnsafeLink(PermissionError):  # an OSError, so each caller that handles an
     """A path leads through a link that another user can set."""
 
     def __init__(self, link: Path, setter: str) -> None:
-        super().__init__(errno.EACCES, f"{link} is a link that {setter} can set, so root does not follow it")
+        text = f"{link} is a link that {setter} can set, so root does not follow it"
+        super().__init__(errno.EACCES, text, str(link))
         self.link = link
         self.setter = setter
 
@@ -43,10 +45,25 @@ class UnsafeLink(PermissionError):  # an OSError, so each caller that handles an
         return str(self.strerror)
 
 
+def with_real_names(text: str) -> str:
+    """Return a message with the present path in the place of each pinned name that is still valid."""
+    return re.sub(rf"{_own_descriptors()}/\d+", lambda match: os.path.realpath(match[0]), text)
+
+
+@contextlib.contextmanager
+def _naming_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if isinstance(error.filename, (str, Path)):
+            error.filename = with_real_names(str(error.filename))
+        raise
+
+
 @contextlib.contextmanager
 def pinned(path: AnyPath) -> Iterator[Path]:
     """Yield a pinned name of a file or a directory; raises UnsafeLink, or another OSError."""
-    with _Walk(path) as walk:
+    with _Walk(path) as walk, _naming_errors():
         walk.finish()
         yield walk.pinned_name
 
@@ -56,6 +73,17 @@ def pinned_entry(path: AnyPath) -> Iterator[Path]:
     """Yield the last name of a path in its pinned directory: for lstat, mkdir, rename, unlink or O_EXCL."""
     with pinned(Path(path).parent) as folder:
         yield folder / Path(path).name
+
+
+@contextlib.contextmanager
+def pinned_directory(entry: Path) -> Iterator[Path]:
+    """Pin an entry of a pinned directory; raises NotADirectoryError for any link."""
+    descriptor = os.open(entry, _PIN | os.O_DIRECTORY)
+    try:
+        with _naming_errors():
+            yield _own_descriptors() / str(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 @contextlib.contextmanager
@@ -115,7 +143,7 @@ class _Walk(contextlib.AbstractContextManager["_Walk"]):
         self.reached = Path("/")
         self.descriptor = os.open("/", _PIN)  # of `reached`
         self._link_count = 0
-        self._descriptors = Path("/proc/self/fd").resolve()  # in a child, "self" would be that child
+        self._descriptors = _own_descriptors()
 
     def __exit__(self, *_: object) -> None:
         os.close(self.descriptor)
@@ -154,6 +182,10 @@ class _Walk(contextlib.AbstractContextManager["_Walk"]):
         self._link_count += 1
         if self._link_count > _MAX_LINKS:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(link))
+
+
+def _own_descriptors() -> Path:
+    return Path("/proc/self/fd").resolve()  # in a child, "self" would be that child
 
 
 def _writer_of(pinned_name: Path) -> Optional[str]:

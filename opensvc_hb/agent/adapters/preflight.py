@@ -23,6 +23,7 @@ from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
+from opensvc_hb.agent.monitoring.disk_layout import layout_findings
 from opensvc_hb.agent.monitoring.parted_stacks import parted_stack_findings
 from opensvc_hb.agent.resource import Finding as DriverFinding
 from opensvc_hb.agent.resource import Names, Occasion, Severity
@@ -233,7 +234,7 @@ class _NodeChecker:
         findings += self._of_agents_tools(service)
         if self._choice.active is None:
             findings += _unapplied_changes(self._loader, svcname)
-            for rid, finding in parted_stack_findings(self._loader, service):
+            for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):
                 findings.append(_located(config, rid, finding))
         if self._choice.active is not None and self._occasion.wants_dangers:
             findings += _undeclared_work(svcname, ExternalUse.of_service(service))

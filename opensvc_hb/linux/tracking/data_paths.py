@@ -15,6 +15,7 @@ from pathlib import Path, PurePosixPath
 from typing import Iterable, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.linux.containers.docker_engine import is_anonymous
+from opensvc_hb.linux.homes import person_in
 from opensvc_hb.linux.kernel_files import open_files, text_of
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, parse_mountinfo
 
@@ -82,7 +83,8 @@ def is_below(path: str, folders: Iterable[str]) -> bool:
 
 
 def is_node_folder(folder: str) -> bool:
-    return _NODE_FOLDERS.fullmatch(folder) is not None
+    """Tell whether each node needs its own directory of this name; that is also true of a person's home."""
+    return _NODE_FOLDERS.fullmatch(folder) is not None or person_in(folder) is not None
 
 
 def is_disk_type(fs_type: str) -> bool:
@@ -224,8 +226,11 @@ class DataFinder:
                 yield DataPlace(path, usage_text, "it is no directory")
 
     def _obstacle(self, folder: str) -> str:
-        if is_node_folder(folder):
+        if _NODE_FOLDERS.fullmatch(folder):
             return "others use it, too"
+        person = person_in(folder)
+        if person is not None:
+            return f"{person} needs a home on each node"
         return "a part of it is mounted or listed by itself" if contains(folder, self._skipped) else ""
 
     def is_on_local_disk(self, path: str) -> bool:

@@ -21,7 +21,7 @@ from opensvc_hb.cli.hbmgr.add import app_check, data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, DiskSurvey
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
-from opensvc_hb.cli.hbmgr.add.join import JoinCommand
+from opensvc_hb.cli.hbmgr.add.join import join_stacks
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.add.options import add_options
@@ -91,10 +91,9 @@ def add(options: argparse.Namespace, root: Root) -> ExitCode:
                 node: client for node, client in clients.items() if node in kw_nodes[-1]
             }  # the service's nodes
         with service_lock(root, data_disk.DATA_LOCK, 0.0):
-            if _may_join(options, root):
-                maintenance = Maintenance(root, options.service, clients)
-                if JoinCommand(options, maintenance, procedure).execute():
-                    return ExitCode.DONE
+            read_service = partial(Maintenance, root, options.service, clients)
+            if _may_join(options, root) and join_stacks(options, read_service, procedure):
+                return ExitCode.DONE
             return AddCommand(options, root, procedure, clients).execute()
 
     return procedure.run(add_service)
@@ -261,9 +260,17 @@ class AddCommand:
         if not request.stacks:
             self._validate_nodes(is_final_check=False)
         disk, disk_survey = self._survey_disk()
+        for folder in disk_survey.ignored:
+            cause = "the list is not root's, or that directory cannot move"
+            self._run.report(
+                f"warning: {plan.device} lists {folder}, but {cause}: only --mount uses its files"
+            )
         request.resolve_local_data(disk_survey.contents)
+        holds_several = bool(request.extra_dirs) or disk_survey.is_mount_listed
+        if holds_several and not (disk.is_mounted or disk_survey.has_top_files):
+            request.give_disk_its_directory()
         plan.text = request.render()
-        plan.directories = [*plan.directories, *request.extra_dirs]
+        plan.directories = request.directories
         if request.stacks:  # only now is it known which of their files the disk brings along
             self._validate_nodes(is_final_check=False)
         return disk, disk_survey
@@ -289,7 +296,7 @@ class AddCommand:
         if former and not plan.device:
             self._run.report(f"warning: {plan.called} had its data on {former.disk}, and gets no disk now")
         if plan.device and request.extra_dirs:
-            disk_survey = self._survey_disk()[1]
+            disk, disk_survey = self._survey_disk()
         copy_steps = self._copy_steps(disk, disk_survey, restarts) if plan.device else []
         needs_stop = bool(copy_steps or plan.renamed.get(self._node) or (plan.device and not disk.is_mounted))
         for node, commands in restarts.items():
@@ -411,11 +418,11 @@ class AddCommand:
             cause = f"{plan.called} had its data on {former.disk}, and {plan.device} is empty"
             raise SetupRefused(f"{cause}: name that disk; or, to begin without data, delete {former.path}")
         program = self._request.program
-        mount = plan.directories[0]
-        if mount in copied and program.startswith(f"{mount}/") and not os.path.exists(program):  # noqa: PTH110
-            raise SetupRefused(
-                f"{program} is nowhere: {plan.device} is empty, and {mount} does not have it either"
-            )
+        for folder in plan.directories:
+            if folder in copied and program.startswith(f"{folder}/") and not os.path.exists(program):  # noqa: PTH110
+                raise SetupRefused(
+                    f"{program} is nowhere: {plan.device} is empty, and {folder} does not have it either"
+                )
 
     def _format_disk(self) -> None:
         """Make the file system. Equal names may be different disks: all nodes must see the new one."""

@@ -1,7 +1,8 @@
 """`hbmgr add SVC --compose FILE` for a service that exists: a further stack joins it.
 
 Only that stack is stopped. Its data are copied to the mounted disk, and its old directories are renamed,
-before any node's file names it. Until then each step can be undone.
+before any node's file names it. Until then each step can be undone. Only if the disk is mounted on an
+application's directory, the whole service is stopped first, and the disk gets its own (`rearrangement`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import argparse
 import os
 from dataclasses import replace
 from functools import partial
-from typing import Mapping, Optional, Sequence
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.config.edit_text import delete_sections
 from opensvc_hb.agent.config.sections import KEYS
@@ -21,27 +22,76 @@ from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance
+from opensvc_hb.cli.hbmgr.add.move_data import MoveData
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
+from opensvc_hb.cli.hbmgr.add.rearrangement import (
+    Rearrangement,
+    interrupted_rearrangement,
+    possible_rearrangement,
+)
 from opensvc_hb.cli.hbmgr.add.stack_change import StackChange, StackPlan
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.add.validation import once_each, report_differences
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest, with_keywords
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.application import describe_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import state_file
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Commands, DataReport, Judgement, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import with_directories
-from opensvc_hb.cli.hbmgr.provisioning.stack_sections import section_of, with_stacks
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import nodes_running
+from opensvc_hb.cli.hbmgr.provisioning.stack_sections import Keywords, section_of, with_stacks
 from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
 from opensvc_hb.parsing.ini import DEFAULT, parse
+
+
+def join_stacks(
+    options: argparse.Namespace, read_service: Callable[[], Maintenance], procedure: Procedure
+) -> bool:
+    """Return False if the service already has all the stacks that the options name."""
+    maintenance = read_service()
+    interrupted = interrupted_rearrangement(maintenance.root, maintenance.name)
+    if interrupted is not None:
+        if not _rearrange(interrupted, options, maintenance, procedure):
+            return True
+        maintenance = read_service()
+    return JoinCommand(options, maintenance, procedure, read_service).execute()
+
+
+def _rearrange(
+    plan: Rearrangement, options: argparse.Namespace, maintenance: Maintenance, procedure: Procedure
+) -> bool:
+    """Give the disk its own directory, and have the service run here again; tell whether that was done."""
+    move_options = argparse.Namespace(directories=[], data_from=None, dry_run=options.dry_run)
+    MoveData(move_options, maintenance, procedure, plan).execute()
+    if not procedure.changed:
+        return False
+    if set(nodes_running(maintenance.root, maintenance.name)) - {maintenance.node}:
+        switch = {
+            "request": "command",
+            "verb": "switch",
+            "services": [maintenance.name],
+            "to": maintenance.node,
+        }
+        procedure.report(
+            str(query(maintenance.root, {**switch, "reason": "hbmgr add"}, COMMAND_LIMIT_S).get("text", ""))
+        )
+    return True
 
 
 class JoinCommand:
     """One run of the command."""
 
-    def __init__(self, options: argparse.Namespace, maintenance: Maintenance, procedure: Procedure) -> None:
+    def __init__(
+        self,
+        options: argparse.Namespace,
+        maintenance: Maintenance,
+        procedure: Procedure,
+        read_service: Callable[[], Maintenance],
+    ) -> None:
         self._options = options
+        self._read_service = read_service  # for a file that has changed
         self._maintenance = maintenance
         self._procedure = procedure
         self._name = maintenance.name
@@ -50,6 +100,7 @@ class JoinCommand:
         self._request = AddRequest(options, maintenance.root, self._clients, procedure)
         self._change = StackChange(maintenance, procedure)
         self._transfer = Transfer(procedure, self._clients)
+        self._source: str = options.data_from or ""  # the place whose data count
         self._left_behind: Sequence[DataPlace] = ()
 
     def execute(self) -> bool:
@@ -76,14 +127,9 @@ class JoinCommand:
         return [file for file in dict.fromkeys(files) if os.path.realpath(file) not in known]
 
     def _new_plan(self, files: Sequence[str]) -> StackPlan:
-        chooser = self._request.chooser
         former_text = self._change.own_text
-        stacks = chooser.keywords_of(files)
-        sections = [section_of(stack) for stack in stacks]
-        for section in set(sections).intersection(parse(former_text, "", KEYS).sections):
-            raise SetupRefused(f"{self._name} has a section [{section}] already: give it another name first")
-        text = with_stacks(former_text, stacks, chooser.providers)
-        text = with_keywords(text, self._own_keyword_lines(sections))
+        stacks = self._request.chooser.keywords_of(files)
+        text = self._with_stacks(former_text, stacks)
         projects = tuple(stack["project"] for stack in stacks)
         plan = StackPlan("add", tuple(files), projects, former_text, text, (), new_suffix(self._name))
         disk = self._maintenance.data_disk(plan.suffix)
@@ -91,6 +137,13 @@ class JoinCommand:
         if disk is None:
             return plan
         return replace(plan, text=with_directories(text, disk.mount, directories), directories=directories)
+
+    def _with_stacks(self, former_text: str, stacks: Sequence[Keywords]) -> str:
+        sections = [section_of(stack) for stack in stacks]
+        for section in set(sections).intersection(parse(former_text, "", KEYS).sections):
+            raise SetupRefused(f"{self._name} has a section [{section}] already: give it another name first")
+        text = with_stacks(former_text, stacks, self._request.chooser.providers)
+        return with_keywords(text, self._own_keyword_lines(sections))
 
     def _own_keyword_lines(self, sections: Sequence[str]) -> list[str]:
         """Return the --kw for the new sections and [DEFAULT]; refuse any other change."""
@@ -152,9 +205,33 @@ class JoinCommand:
         steps += FirstSync(self._name, self._options.sync, self._procedure, self._clients).steps()
         if not (self._options.start or self._options.dry_run or self._procedure.is_interactive):
             raise SetupRefused("a stack joins a running service only with --start: nothing was written")
+        rearrangement = None
+        if disk is not None and not self._change.is_under_way(plan):
+            rearrangement = possible_rearrangement(self._maintenance, disk, (), self._procedure)
+        if rearrangement is not None:
+            self._rearrange_first(rearrangement, plan, steps)
+            return
         copied_to = disk if self._change.own_text != plan.text else None
         if self._change.run(plan, steps, copied_to, self._options.dry_run):
             self._report_result(plan)
+
+    def _rearrange_first(self, rearrangement: Rearrangement, plan: StackPlan, steps: Sequence[Step]) -> None:
+        """All checks of the join have passed. Its plan is made again for the new file."""
+        self._procedure.report(
+            f"The disk is mounted on {rearrangement.folder}, where a deployment could erase the data of "
+            f"{plan.names}. So {self._name} first stops for a moment, and the disk gets its own directory."
+        )
+        if not _rearrange(rearrangement, self._options, self._maintenance, self._procedure):
+            if self._options.dry_run:
+                self._procedure.show_plan(steps)
+            return
+        self._maintenance = self._read_service()
+        self._change = StackChange(self._maintenance, self._procedure)
+        self._change.require_started_here()
+        former_text = self._change.own_text
+        text = self._with_stacks(former_text, self._request.chooser.keywords_of(plan.files))
+        text = with_directories(text, rearrangement.mount, plan.directories)
+        self._carry_out(replace(plan, former_text=former_text, text=text))
 
     def _show_new_sections(self, plan: StackPlan) -> None:
         former_sections = parse(plan.former_text, "", KEYS).sections
@@ -198,8 +275,10 @@ class JoinCommand:
         survey = disk.survey(plan.directories)
         on_disk = {path: survey.contents[path] for path in plan.directories}
         data = Holders(self._node, {**by_node, DISK: on_disk})
-        source = self._transfer.settle_source(data, self._options.data_from or "")
-        return self._transfer.copy_steps(disk, data.dirs_to_copy(source, disk.device), survey.free_bytes)
+        self._source = self._transfer.settle_source(data, self._source)
+        return self._transfer.copy_steps(
+            disk, data.dirs_to_copy(self._source, disk.device), survey.free_bytes
+        )
 
     def _rename_steps(self, plan: StackPlan) -> list[Step]:
         folders = dict.fromkeys(self._clients, plan.directories) if plan.directories else {}

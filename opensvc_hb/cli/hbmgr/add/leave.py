@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Optional, Sequence
 
+from opensvc_hb.agent.monitoring.disk_layout import bind_source
 from opensvc_hb.agent.monitoring.parted_stacks import projects_of
 from opensvc_hb.agent.service.model import ServiceResource
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
@@ -20,18 +21,20 @@ from opensvc_hb.cli.hbmgr.add.mount import Maintenance
 from opensvc_hb.cli.hbmgr.add.stack_change import StackChange, StackPlan
 from opensvc_hb.cli.hbmgr.add.transfer import new_suffix
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.directories import measure, run_ok
+from opensvc_hb.cli.hbmgr.provisioning.directories import measure, private_directory, run_ok, trusted_path
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source
 from opensvc_hb.cli.hbmgr.provisioning.stack_sections import without_sections
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.containers.stack_ties import Footprint, read_footprints
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.safe_paths import pinned, pinned_entry
 from opensvc_hb.linux.tracking.busy import shell_in
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.ownership import Holding, HoldingKind
+
+_DRAFT = ".hbmgr-new"  # appended to the name of a copy until all copies are complete
 
 
 class LeaveCommand:
@@ -59,6 +62,8 @@ class LeaveCommand:
         mount_point = shell_in(Holding(HoldingKind.MOUNT_POINT, folder) for folder in plan.directories)
         if mount_point:
             raise SetupRefused(f"your shell stands in {mount_point}, which is to be unmounted: cd / first")
+        for folder in plan.directories:
+            trusted_path(folder)
         disk = self._maintenance.data_disk(plan.suffix) if plan.directories else None
         own_step_text = f"stop {plan.names}, and write the service's file on {self._node}"
         steps = self._change.file_steps(plan, own_step_text)
@@ -131,14 +136,17 @@ class LeaveCommand:
             self._procedure.report(f"warning: that would take over half of the free space of {self._node}")
             return
         for folder in missing:
-            target = os.path.realpath(folder)
-            draft = f"{target}.hbmgr-new"
-            run_ok("rm", "--recursive", "--force", "--one-file-system", "--", draft)
-            run_ok("cp", "--archive", "--", disk.aside_path(folder), draft)
-            run_ok("sync", "--file-system", draft)
+            with pinned_entry(f"{trusted_path(folder)}{_DRAFT}") as draft:
+                run_ok("rm", "--recursive", "--force", "--one-file-system", "--", str(draft))
+                with (
+                    pinned(disk.aside_path(folder)) as source,
+                    private_directory(draft.parent, draft.name) as copy,
+                ):
+                    run_ok("cp", "--archive", "--", f"{source}/.", f"{copy}/.")
+                    run_ok("sync", "--file-system", str(copy))
         for folder in missing:
-            target = os.path.realpath(folder)
-            Path(f"{target}.hbmgr-new").rename(target)
+            with pinned_entry(trusted_path(folder)) as entry:
+                Path(f"{entry}{_DRAFT}").rename(entry)
 
     def _report_result(self, plan: StackPlan, disk: Optional[DataDisk]) -> None:
         report = self._procedure.report

@@ -10,6 +10,7 @@ import argparse
 from functools import partial
 from typing import Callable, Mapping, Optional
 
+from opensvc_hb.agent.monitoring.disk_layout import META_DIR, bound_directories, data_disk_of
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.before_stop import check_stop
@@ -17,12 +18,10 @@ from opensvc_hb.cli.hbmgr.add.data_disk import DATA_LOCK, DataDisk
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.arguments import Command, add_value
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts, Parts, Request
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.tracking.data_paths import is_disk_type
 from opensvc_hb.linux.tracking.mount_flag import mounted_text
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
@@ -60,13 +59,13 @@ class Maintenance:
 
     def data_disk(self, suffix: str) -> Optional[DataDisk]:
         """Return the service's first file system on a disk."""
-        for member in self.service.enabled:
-            options = member.resource.options
-            fs_type = str(options.get("type"))
-            is_disk = member.group == "fs" and (is_disk_type(fs_type) or fs_type == "auto")
-            if is_disk and not (member.standby or member.optional):
-                return DataDisk(self.root, self.node, self.name, options["dev"], options["mnt"], True, suffix)
-        return None
+        member = data_disk_of(self.service)
+        if member is None:
+            return None
+        device = member.resource.options["dev"]
+        mount = member.resource.options["mnt"]
+        bound = tuple(bound_directories(self.service, mount).values())
+        return DataDisk(self.root, self.node, self.name, device, mount, True, suffix, bound)
 
     def file_texts(self) -> dict[str, str]:
         request = Request(self.name, may_exist=True)

@@ -2,16 +2,20 @@
 
 No node can start the service from before the copy until every node has the new file (`mount`). This node's
 file is changed first, and only after the copy. So that file tells a repeated command what is left to do.
+A disk that is mounted on an application's directory gets a directory of its own on the way (`rearrangement`).
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import shlex
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Mapping, Sequence
+from typing import Mapping, Optional, Sequence
 
+from opensvc_hb.agent.monitoring.disk_layout import META_DIR, bind_source
 from opensvc_hb.agent.service.local_data import move_command
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.add import dialogue
@@ -19,14 +23,25 @@ from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
 from opensvc_hb.cli.hbmgr.add.mount import Maintenance, run_maintenance
 from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
+from opensvc_hb.cli.hbmgr.add.rearrangement import (
+    Rearrangement,
+    interrupted_rearrangement,
+    possible_rearrangement,
+)
 from opensvc_hb.cli.hbmgr.add.transfer import Transfer, new_suffix
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_single, add_value
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, measure, state_file
+from opensvc_hb.cli.hbmgr.provisioning.directories import (
+    LAYOUT_NOTE,
+    DirStats,
+    measure,
+    state_file,
+    trusted_path,
+)
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Judgement, Request
-from opensvc_hb.cli.hbmgr.provisioning.service_plan import bind_source, parse_mounts, with_directories
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import parse_mounts, with_directories
 from opensvc_hb.cli.hbmgr.provisioning.service_steps import query_service
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking.data_paths import contains, is_below
@@ -39,7 +54,13 @@ REASON = "hbmgr move-data"  # by this reason of the target, a repeated command k
 class MoveData:
     """One run of the command."""
 
-    def __init__(self, options: argparse.Namespace, maintenance: Maintenance, procedure: Procedure) -> None:
+    def __init__(
+        self,
+        options: argparse.Namespace,
+        maintenance: Maintenance,
+        procedure: Procedure,
+        rearrangement: Optional[Rearrangement] = None,
+    ) -> None:
         self._options = options
         self._maintenance = maintenance
         self._procedure = procedure
@@ -51,7 +72,10 @@ class MoveData:
         if self._source not in ("", DISK, *self._clients):
             raise WrongInvocation(f"move-data --data-from: write {', '.join(self._clients)} or {DISK}")
         self._disk = self._data_disk()
+        self._rearrangement = interrupted_rearrangement(maintenance.root, self._name) or rearrangement
         self._directories = self._wanted_directories()
+        if self._rearrangement is None:
+            self._rearrangement = self._new_rearrangement()
         self._uncopied = [path for path in self._directories if path not in maintenance.mount_points]
         self._begun_copies: list[Step] = []
 
@@ -64,8 +88,13 @@ class MoveData:
 
     def _wanted_directories(self) -> list[str]:
         """Return the directories that the command names, except those inside a file system of the service."""
+        if self._rearrangement is not None:
+            return self._continued_directories(self._rearrangement)
+        names = [name for name in self._options.directories if not _is_same(name, self._disk.mount)]
+        if names != self._options.directories and not self._disk.bound:
+            self._procedure.report(f"{self._disk.mount} moves with {self._name} already")
         try:
-            paths = parse_mounts([os.path.realpath(path) for path in parse_mounts(self._options.directories)])
+            paths = parse_mounts([str(trusted_path(path)) for path in parse_mounts(names)])
         except ValueError as error:
             raise WrongInvocation(f"move-data: {error}") from None
         mount_points = [os.path.realpath(path) for path in self._maintenance.mount_points]
@@ -86,6 +115,23 @@ class MoveData:
                 wanted.append(path)
         return wanted
 
+    def _continued_directories(self, plan: Rearrangement) -> list[str]:
+        for name in self._options.directories:
+            if not any(_is_same(name, folder) for folder in (plan.folder, *plan.directories)):
+                command = shlex.join(["hbmgr", "move-data", self._name, plan.folder, *plan.directories])
+                raise SetupRefused(f"an earlier command was interrupted: first run {command}")
+        return list(plan.directories)
+
+    def _new_rearrangement(self) -> Optional[Rearrangement]:
+        """Return the plan for a disk that gets a further directory, or whose mount point is named."""
+        disk = self._disk
+        has_new_directory = any(path not in disk.bound for path in self._directories)
+        is_named = any(_is_same(name, disk.mount) for name in self._options.directories)
+        is_repair = is_named and bool(disk.bound) and not self._directories
+        if not (has_new_directory or is_repair):
+            return None
+        return possible_rearrangement(self._maintenance, disk, self._directories, self._procedure, is_repair)
+
     def execute(self) -> ExitCode:
         """Check all nodes, show the steps that are missing, and carry them out."""
         maintenance = self._maintenance
@@ -99,7 +145,8 @@ class MoveData:
         was_interrupted = target.get("word") == "off" and target.get("why") == REASON
         texts = maintenance.file_texts()
         write_steps = self._write_steps(texts)
-        if not write_steps and not was_interrupted and not (maintenance.holder and self._directories):
+        is_unfinished = was_interrupted or self._rearrangement is not None
+        if not write_steps and not is_unfinished and not (maintenance.holder and self._directories):
             self._procedure.report(f"these data are on the disk of {self._name}: nothing to do")
             return ExitCode.DONE
         self._require_source_here(runs_on(status))
@@ -140,10 +187,10 @@ class MoveData:
 
     def _write_steps(self, texts: Mapping[str, str]) -> list[Step]:
         """Return the steps that change each node's file, after that node has judged the new text."""
-        new_text = with_directories(texts[self._node], self._disk.mount, self._directories)
+        new_text = self._new_text(texts[self._node])
         steps = []
         for node, client in self._clients.items():
-            if with_directories(texts[node], self._disk.mount, self._directories) != new_text:
+            if self._new_text(texts[node]) != new_text:
                 remedy = f"where it is right, run svcmgr -s {self._name} syncnodes --force"
                 raise SetupRefused(f"the file of {self._name} differs on {node}: {remedy}")
             if texts[node] == new_text:
@@ -155,6 +202,11 @@ class MoveData:
             steps.append(Step(f"write the service's file on {node}", write, is_final=True))
         return steps
 
+    def _new_text(self, text: str) -> str:
+        if self._rearrangement is not None:
+            return self._rearrangement.new_text(text)
+        return with_directories(text, self._disk.mount, self._directories)
+
     def _steps(self, text: str, write_steps: Sequence[Step], is_running: bool) -> list[Step]:
         maintenance = self._maintenance
         request = Request(self._name, text=text, disk=self._disk.device, directories=tuple(self._directories))
@@ -164,17 +216,44 @@ class MoveData:
             stop = partial(self._set_target, "off")
             steps.append(Step(f"stop {self._name}", stop, partial(self._set_target, "on")))
         steps.append(maintenance.claim_step())
+        plan = self._rearrangement
+        has_old_layout = plan is not None and plan.mount != self._disk.mount
+        if self._uncopied or has_old_layout:
+            steps.append(maintenance.mount_step())
+        if has_old_layout:
+            if is_running:
+                self._disk.check_gathering()
+            steps.append(Step(f"check {self._disk.mount}/{META_DIR}", self._disk.check_gathering))
         if self._uncopied:
             if is_running:  # the disk is mounted, so all can be settled before the stop
                 self._copy_steps(contents)
             copy_text = f"copy {', '.join(self._uncopied)} to {self._disk.device}"
-            steps += [maintenance.mount_step(), Step(copy_text, partial(self._copy, contents), self._discard)]
+            steps.append(Step(copy_text, partial(self._copy, contents), self._discard))
         # The application may still create files here, so a directory that is empty now is renamed, too.
         folders = dict.fromkeys(self._clients, self._directories) if self._directories else {}
         renames = self._transfer.rename_steps(self._name, folders, self._disk.suffix)
         unmount = maintenance.unmount_step()._replace(is_final=True)
         release = maintenance.release_step()
-        return [*steps, unmount, *write_steps, *renames, release._replace(do=partial(self._finish, release))]
+        release = release._replace(do=partial(self._finish, release))
+        if plan is None:
+            return [*steps, unmount, *write_steps, *renames, release]
+        unmount = unmount._replace(do=partial(self._begin_rearrangement, plan, unmount))
+        text = f"mount the disk on {plan.mount} from now on, and {plan.folder} from there"
+        gather = Step(text, partial(self._gather, plan), is_final=True)
+        return [*steps, unmount, *write_steps, gather, *renames, release]
+
+    def _begin_rearrangement(self, plan: Rearrangement, unmount: Step) -> None:
+        plan.save(self._maintenance.root, self._name)
+        unmount.do()
+
+    def _gather(self, plan: Rearrangement) -> None:
+        client = self._clients[self._node]
+        request = Request(self._name, node=self._node)
+        disk = replace(self._disk, mount=plan.mount, bound=(*plan.bound.values(), *plan.directories))
+        order(client, "mount", replace(request, mounts=(plan.mount,)))
+        disk.require_mounted()
+        disk.gather(plan.folder)
+        order(client, "unmount", request)
 
     def _copy_steps(self, contents: Mapping[str, Mapping[str, DirStats]]) -> list[Step]:
         """Settle whose data count; the disk must be mounted."""
@@ -213,12 +292,17 @@ class MoveData:
 
     def _finish(self, release: Step) -> None:
         """Forget the copy before any node may use it: a copy that is noted may be deleted."""
-        state_file(self._maintenance.root, self._name, "copy").unlink(missing_ok=True)
+        for kind in ("copy", LAYOUT_NOTE):
+            state_file(self._maintenance.root, self._name, kind).unlink(missing_ok=True)
         release.do()
 
     def _set_target(self, verb: str) -> None:
         request = {"request": "command", "verb": verb, "services": [self._name], "reason": REASON}
         self._procedure.report(str(query(self._maintenance.root, request, COMMAND_LIMIT_S).get("text", "")))
+
+
+def _is_same(name: str, folder: str) -> bool:
+    return os.path.realpath(name) == os.path.realpath(folder)
 
 
 def move_data(options: argparse.Namespace, root: Root) -> ExitCode:

@@ -11,6 +11,7 @@ from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.monitoring.disk_layout import is_disk_directory, is_in_use
 from opensvc_hb.agent.service.change import split_parameter
 from opensvc_hb.cli.hbmgr.add import app_check, dialogue
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser, likely_places, places_text
@@ -29,13 +30,14 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     PROGRAM_KINDS,
     ServiceSpec,
+    disk_directory,
     file_text,
     interfaces_of,
     parse_mounts,
     quoted,
 )
 from opensvc_hb.cli.hbmgr.provisioning.stack_sections import ENGINE_CHECK, Keywords, with_stacks
-from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below, is_node_folder, volume_of
+from opensvc_hb.linux.tracking.data_paths import DataPlace, contains, is_below, is_node_folder, volume_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import parse
 
@@ -52,6 +54,7 @@ class AddRequest:
         self, options: argparse.Namespace, root: Root, clients: Mapping[str, Client], procedure: Procedure
     ) -> None:
         self._options = options
+        self._root = root
         self._clients = clients
         self._procedure = procedure
         self._own_node = next(iter(clients))
@@ -244,16 +247,33 @@ class AddRequest:
         if self.own_facts.former_mount:
             return self.own_facts.former_mount
         if self.stacks:
-            return f"/srv/{self._options.service}-disk"
+            return self._disk_directory()
         if self.kind == "compose" and not is_node_folder(str(Path(self.program).parent)):
             return str(Path(self.program).parent)
         report = self._data_report()
         movable = [place.path for place in likely_places(report) if not place.obstacle]
         folders = [path for path in movable if not volume_of(path)] or list(report.homes)
-        if len(folders) > 1 and not self.own_facts.dialect:
-            # An application might serve the other directories if they lay in one of its own.
-            return f"/srv/{self._options.service}-disk"
+        if (len(folders) > 1 or (movable and not folders)) and not self.own_facts.dialect:
+            return self._disk_directory()
         return folders[0] if folders else f"/srv/{self._options.service}"
+
+    def _disk_directory(self) -> str:
+        taken = inventory.services_by_mount_point(self._root, self._own_node)
+        return disk_directory(self._options.service, [*taken, *self.directories])
+
+    def give_disk_its_directory(self) -> None:
+        """Mount a disk with several directories on one of root, so that none of them contains the others."""
+        is_plain_mount_point = bool(self.stacks) and not is_in_use(self.mount)
+        if is_disk_directory(self.mount) or (
+            is_plain_mount_point and not contains(self.mount, self.programs)
+        ):
+            return
+        directories = self.directories
+        self.mount = self._disk_directory()
+        self.extra_dirs = directories
+        self._procedure.report(
+            f"The disk is mounted on {self.mount}, and each of its directories from there."
+        )
 
     def check_disk(self, may_format: bool) -> None:
         """Refuse a disk that the nodes do not see alike, or that has no file system and may get none."""

@@ -6,6 +6,7 @@ hint is a guess, so `hbmgr add` only proposes it. Changes nothing.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
 import re
@@ -13,10 +14,12 @@ import stat
 from dataclasses import dataclass, field
 from itertools import filterfalse
 from pathlib import Path
-from typing import Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import DataHint
+from opensvc_hb.linux.homes import LOGIN_UIDS
 from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.safe_paths import UnsafeLink, other_writer, real_path
 from opensvc_hb.linux.tracking.data_paths import (
     DataPlace,
     contains,
@@ -26,7 +29,7 @@ from opensvc_hb.linux.tracking.data_paths import (
     is_node_folder,
     may_be_data,
 )
-from opensvc_hb.linux.tracking.settings import LOGIN_UIDS, NOBODY, paths_in
+from opensvc_hb.linux.tracking.settings import NOBODY, paths_in
 
 ENTRIES_MAX = 1000  # of one directory
 # Where the directories of a user are looked for, and how many levels deep; "" is the root.
@@ -90,9 +93,17 @@ class HintFinder:
 
     def _of_settings(self, traces: Traces) -> Iterator[_Clue]:
         for source, text in traces.texts.items():
+            writer = _writer_of(source) if source.startswith("/") else None
             for path in paths_in(text):
                 doubt = "it may hold programs, or files of people" if is_below(path, _MIXED_FOLDERS) else ""
+                if writer is not None and not self._is_owned(path, traces.accounts):
+                    doubt = doubt or f"{writer} can write {source}, and so can name any directory"
                 yield _Clue(path, f"{source} names it", doubt)
+
+    def _is_owned(self, path: str, accounts: Sequence[pwd.struct_passwd]) -> bool:
+        """Tell whether a directory, or the nearest one around a path, belongs to one of the accounts."""
+        folder = next(filter(self._is_folder, (path, *map(str, Path(path).parents))))
+        return any(self._belongs_to(folder, account) for account in accounts)
 
     def _of_accounts(self, traces: Traces) -> Iterator[_Clue]:
         for account in traces.accounts:
@@ -148,6 +159,8 @@ class HintFinder:
         if is_below(clue.path, self.covered):
             return
         path = os.path.realpath(self.top + clue.path).removeprefix(self.top) or "/"
+        if not clue.doubt:
+            clue = clue._replace(doubt=self._doubt_of_links(clue.path))
         if _PROGRAMS_AND_SETTINGS.match(path) or not may_be_data(path) or not path.isprintable():
             return
         for mount_point, service in self.foreign.items():
@@ -159,6 +172,16 @@ class HintFinder:
         if path in _SERVED_NODE_FOLDERS and names_in(self.top + path):
             yield DataHint(DataPlace(path, clue.reason, "the node needs it"), "the node needs it")
         yield from self._hints_around(clue._replace(path=path))
+
+    def _doubt_of_links(self, path: str) -> str:
+        """A user's link may lead to any directory, unless it leads to a directory of that user."""
+        with contextlib.suppress(OSError):  # no directory has such a name
+            try:
+                real_path(self.top + path)
+            except UnsafeLink as error:
+                if _writer_of(os.path.realpath(self.top + path)) != error.setter:
+                    return f"{error.setter} can set the link {error.link}"
+        return ""
 
     def _hints_around(self, clue: _Clue) -> Iterator[DataHint]:
         """Yield the directories that must move so that a path does; the path need not exist yet."""
@@ -199,3 +222,11 @@ class HintFinder:
         is_empty = not any(names for _, _, names in os.walk(self.top + folder))
         doubt = "it may hold backups, which belong on another disk" if is_backup(folder) else clue.doubt
         return DataHint(DataPlace(folder, clue.reason, is_empty=is_empty), doubt)
+
+
+def _writer_of(path: str) -> Optional[str]:
+    try:
+        writer = other_writer(path)
+    except OSError:
+        return "an unknown user"
+    return None if writer is None else writer.name

@@ -6,6 +6,7 @@ hides files, and nothing starts on the old ones. Called by `service_steps` and `
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import shutil
@@ -15,17 +16,18 @@ import tempfile
 from pathlib import Path
 from typing import Callable, Iterator, NamedTuple, Sequence
 
+from opensvc_hb.agent.monitoring.disk_layout import IGNORED
 from opensvc_hb.agent.support.remote import reason_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
+from opensvc_hb.linux.safe_paths import UnsafeLink, pinned_directory, pinned_entry, real_path, with_real_names
 from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.node.paths import Root
 
-META_DIR = ".hbmgr"  # our folder on a shared data disk, for extra directories and marker files
-IGNORED = ("lost+found", META_DIR)
+LAYOUT_NOTE = "layout"  # the kind of the state file of `add/rearrangement`
 COMPARED_BYTES = 16 << 20  # directories up to this size are compared by their content
 PROGRESS_INTERVAL_S = 5.0
 
@@ -86,35 +88,73 @@ def _digest(folder: str, files: Sequence[str]) -> str:
     digest = hashlib.sha256()
     try:
         for path in map(Path, sorted(files)):
-            file_bytes = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
+            file_bytes = os.fsencode(path.readlink()) if path.is_symlink() else _read_file(path)
             digest.update(os.fsencode(f"{path.relative_to(folder)}\0{len(file_bytes)}\0") + file_bytes)
-    except FileNotFoundError:
+    except OSError:  # the application is at work, so the content is unknown
         return ""
     return digest.hexdigest()
 
 
+def _read_file(path: Path) -> bytes:
+    """The owner of the directory may have put a link or a pipe in the file's place."""
+    with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        return file.read(COMPARED_BYTES) or b""
+
+
+def trusted_path(folder: str) -> Path:
+    """Return a path without its links; raises StepFailed if another user than root can set one of them."""
+    try:
+        return real_path(folder)
+    except UnsafeLink as error:
+        raise StepFailed(f"{error}: remove the link, or name the directory without it") from None
+
+
+@contextlib.contextmanager
+def private_directory(parent: Path, name: str) -> Iterator[Path]:
+    """Make a directory in a pinned one, and yield its pinned name; no other user can enter it yet."""
+    (parent / name).mkdir(0o700)
+    with pinned_directory(parent / name) as folder:
+        if folder.stat().st_uid != os.geteuid() or names_in(folder):
+            raise StepFailed(f"somebody has replaced {folder.resolve()} just now: repeat this command")
+        yield folder
+
+
+def copy_permissions(model: Path, folder: Path) -> None:
+    """Give one pinned directory the owner, the mode, the ACL and the label of another one."""
+    shutil.copystat(model, folder)
+    os.chown(folder, model.stat().st_uid, model.stat().st_gid)
+
+
 def rename_aside(folder: str, suffix: str) -> bool:
     """Rename a directory that has files, and make an empty one like it; tell whether there is an old one."""
-    path = Path(folder).resolve()
-    renamed_path = Path(f"{path}{suffix}")
-    if renamed_path.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
-        return rename_aside(folder, f"{suffix}.again")  # the application has written new files there since
-    if not renamed_path.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
-        path.rename(renamed_path)
-    if renamed_path.exists() and not path.exists():
-        path.mkdir(0o700)
-        os.chown(path, renamed_path.stat().st_uid, renamed_path.stat().st_gid)
-        shutil.copystat(renamed_path, path)
-    if renamed_path.exists():
-        run_ok("sync", "--file-system", str(renamed_path))
-    return renamed_path.exists()
+    path = trusted_path(folder)
+    if not path.parent.is_dir():
+        return False
+    has_files = bool(names_in(path)) and not mounts_at(read_mounts(), str(path))
+    with pinned_entry(path) as entry:
+        old_entry = Path(f"{entry}{suffix}")
+        if has_files and os.path.lexists(old_entry):  # the application has written new files there since
+            return rename_aside(folder, f"{suffix}.again")
+        if has_files:
+            entry.rename(old_entry)
+        if not os.path.lexists(old_entry):
+            return False
+        with pinned_directory(old_entry) as old_folder:
+            if not os.path.lexists(entry):
+                with private_directory(entry.parent, entry.name) as new_folder:
+                    copy_permissions(old_folder, new_folder)
+            run_ok("sync", "--file-system", str(old_folder))
+    return True
 
 
 def restore_dir(folder: str, suffix: str) -> bool:
     """Undo `rename_aside`; fails if the directory has files again."""
-    path = Path(folder).resolve()
-    renamed_path = Path(f"{path}{suffix}")
-    return renamed_path.exists() and bool(renamed_path.rename(path))
+    path = trusted_path(folder)
+    if not os.path.lexists(f"{path}{suffix}"):
+        return False
+    with pinned_entry(path) as entry:
+        Path(f"{entry}{suffix}").rename(entry)
+    return True
 
 
 def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:
@@ -134,4 +174,5 @@ def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:
             child.wait()
         if child.returncode != 0:
             output.seek(0)
-            raise StepFailed(f"{argv[0]}: {reason_of(output.read(), '', child.returncode)}")
+            reason = reason_of(with_real_names(output.read()), "", child.returncode)
+            raise StepFailed(f"{argv[0]}: {reason}")

@@ -18,7 +18,7 @@ from opensvc_hb.agent.support import frozen, saved_config
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, service_lock
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
-from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
+from opensvc_hb.cli.hbmgr.provisioning.directories import LAYOUT_NOTE, StepFailed, state_file
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Done, Judgement, Request
 from opensvc_hb.client import DaemonDown
 from opensvc_hb.linux.tracking import mount_flag
@@ -47,6 +47,10 @@ def claim(root: Root, node: str, request: Request) -> Done:
 def release(root: Root, node: str, request: Request) -> Done:
     """Undo `claim`; the flag of an operator, or for another node, stays."""
     if mount_flag.mounting_node(root, request.service) == request.node:
+        if state_file(root, request.service, LAYOUT_NOTE).exists():
+            raise StepFailed(
+                f"the disk's files are being moved: repeat the interrupted hbmgr command on {node}"
+            )
         _require_unused_storage(root, node, request.service)
         _declare_stopped(root, node, request.service)
         frozen.thaw(root, request.service)
@@ -76,11 +80,15 @@ def _require_unused_storage(root: Root, node: str, name: str) -> None:
 
 
 def act_on_storage(action: str, root: Root, node: str, request: Request) -> Done:
-    """Run `startfs` or `stopfs`, with the reservations and the volume groups."""
+    """Run `startfs` or `stopfs`, with the reservations and the volume groups; `mounts` may choose."""
     lines: list[str] = []
     loader = Loader(root, node, write_log=lines.append)
-    options = Options(cluster=True, ignore_frozen=True, by_hand=True)
-    if run_action(loader, loader.service(request.service, cluster=True), action, options) != 0:
+    service = loader.service(request.service, cluster=True)
+    chosen = [it.rid for it in service.enabled if it.resource.options.get("mnt") in (None, *request.mounts)]
+    options = Options(
+        cluster=True, ignore_frozen=True, by_hand=True, rids=tuple(chosen if request.mounts else ())
+    )
+    if run_action(loader, service, action, options) != 0:
         raise StepFailed("\n".join([f"{action} has failed:", *map(str.rstrip, lines)]))
     return Done()
 

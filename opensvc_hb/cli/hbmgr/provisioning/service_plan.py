@@ -11,13 +11,17 @@ from collections import Counter
 from typing import Mapping, NamedTuple, Sequence
 
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.cli.hbmgr.provisioning.directories import META_DIR
+from opensvc_hb.agent.monitoring import disk_layout
+from opensvc_hb.agent.monitoring.disk_layout import bind_source
+from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     NodeFacts,
 )
 from opensvc_hb.linux.hangs.record import RESTART_TAG
+from opensvc_hb.linux.homes import person_in
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import unit_name
-from opensvc_hb.linux.tracking.data_paths import contains, is_node_folder
+from opensvc_hb.linux.tracking.data_paths import contains, is_below, is_node_folder
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import SIMPLE
 
@@ -111,9 +115,14 @@ def _application_section(spec: ServiceSpec, number: int, name: str) -> str:
     return "\n".join([f"[{kind.family}#{number}]", *map(" = ".join, keywords.items())])
 
 
-def bind_source(mount: str, folder: str) -> str:
-    """Return where the disk at `mount` keeps a further directory."""
-    return f"{mount}/{META_DIR}{folder}"
+def disk_directory(service: str, taken: Sequence[str]) -> str:
+    """Return a directory of root for a disk that holds several; it lies in none of those in `taken`."""
+    for parent in disk_layout.DISK_PARENTS:
+        folder = f"{parent}/{service}{disk_layout.DISK_SUFFIX}"
+        is_free = not is_below(folder, taken) and not contains(folder, taken) and not names_in(folder)
+        if is_free and disk_layout.is_disk_directory(folder):
+            return folder
+    raise StepFailed(f"{folder} is in use, or not only root's: the disk needs this directory for itself")
 
 
 def _bind_section(number: int, mount: str, folder: str) -> str:
@@ -140,6 +149,10 @@ def quoted(value: str) -> str:
 def parse_mount(path_text: str) -> str:
     """Return the absolute path of a directory that a disk may replace; raises ValueError."""
     path = os.path.abspath(os.path.expanduser(path_text))  # noqa: PTH100, PTH111 - text
+    person = person_in(os.path.realpath(path))
+    if person is not None and path not in ("/", "/home"):
+        cause = f"{path} has the home of {person}, who could not log in on the other nodes"
+        raise ValueError(f"{cause}: name the directories in it that have the application's data")
     if not path_text or (is_node_folder(path) and path not in _MOUNTABLE_NODE_FOLDERS):
         raise ValueError(f"{path} belongs to the node: name a directory of the application")
     return path

@@ -19,6 +19,7 @@ from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.monitoring.disk_layout import META_DIR
 from opensvc_hb.agent.monitoring.parted_stacks import services_by_project
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
@@ -29,7 +30,15 @@ from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import directories, installed, inventory, maintenance
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService, keep_stacks
 from opensvc_hb.cli.hbmgr.provisioning.data_survey import DataSurvey
-from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, StepFailed, measure, run_ok, state_file
+from opensvc_hb.cli.hbmgr.provisioning.directories import (
+    LAYOUT_NOTE,
+    DirStats,
+    StepFailed,
+    measure,
+    run_ok,
+    state_file,
+    trusted_path,
+)
 from opensvc_hb.cli.hbmgr.provisioning.discovery import addresses_here
 from opensvc_hb.cli.hbmgr.provisioning.service_judgement import judge_service
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
@@ -149,7 +158,7 @@ def _disk_users(_root: Root, _node: str, request: Request) -> DiskUse:
     # We do not mount the disk for this check: if another node has it mounted, that would damage it.
     device = inventory.device_of(request.disk)
     mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
-    further = [mount for mount in mounts if mount.root == f"/{directories.META_DIR}{mount.mount_point}"]
+    further = [mount for mount in mounts if mount.root == f"/{META_DIR}{mount.mount_point}"]
     facts = device_facts(device)
     if facts == NO_SUCH_DEVICE:  # a logical volume has no device while it is inactive
         return DiskUse(mounted=(), in_use_by="", further=())
@@ -164,7 +173,7 @@ def _measure_directories(root: Root, node: str, request: Request) -> Contents:
     """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
     own_mounts = _disk_users(root, node, request).mounted
     contents = dict.fromkeys(request.directories, DirStats())
-    local_folders = [folder for folder in contents if os.path.realpath(folder) not in own_mounts]
+    local_folders = [folder for folder in contents if str(trusted_path(folder)) not in own_mounts]
     for folder in local_folders:
         for mount in read_mounts():
             if is_below(mount.mount_point, [os.path.realpath(folder)]):
@@ -330,7 +339,7 @@ def _require_mounts(root: Root, _node: str, request: Request) -> Done:
 
 def _delete_add_state(root: Root, _node: str, request: Request) -> Done:
     """Delete the notes of an interrupted `add`."""
-    for kind in ("copy", "plan", "stacks"):
+    for kind in ("copy", "plan", "stacks", LAYOUT_NOTE):
         state_file(root, request.service, kind).unlink(missing_ok=True)
     return Done()
 

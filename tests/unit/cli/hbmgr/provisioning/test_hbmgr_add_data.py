@@ -3,9 +3,11 @@
 import contextlib
 import shutil
 import types
+from pathlib import Path
 
 import pytest
 
+from opensvc_hb.agent.monitoring import disk_layout
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, remove
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
@@ -46,6 +48,9 @@ class WithData(Cluster):
         super().__init__(folder, monkeypatch)
         self.data, self.disk, self.running = folder / "srv/data", folder / "disk", folder / "running"
         self.disk.mkdir()
+        self.own_mount = folder / "srv/web-disk"  # the mount point of a disk with several directories
+        self.bound_data = self.disk / f".hbmgr{self.data}"  # the place of `data` on such a disk
+        monkeypatch.setattr(disk_layout, "DISK_PARENTS", (f"{folder}/srv", f"{folder}/mnt"))
         fill(self.data, ROWS)
         self.running.touch()
         verbs = f"start) touch {self.running};; stop) rm {self.running};; *) test -e {self.running};;"
@@ -126,7 +131,7 @@ def cut_copy(cluster, monkeypatch, error):
         if argv[0] != "cp":
             return must(*argv, **more)
         monkeypatch.setattr(data_disk, "run_ok", must)
-        fill(cluster.disk, {"a": "1", "since deleted": ""})
+        fill(Path(argv[-1]), {"a": "1", "since deleted": ""})
         raise error
 
     monkeypatch.setattr(data_disk, "run_ok", once)
@@ -173,7 +178,7 @@ def test_killed_add_is_resumed_with_all_its_data_directories(cluster, tmp_path, 
     cluster.seen["n1"]["service places"] = True  # the plan has them
     fill(cluster.data, later)
     assert cluster.add_all("--move-data")[0] is ExitCode.DONE
-    assert (files_in(cluster.disk), files_in(cluster.data), cluster.is_started) == (
+    assert (files_in(cluster.bound_data), files_in(cluster.data), cluster.is_started) == (
         {**ROWS, **later},
         {},
         True,
@@ -332,14 +337,18 @@ def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monk
     asked = capsys.readouterr().out
     assert "a number from 1 to 3 is needed" in asked
     assert ("  /d          1 GiB  empty\n" in asked, "/of-n1" in asked) == (True, False)
-    assert (files_in(cluster.disk), cluster.is_started) == (ROWS, True)
+    assert (files_in(cluster.bound_data), cluster.is_started) == (ROWS, True)
     assert files_in(cluster.disk / f".hbmgr{tmp_path}/volumes/rows/_data") == {"n": "17"}
 
 
 def test_each_further_mount_option_moves_its_directory(cluster, tmp_path):
     fill(tmp_path / "more", {"n": "17"})
     cluster.add_all("--mount", tmp_path / "more")
-    assert (files_in(cluster.disk), files_in(cluster.disk / f".hbmgr{tmp_path}/more")) == (ROWS, {"n": "17"})
+    assert files_in(cluster.disk / f".hbmgr{tmp_path}/more") == {"n": "17"}
+    assert (files_in(cluster.disk), files_in(cluster.bound_data)) == ({}, ROWS)
+    text = (cluster.roots["n2"].etc / "web.env").read_text()
+    assert f"dev = /d\nmnt = {cluster.own_mount}\n" in text
+    assert f"dev = {cluster.own_mount}/.hbmgr{cluster.data}\nmnt = {cluster.data}\n" in text
 
 
 @pytest.mark.parametrize(("words", "left"), [((), ["likely", "doubtful"]), (("--move-data",), ["doubtful"])])

@@ -1,5 +1,6 @@
 """Several compose stacks share one service; one joins or leaves, and never loses or mixes up its data."""
 
+import functools
 import json
 import os
 
@@ -179,6 +180,7 @@ class Running:
         self.state = "STARTED"
         self.is_wiki_up = True
         self.pages = cluster.data.with_name("pages")
+        cluster.disk = cluster.disk.rename(cluster.own_mount)
         self.copy = cluster.disk / f".hbmgr{self.pages}"
         fill(self.pages, PAGES)
         self.file = host.add("wiki", mounts=[{"Source": str(self.pages), "RW": True}])
@@ -214,11 +216,12 @@ class Running:
     def type(self, command, *words, node="n1"):
         options = make_parser().parse_args([command, "web", "--format", "json", *map(str, words)])
         clients = {name: self.cluster.ask(name) for name in (node, *NODES)}
-        maintenance = mount.Maintenance(self.cluster.roots[node], "web", clients)
+        read_service = functools.partial(mount.Maintenance, self.cluster.roots[node], "web", clients)
         procedure = Procedure(options)
-        (join.JoinCommand if command == "add" else leave.LeaveCommand)(
-            options, maintenance, procedure
-        ).execute()
+        if command == "add":
+            join.join_stacks(options, read_service, procedure)
+        else:
+            leave.LeaveCommand(options, read_service(), procedure).execute()
         return procedure
 
     def join(self, *words, node="n1"):

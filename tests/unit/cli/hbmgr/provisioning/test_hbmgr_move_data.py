@@ -12,7 +12,14 @@ from opensvc_hb.cli.hbmgr.provisioning import service_steps
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.errors import HbError
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import NODES
-from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import Killed, cluster, cut_copy, files_in, fill
+from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import (
+    ROWS,
+    Killed,
+    cluster,
+    cut_copy,
+    files_in,
+    fill,
+)
 
 __all__ = ["cluster"]
 MORE = {"letter": "text"}
@@ -60,8 +67,20 @@ class Running:
     def expect(self, is_moved):
         assert (self.target["word"], self.frozen_nodes()) == ("on", [])
         assert (files_in(self.copy), files_in(self.more)) == ((MORE, {}) if is_moved else ({}, MORE))
+        self.expect_layout(has_own_directory=is_moved)
         for root in self.cluster.roots.values():
             assert (root.etc / "web.env").read_text().count(f"mnt = {self.more}\n") == is_moved
+
+    def expect_layout(self, has_own_directory):
+        cluster = self.cluster
+        found = (files_in(cluster.disk), files_in(cluster.bound_data))
+        assert found == (({}, ROWS) if has_own_directory else (ROWS, {}))
+        mount_point = cluster.own_mount if has_own_directory else cluster.data
+        for root in cluster.roots.values():
+            text = (root.etc / "web.env").read_text()
+            assert f"dev = /d\nmnt = {mount_point}\n" in text
+            assert text.count("/.hbmgr/") == text.count(f"dev = {mount_point}/.hbmgr/")
+            assert (f"/.hbmgr{cluster.data}\nmnt = {cluster.data}\n" in text) == has_own_directory
 
 
 @pytest.fixture
