@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 from opensvc_hb.agent.resource import ActionError, Resource, Status
+from opensvc_hb.parsing.secret_words import without_quotations
 
 CHECK_LIMIT_S = 10.0
 _CANNOT_RUN_CODES = (126, 127)  # a shell reports so that a program cannot be run
@@ -28,7 +29,7 @@ def checked_status(resource: Resource, status: Status) -> Status:
     except ActionError as error:
         return resource.report(Status.DOWN, f"it runs, and does not answer: {error}")
     if result.status != 0:
-        out_tail = " ".join((result.stderr or result.stdout).split())[-160:]
+        out_tail = " ".join(without_quotations(result.stderr or result.stdout).split())[-160:]
         resource.say(f"it runs, and its check ends with {result.status}{f': {out_tail}' if out_tail else ''}")
     return status_of_exit(result.status)
 

@@ -7,14 +7,21 @@ import time
 from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
+from opensvc_hb.parsing.secret_words import without_secrets
 
 REASON_CHARS_MAX = 2000
 
 
-def run_logged(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
+def run_logged(
+    context: ResourceContext, argv: Sequence[str], timeout_s: float, masked: Callable[[str], str] = str
+) -> CommandResult:
     """Run a command, and log its command line and output; the caller checks the exit status."""
     context.info(" ".join(argv))
-    return log_output(context, start_command(context, argv, timeout_s)())
+    return log_output(context, _with_masked_output(start_command(context, argv, timeout_s)(), masked))
+
+
+def _with_masked_output(result: CommandResult, masked: Callable[[str], str]) -> CommandResult:
+    return result._replace(stdout=masked(result.stdout), stderr=masked(result.stderr))
 
 
 def start_command(
@@ -46,14 +53,15 @@ def run_ok(
     ok_codes: Sequence[int] = (0,),
     fatal: Sequence[int] = (),
     environment: Optional[Mapping[str, str]] = None,
+    masked: Callable[[str], str] = str,  # for a program that may quote a file with passwords
 ) -> CommandResult:
     """Run a command; raise ActionError if it fails, or PersonNeededError for a status in `fatal`.
 
     The error omits the command's arguments, because read-only users can see it.
     """
     context.info(" ".join(argv))
-    wait_for_result = start_command(context, argv, timeout_s, environment)
-    return require_ok(log_output(context, wait_for_result()), ok_codes, fatal)
+    result = start_command(context, argv, timeout_s, environment)()
+    return require_ok(log_output(context, _with_masked_output(result, masked)), ok_codes, fatal)
 
 
 def run_retrying(
@@ -73,7 +81,7 @@ def require_ok(
     result: CommandResult, ok_codes: Sequence[int] = (0,), fatal_codes: Sequence[int] = ()
 ) -> CommandResult:
     if result.status not in ok_codes:
-        output_tail = " ".join((result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
+        output_tail = " ".join(without_secrets(result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
         error_class = PersonNeededError if result.status in fatal_codes else ActionError
         problem_text = f"{result.argv[0]} failed with status {result.status}"
         raise error_class(f"{problem_text}: {output_tail}" if output_tail else problem_text)

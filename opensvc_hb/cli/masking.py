@@ -18,25 +18,21 @@ from typing import Collection, Iterable, Iterator
 
 from opensvc_hb.cli.private_lines import private_lines
 from opensvc_hb.fencing.device import encodings
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.parsing.ini import classify_lines
+from opensvc_hb.parsing.secret_words import (
+    MASK,
+    SECRET_CHARS_MIN,
+    SECRET_NAME,
+    SECRET_PATTERNS,
+    SENSITIVE_WORDS,
+    named_secrets,
+    variable_values,
+    words_of,
+)
 
-MASK = "***"
-SECRET_CHARS_MIN = 4  # a shorter secret is not masked by its value, which would match ordinary words
 SECRET_FILE_BYTES_MAX = 16384  # a larger file is assumed not to be a password file
 CUT_CHARS_MIN = 6  # the shortest beginning of a secret that is masked at the end of a shortened text
-_PW_WORDS = r"(?:passw(?:or)?d|passphrase|pass(?![a-z])|pwd|secret|token|community|(?:[_-]|api)(?:key|kg)\b)"
-_SECRET_NAME = rf"{_PW_WORDS}(?![\w-]*[_-](?:file|path|script))[\w@.-]{{0,80}}"
-_VALUE_RE = r"""(\\?"[^"\n]*"|'[^'\n]*'|(?:[^\s"\\]|\\[^"\n])+)"""
-_SECRET_PATTERNS = (  # in each regex, group 2 is the secret to mask
-    rf"(?im)^([ \t]*[\w-]{{0,80}}{_SECRET_NAME}[ \t]*[=:][ \t]*)(.+)",  # a line such as `password = word`
-    rf"""(?i)(["'][\w-]{{0,80}}{_SECRET_NAME} ?[=:] ?)([^"'\n]*[^"'\n\\])""",  # 'PASSWORD=two words'
-    rf"""(?i)({_SECRET_NAME}\\?["']?[ \t]*[=:][ \t]*){_VALUE_RE}""",  # password=word, "password": "word"
-    rf"(?i)(\s-[\w-]{{0,80}}{_SECRET_NAME}[ \t]+|\s(?-i:-P)[ \t]+|\bBearer ){_VALUE_RE}",  # --password word
-    rf"(\b(?:mysql|mariadb)[^\n]{{0,200}}? -p){_VALUE_RE}",
-    rf"(\b(?:redis|valkey)-cli[^\n]{{0,200}}? -a +|\s(?:-u|--user)[ =]+[\w.-]+:){_VALUE_RE}",
-    r"(://[^\s/:@]*:)([^\s/]+)(?=@)",  # the password in a URL
-    r"(PRIVATE KEY-----)([\w\s+/=\\]{64,})",
-)
 # The words of our own messages: plain words, states, keywords, resources, rules, numbers, paths.
 _PROSE_WORD = re.compile(r"[A-Z]?[a-z_'-]+|[A-Z_]+|[\w.-]+#\d+(\.[a-z_]+)?|[A-Z]\d\d?|[\d.:-]+|/.*")
 _PLAIN_WORD = re.compile(r"[a-z]+")
@@ -53,6 +49,11 @@ def secrets_of(text: str, public_names: Collection[str]) -> Iterator[str]:
     for line in classify_lines(text):
         if line.key:
             yield from _secrets_by_name(line.key.partition("@")[0], line.text)
+    for path in _variable_files(text):
+        values = variable_values(text_of(path))
+        for word in (*(value.strip("\"' \t") for value in values), *filter(_is_unusual, words_of(values))):
+            if not _is_harmless(word, public_names):
+                yield word
     for private in private_lines(text).values():
         if private.key.partition("@")[0] == "comment":
             continue
@@ -62,12 +63,33 @@ def secrets_of(text: str, public_names: Collection[str]) -> Iterator[str]:
         yield from (word for word in words if not _is_harmless(word, public_names))
 
 
+def _variable_files(text: str) -> Iterator[Path]:
+    """Yield the files of variables that compose reads for the sections of a service's file."""
+    sections: dict[str, dict[str, str]] = {}
+    for line in classify_lines(text):  # the file may have errors
+        if line.key and line.section.startswith("container#"):
+            sections.setdefault(line.section, {})[line.key] = line.text.strip("\"'")
+    for keywords in sections.values():
+        if not keywords.get("file", "").startswith("/"):
+            continue
+        folder = Path(keywords.get("directory") or Path(keywords["file"]).parent)
+        for name in (".env", *keywords.get("env_files", "").split()):
+            path = folder / name
+            if os.path.isfile(path):  # noqa: PTH113 - unlike pathlib, this does not raise if the disk has failed
+                yield path
+
+
+def _is_unusual(word: str) -> bool:
+    """A part of a value is masked by itself, unless each log has such words."""
+    return not (_PLAIN_WORD.fullmatch(word) or word.isdigit())
+
+
 def _secrets_by_name(keyword: str, value: str) -> Iterator[str]:
     line = f"{keyword} = {value}"
     yield from named_secrets(line)
-    if re.fullmatch(rf"key|uuid|[\w-]*{_SECRET_NAME}", keyword):
+    if re.fullmatch(rf"key|uuid|[\w-]*{SECRET_NAME}", keyword):
         yield value.strip("\"'")
-    if re.search(rf"(?i){_PW_WORDS}|credentials|identity|^key|env.file", line):
+    if re.search(rf"(?i){SENSITIVE_WORDS}|credentials|identity|^key|env.file", line):
         for path in re.findall(r"/[^\s,\"']+", value):
             yield from secrets_in_file(Path(path))
 
@@ -81,15 +103,6 @@ def possible_secrets(message: str, public_names: Collection[str]) -> Iterator[st
         if is_suspect and not _is_harmless(word.removesuffix("'s"), public_names):
             yield word
         is_argument = word.startswith("-")
-
-
-def named_secrets(text: str) -> Iterator[str]:
-    """Yield the values that follow a name or an option such as `password`."""
-    for pattern in _SECRET_PATTERNS:
-        for match in re.finditer(pattern, text):
-            value = match[2].strip("\\\"' \r")
-            yield value
-            yield value.partition(",")[0]  # further mount options may follow
 
 
 def secrets_in_file(path: Path) -> list[str]:
@@ -150,7 +163,7 @@ def mask_secrets(text: str, secrets: Iterable[str]) -> str:
             text = re.sub(_pattern_of(form), MASK, text)
     for form in forms:
         text = _mask_beginning(text, form)
-    for pattern in _SECRET_PATTERNS:
+    for pattern in SECRET_PATTERNS:
         text = re.sub(pattern, rf"\1{MASK}", text)
     return text
 

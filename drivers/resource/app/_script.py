@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from opensvc_hb.parsing.secret_words import without_quotations
+
 LAST_LINE_BYTES = 4096
 LAST_LINE_CHARS = 160
 
@@ -20,7 +22,7 @@ def last_line(path: Path) -> str:
     try:
         with path.open("rb") as file:
             file.seek(-min(LAST_LINE_BYTES, path.stat().st_size), os.SEEK_END)
-            lines = file.read(LAST_LINE_BYTES).decode("utf-8", "replace").splitlines()
+            lines = without_quotations(file.read(LAST_LINE_BYTES).decode("utf-8", "replace")).splitlines()
     except (OSError, ValueError):
         return ""
     return next((" ".join(line.split())[:LAST_LINE_CHARS] for line in reversed(lines) if line.strip()), "")

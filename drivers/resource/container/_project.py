@@ -17,6 +17,7 @@ from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Resourc
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.compose import Compose, paths_of
+from opensvc_hb.linux.containers.compose_errors import public_output
 from opensvc_hb.linux.containers.declared import Containers, is_one_off, service_of
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.docker_networks import Networks
@@ -149,9 +150,13 @@ class Project(Containers):
 
     def _up(self, limit_s: float, *arguments: str, further_file: str = "") -> None:
         file_options = [f"--file={further_file}"] if further_file else []
-        result = run_logged(self._context, self.compose.command(*file_options, "up", *arguments), limit_s)
+        argv = self.compose.command(*file_options, "up", *arguments)
+        result = run_logged(self._context, argv, limit_s, self._public_output)
         self.clear_restart_policies()
         require_ok(result._replace(argv=("compose",)))
+
+    def _public_output(self, output: str) -> str:
+        return public_output(output, self.config or {}, self.compose.variable_texts())
 
     def _remove_orphans(self) -> None:
         """Remove containers whose service has left the files: a renamed one needs their name or port.

@@ -45,6 +45,7 @@ from opensvc_hb.linux.managers.external_manager import (
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.parsing.secret_words import without_quotations
 
 from .._commands import run_ok
 from .._external_manager import ExternallyManagedResource, reply_without_manager
@@ -159,10 +160,10 @@ class ManagedContainer(ExternallyManaged):
             volumes = _kept_volumes(found, (*self._options, *self._args)) if found else ()
             options, env_vars = split_env_values(self._options)
             argv = ("podman", "create", "--replace", label_option, *volumes, *options, *self._args)
-            run_ok(self._context, argv, limit_s, environment=env_vars)
+            run_ok(self._context, argv, limit_s, environment=env_vars, masked=without_quotations)
             self.inspect()
         self.record()
-        run_ok(self._context, ("podman", "start", self.name), limit_s)
+        run_ok(self._context, ("podman", "start", self.name), limit_s, masked=without_quotations)
 
     def order_stop(self) -> None:
         """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""

@@ -29,6 +29,7 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
+from opensvc_hb.parsing.secret_words import without_quotations
 
 from .._commands import run_logged
 from .._installed_programs import is_installed
@@ -132,7 +133,7 @@ class DiskDrbd(Resource):
             return
         result = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
         if result.status != 0:
-            yield Finding(result.error_text or "drbdadm dump fails", keyword="res")
+            yield Finding(without_quotations(result.error_text) or "drbdadm dump fails", keyword="res")
             return
         for text, is_fatal in self._config_problems(result.stdout):
             yield Finding(text, "", Severity.ERROR if is_fatal else Severity.ADVICE, "res")
@@ -168,10 +169,10 @@ class DiskDrbd(Resource):
             if result.status == 0:
                 return
             if result.status == EXIT_NO_GOOD_DATA:
-                reason = self._start_obstacle() or result.error_text
+                reason = self._start_obstacle() or without_quotations(result.error_text)
                 raise PersonNeededError(f"{self.name} does not become primary: {reason}")
             if time.monotonic() >= deadline:
-                reason = result.error_text or f"status {result.status}"
+                reason = without_quotations(result.error_text) or f"status {result.status}"
                 raise ActionError(f"{self.name} does not become primary: {reason}")
             time.sleep(self.retry_s)  # retry: DRBD refuses a promotion during another state change
 
@@ -187,7 +188,7 @@ class DiskDrbd(Resource):
                 return
             if attempts_left:
                 time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
-        raise ActionError(f"{self.name} stays primary: {result.error_text}")
+        raise ActionError(f"{self.name} stays primary: {without_quotations(result.error_text)}")
 
     def take_up(self) -> None:
         """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.model import ServiceResource
+from opensvc_hb.parsing.secret_words import without_quotations
 
 TRIGGER_LIMIT_S = 300.0  # time limit of a sync's trigger; the others use the start or stop timeout
 
@@ -37,7 +38,9 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
         return False
     if trigger_result.status != 0:
         if name.startswith("blocking_"):  # the action fails; the alarm shows this one log line
-            last_line = (trigger_result.stderr or trigger_result.stdout).strip().splitlines()[-1:]
+            last_line = (
+                without_quotations(trigger_result.stderr or trigger_result.stdout).strip().splitlines()[-1:]
+            )
             context.error(": ".join([f"{name} exited with {trigger_result.status}", *last_line]))
         if trigger_result.stdout or not trigger_result.stderr:
             context.error(f"command failed with stdout:\n{trigger_result.stdout}")

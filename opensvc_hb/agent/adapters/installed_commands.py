@@ -15,6 +15,7 @@ from typing import Any, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
+from opensvc_hb.parsing.secret_words import without_secrets
 
 CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
 QUERY_TIMEOUT_S = 50.0  # shorter than the runner's limit of 60 s, so that a hung agent is reported
@@ -78,7 +79,7 @@ def is_1_5(agent: InstalledAgent) -> bool:
 
 def parse_error_line(line: str) -> str:
     error_match = _ERROR_LINE.match(line)
-    return error_match.group(1).strip() if error_match else ""
+    return without_secrets(error_match.group(1)).strip() if error_match else ""
 
 
 class NoStatus(HbError):
@@ -113,7 +114,7 @@ def _parse_resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "status": str(resource_json.get("status", "undef")),
         "label": str(resource_json.get("label", "")),
-        "log": "".join(f"{text}\n" for text in log_lines),
+        "log": "".join(f"{without_secrets(text)}\n" for text in log_lines),
         "optional": bool(resource_json.get("optional")),
         "disable": bool(resource_json.get("disable")),
         "monitor": False,  # our key "restarted" lists the monitored resources instead
@@ -121,4 +122,5 @@ def _parse_resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _last_line(output: str) -> str:
-    return next((line.strip() for line in reversed(output.splitlines()) if line.strip()), "no answer")
+    lines = without_secrets(output).splitlines()
+    return next((line.strip() for line in reversed(lines) if line.strip()), "no answer")

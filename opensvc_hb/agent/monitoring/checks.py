@@ -14,6 +14,7 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.linux.process.terminate import kill_offspring
+from opensvc_hb.parsing.secret_words import without_quotations
 
 # The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}
@@ -51,7 +52,9 @@ def _run_check(check: Check, is_retry: bool = False) -> tuple[str, str]:
         detail = f"no answer within {check.timeout_s:g} s"
     else:
         check_status = _STATUS_BY_EXIT.get(check_result.status, "down")
-        last_line = (check_result.stderr.strip() or check_result.stdout.strip()).rpartition("\n")[2][:100]
+        last_line = without_quotations(check_result.stderr.strip() or check_result.stdout.strip()).rpartition(
+            "\n"
+        )[2][:100]
         detail = f"exit {check_result.status}{last_line and f': {last_line}'}"
     return _run_check(check, True) if check_status == "down" and not is_retry else (check_status, detail)
 

@@ -12,6 +12,7 @@ import shlex
 from typing import NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.secret_words import without_secrets
 
 # A dead node is noticed within 10 s while connecting, and within a minute afterwards.
 SSH: tuple[str, ...] = (
@@ -72,7 +73,8 @@ def facts_line(facts: NodeFacts) -> str:
 
 def reason_of(stderr: str, stdout: str = "", status: Optional[int] = None) -> str:
     """Return why a command failed, in one line: the last lines it wrote, or its exit status."""
-    lines = [line.strip() for line in (stderr.strip() or stdout.strip()).splitlines() if line.strip()]
+    output = without_secrets(stderr.strip() or stdout.strip())
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
     if lines:
         return printable(" / ".join(lines[-3:]), REASON_CHARS_MAX)
     return "no reason given" if status is None else f"exit status {status}"

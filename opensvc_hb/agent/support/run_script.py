@@ -18,6 +18,7 @@ from typing import Callable, Sequence
 from opensvc_hb.linux.process.terminate import ended_within
 from opensvc_hb.linux.tracking.launching import exit_code, launch, own_environment
 from opensvc_hb.node.log_permissions import open_program_output
+from opensvc_hb.parsing.secret_words import without_quotations
 
 EXIT_NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
 POLL_S = 0.2  # interval between reads of a running script's output
@@ -64,7 +65,8 @@ def run_program(
     if status < 0:
         signum = -status
         return ScriptExit(128 + signum, (f"{script} was terminated by signal {signum}{_sig_name(signum)}",))
-    last_output = f", and said last: {out_reader.last_line[:LAST_LINE_CHARS]}" if out_reader.last_line else ""
+    last_line = without_quotations(out_reader.last_line)[:LAST_LINE_CHARS]
+    last_output = f", and said last: {last_line}" if last_line else ""
     return ScriptExit(status, (f"{script} exited with {status}{last_output}",) if status else ())
 
 

@@ -36,6 +36,7 @@ from opensvc_hb.node.log_permissions import read_file_tail
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.services_table import read_checked, services_path
 from opensvc_hb.parsing import text_file
+from opensvc_hb.parsing.secret_words import MASK, named_secrets
 
 FILE_BYTES_MAX = 5 << 20  # a longer file is cut to its end
 ANSWER_BYTES_MAX = 256 << 20
@@ -101,7 +102,7 @@ def _masked(root: Root, by_node: Mapping[str, _NodeTexts]) -> dict[str, dict[str
     for collected in by_node.values():
         secrets.update(collected.secrets or ())
         for text in collected.texts.values():
-            secrets.update(masking.named_secrets(text))
+            secrets.update(named_secrets(text))
         for message in set(_messages_of_other_nodes(collected.texts, known_nodes)):
             secrets.update(masking.possible_secrets(message, public_names))
     masked = {}
@@ -194,7 +195,7 @@ def _read_services_table(path: Path) -> str:
     """Return the file without its invalid lines, in which somebody may have given a script arguments."""
     invalid_numbers = {error.line for error in read_checked(path).errors}
     numbered_lines = enumerate(_read_configuration(path).split("\n"), start=1)
-    return "\n".join(masking.MASK if number in invalid_numbers else line for number, line in numbered_lines)
+    return "\n".join(MASK if number in invalid_numbers else line for number, line in numbered_lines)
 
 
 def _run_commands() -> dict[str, str]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.compose_errors import refusal_cause
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import Container
@@ -129,8 +130,11 @@ class Compose:
 
     def _variables(self) -> Variables:
         """Return the project's variables; compose is asked only if a file mentions one of its own."""
-        env_texts = (text_of(self.folder / env_file) for env_file in self.env_files or (".env",))
-        return self._queried_variables if any("COMPOSE_" in text for text in env_texts) else Variables()
+        has_own_variable = any("COMPOSE_" in text for text in self.variable_texts())
+        return self._queried_variables if has_own_variable else Variables()
+
+    def variable_texts(self) -> list[str]:
+        return [text_of(self.folder / env_file) for env_file in self.env_files or (".env",)]
 
     @functools.cached_property
     def _queried_variables(self) -> Variables:
@@ -176,7 +180,8 @@ class Compose:
     def _checked(self, argv: Sequence[str]) -> CommandResult:
         reply = self.run(argv, LIMIT_S)
         if reply.status != 0:
-            raise ComposeFileError(f"compose cannot use {self.file}: {' '.join(reply.stderr.split())[-400:]}")
+            remedy = f"for its own text, run  docker compose config  in {self.folder}"
+            raise ComposeFileError(f"compose cannot use {self.file}: {refusal_cause(reply.stderr)}; {remedy}")
         return reply
 
     def config(self, all_profiles: bool = False) -> Mapping[str, Any]:

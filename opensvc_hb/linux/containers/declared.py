@@ -196,7 +196,7 @@ class Containers(ExternallyManaged):
         for name in names:
             inspection = self._run(["podman", "container", "inspect", name], QUERY_S)
             if inspection.status != 0 and "no such container" not in inspection.stderr.lower():
-                raise ActionError(f"podman does not tell of {name}: {' '.join(inspection.stderr.split())}")
+                raise ActionError(f"podman does not tell of {name}: {inspection.error_text}")
             with parsing_docker_reply():
                 inspect_json = json.loads(inspection.stdout or "[]")
                 containers = [replace(parse_entry(container), engine="podman") for container in inspect_json]

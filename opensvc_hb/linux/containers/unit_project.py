@@ -19,6 +19,7 @@ from opensvc_hb.errors import ActionError
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.containers import compose
 from opensvc_hb.linux.containers.commands import ComposeCall
+from opensvc_hb.linux.containers.compose_errors import refusal_cause
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.managers.systemd_unit import Run
@@ -182,7 +183,7 @@ class ProjectQuery:
         command = (*self._call.program, *arguments)
         reply = run_in_unit(self._run, options, command, compose.LIMIT_S, self._runtime_dir)
         if reply.status != 0:
-            raise ActionError(" ".join(reply.stderr.split())[-200:] or f"exit status {reply.status}")
+            raise ActionError(f"exit status {reply.status}: {refusal_cause(reply.stderr)}")
         return reply.stdout
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import Process, list_processes, signal_process, with_descendants
+from opensvc_hb.parsing.secret_words import without_secrets
 
 if TYPE_CHECKING:
     import socket
@@ -39,8 +40,8 @@ class CommandResult(NamedTuple):
 
     @property
     def error_text(self) -> str:
-        """The error output as one line."""
-        return " ".join(self.stderr.split())
+        """The error output as one line, without the passwords that have a name."""
+        return " ".join(without_secrets(self.stderr).split())
 
 
 class TooLongError(OSError):

@@ -20,6 +20,7 @@ from opensvc_hb.linux.process.programs import (
     Account,
     Program,
 )
+from opensvc_hb.parsing.secret_words import without_quotations
 from opensvc_hb.runner.protocol.messages import Request
 
 EXCLUSIVE_S = 3.0  # the longest time that a running command delays the next one
@@ -118,5 +119,5 @@ def run_notify_command(request: Request) -> str:
     if result.status == 0:
         return ""
     exit_text = f"exit status {result.status}" if result.status > 0 else f"killed by signal {-result.status}"
-    last_line = result.stdout.strip().rpartition("\n")[2].strip()
+    last_line = without_quotations(result.stdout).strip().rpartition("\n")[2].strip()
     return f"{exit_text}: {last_line}" if last_line else exit_text
