@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from opensvc_hb.agent.resource import ActionError, Resource, Status
-from opensvc_hb.parsing.secret_words import without_quotations
+from opensvc_hb.linux.process.secret_words import without_quotations
 
 CHECK_LIMIT_S = 10.0
 _CANNOT_RUN_CODES = (126, 127)  # a shell reports so that a program cannot be run

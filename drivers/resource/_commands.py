@@ -7,7 +7,7 @@ import time
 from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
-from opensvc_hb.parsing.secret_words import without_secrets
+from opensvc_hb.linux.process.secret_words import without_secrets
 
 REASON_CHARS_MAX = 2000
 

@@ -19,8 +19,7 @@ from typing import Collection, Iterable, Iterator
 from opensvc_hb.cli.private_lines import private_lines
 from opensvc_hb.fencing.device import encodings
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.parsing.ini import classify_lines
-from opensvc_hb.parsing.secret_words import (
+from opensvc_hb.linux.process.secret_words import (
     MASK,
     SECRET_CHARS_MIN,
     SECRET_NAME,
@@ -30,6 +29,7 @@ from opensvc_hb.parsing.secret_words import (
     variable_values,
     words_of,
 )
+from opensvc_hb.parsing.ini import classify_lines
 
 SECRET_FILE_BYTES_MAX = 16384  # a larger file is assumed not to be a password file
 CUT_CHARS_MIN = 6  # the shortest beginning of a secret that is masked at the end of a shortened text

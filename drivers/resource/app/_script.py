@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from opensvc_hb.parsing.secret_words import without_quotations
+from opensvc_hb.linux.process.secret_words import without_quotations
 
 LAST_LINE_BYTES = 4096
 LAST_LINE_CHARS = 160

@@ -44,8 +44,8 @@ from opensvc_hb.linux.managers.external_manager import (
     ReportedState,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.table import Process
-from opensvc_hb.parsing.secret_words import without_quotations
 
 from .._commands import run_ok
 from .._external_manager import ExternallyManagedResource, reply_without_manager

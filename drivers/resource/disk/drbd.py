@@ -27,9 +27,9 @@ from opensvc_hb.agent.resource import (
     scoped,
 )
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.storage.lvm import scanned_disks
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
-from opensvc_hb.parsing.secret_words import without_quotations
 
 from .._commands import run_logged
 from .._installed_programs import is_installed

@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Callable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Finding, Names, Occasion, absolute_path
+from opensvc_hb.linux import safe_paths
 from opensvc_hb.linux.storage.mounts import Mount, locate_path, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below, volume_of
 
-from .._commands import run_ok
+from .._commands import os_errors_as, run_ok
 from ._file_system import FileSystem, fs_keywords
 
 
@@ -59,7 +60,12 @@ class FsBind(FileSystem):
         return Path(self._directory).exists()
 
     def check_file_system(self) -> None:
-        """Do nothing: the source file system is already mounted."""
+        """Refuse a user's link among the directories that `hbmgr add` has made: it has made none there."""
+        disk, separator, _ = self._directory.partition("/.hbmgr/")
+        if not separator:
+            return
+        with os_errors_as(f"{self.dev} is not mounted"):
+            safe_paths.real_path(os.path.realpath(disk) + self._directory.removeprefix(disk))
 
     def type_to_mount(self) -> str:
         return "none"

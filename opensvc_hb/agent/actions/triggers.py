@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from opensvc_hb.agent.resource import ActionError
 from opensvc_hb.agent.service.model import ServiceResource
-from opensvc_hb.parsing.secret_words import without_quotations
+from opensvc_hb.linux.process.secret_words import without_quotations
 
 TRIGGER_LIMIT_S = 300.0  # time limit of a sync's trigger; the others use the start or stop timeout
 

@@ -14,8 +14,8 @@ import re
 from typing import Any, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
-from opensvc_hb.parsing.secret_words import without_secrets
 
 CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # marks our calls, so that our hook in OpenSVC 2.1 allows them
 QUERY_TIMEOUT_S = 50.0  # shorter than the runner's limit of 60 s, so that a hung agent is reported

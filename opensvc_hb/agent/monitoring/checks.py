@@ -13,8 +13,8 @@ from opensvc_hb.agent.run_tool import start_tool
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.terminate import kill_offspring
-from opensvc_hb.parsing.secret_words import without_quotations
 
 # The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}

@@ -11,8 +11,8 @@ import json
 import shlex
 from typing import NamedTuple, Optional, Sequence, Union
 
+from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.parsing.printable import printable
-from opensvc_hb.parsing.secret_words import without_secrets
 
 # A dead node is noticed within 10 s while connecting, and within a minute afterwards.
 SSH: tuple[str, ...] = (

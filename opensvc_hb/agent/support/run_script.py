@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
+from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.terminate import ended_within
 from opensvc_hb.linux.tracking.launching import exit_code, launch, own_environment
 from opensvc_hb.node.log_permissions import open_program_output
-from opensvc_hb.parsing.secret_words import without_quotations
 
 EXIT_NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
 POLL_S = 0.2  # interval between reads of a running script's output

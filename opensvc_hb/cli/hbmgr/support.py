@@ -30,13 +30,13 @@ from opensvc_hb.linux.process.programs import (
     STDOUT,
     Program,
 )
+from opensvc_hb.linux.process.secret_words import MASK, named_secrets
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.findings import findings_of
 from opensvc_hb.node.log_permissions import read_file_tail
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.services_table import read_checked, services_path
 from opensvc_hb.parsing import text_file
-from opensvc_hb.parsing.secret_words import MASK, named_secrets
 
 FILE_BYTES_MAX = 5 << 20  # a longer file is cut to its end
 ANSWER_BYTES_MAX = 256 << 20

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Any, Iterable, Iterator, Mapping
 
-from opensvc_hb.parsing.secret_words import variable_values, without_quotations, without_words, words_of
+from opensvc_hb.linux.process.secret_words import variable_values, without_quotations, without_words, words_of
 
 # The first pattern that matches compose's text gives the cause.
 _CAUSES = (

@@ -17,7 +17,7 @@ from typing import Any, Callable, Iterator, Optional
 from opensvc_hb.errors import ActionError, plain_text
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
-from opensvc_hb.parsing.secret_words import without_secrets
+from opensvc_hb.linux.process.secret_words import without_secrets
 
 SOCKET_PATH_BYTES_MAX = 107  # the size of sun_path in unix(7), without the terminating zero
 CONNECT_LIMIT_S = 2.0

@@ -14,8 +14,8 @@ import signal
 from typing import TYPE_CHECKING, Callable, NamedTuple, Optional
 
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.secret_words import without_secrets
 from opensvc_hb.linux.process.table import Process, list_processes, signal_process, with_descendants
-from opensvc_hb.parsing.secret_words import without_secrets
 
 if TYPE_CHECKING:
     import socket

@@ -20,7 +20,7 @@ from opensvc_hb.linux.process.programs import (
     Account,
     Program,
 )
-from opensvc_hb.parsing.secret_words import without_quotations
+from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.runner.protocol.messages import Request
 
 EXCLUSIVE_S = 3.0  # the longest time that a running command delays the next one

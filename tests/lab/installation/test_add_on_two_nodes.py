@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -65,15 +66,37 @@ def test_add_command_moves_docker_volume_to_shared_disk_and_remove_command_leave
     assert "warning" not in n1.run(["bash", "-c", "hbmgr check"]).out
     readers.type(n1, "hbmgr switch shop")
     assert readers.type(n2, "podman exec shop sh -c 'cat /data/n; echo 18 >/data/n'") == "17\n"
-    assert "mount --bind /srv/shop/.hbmgr/" in readers.type(n1, "hbmgr remove shop")
+    assert "mount --bind /srv/shop-disk/.hbmgr/" in readers.type(n1, "hbmgr remove shop")
 
     readers.type(n1, add)  # the disk knows its further directories
     assert readers.type(n1, "podman exec shop cat /data/n") == "18\n"
-    readers.type(n1, "hbmgr off shop && svcmgr -s shop delete --rid fs#2 && hbmgr reload && hbmgr on shop")
+    readers.type(n1, "hbmgr off shop && svcmgr -s shop delete --rid fs#3 && hbmgr reload && hbmgr on shop")
     assert "warning: shop: data that will not move" in n1.run(["bash", "-c", "hbmgr check"]).out
     readers.wait(
         lambda: any("(volume rows of " in note for note in n1.status()["notes"]), "the status tells", 90
     )
+
+
+def test_printed_command_takes_the_data_of_an_earlier_release_out_of_a_deployed_directory(readers):
+    n1, n2 = readers.nodes
+    readers.type(n1, f"{SET_UP} --disk {BEATS} --timeout 2")
+    for node in readers.nodes:
+        node.start_daemon()
+    readers.type(n1, f"hbmgr add shop --disk {DATA} --mount /srv/shop --mkfs --start")
+    readers.type(n1, "mkdir -p /srv/shop/.hbmgr/srv/rows; echo page >/srv/shop/index; hbmgr off shop")
+    section = "[fs#2]\ntype = bind\ndev = /srv/shop/.hbmgr/srv/rows\nmnt = /srv/rows"
+    for node in readers.nodes:
+        readers.type(node, f"echo '{section}' >>/etc/opensvc/shop.env; hbmgr reload")
+    readers.type(n1, "hbmgr on shop && echo 17 >/srv/rows/n && chown -R nobody /srv/shop")
+
+    repair = re.search(r"hbmgr move-data shop \S+", readers.type(n1, "hbmgr check"))[0]
+    readers.type(n1, repair)
+    assert "move-data" not in readers.type(n1, "hbmgr check")
+    assert "nothing to do" in readers.type(n1, repair)
+    deploy = "ls -A /srv/shop; stat --format=%U /srv/shop /srv/shop-disk; find /srv/shop -mindepth 1 -delete"
+    assert readers.type(n1, deploy).split() == ["index", "nobody", "root"]
+    readers.type(n1, "hbmgr switch shop")
+    assert readers.type(n2, "cat /srv/rows/n") == "17\n"
 
 
 def test_running_container_can_be_added_as_service(readers, containers):

@@ -17,7 +17,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_single(parser, "--script", "FILE", "called with start, stop or status")
     add_single(parser, "--vm", "NAME", "a virtual machine of libvirt's")
     add_single(parser, "--disk", "DEVICE", "with its data; all nodes see it")
-    add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; the first is its mount point")
+    add_repeated(parser, "--mount", "DIRECTORY", "that moves to the disk; may be repeated")
     add_flag(parser, "--mkfs", "make an ext4 if the disk is blank")
     add_flag(parser, "--move-data", "move its volumes and other data there, too")
     add_single(parser, "--data-from", "NODE|disk", "whose data count if several have some")

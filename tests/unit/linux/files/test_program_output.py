@@ -9,7 +9,7 @@ from opensvc_hb.cli import masking
 from opensvc_hb.linux.containers.compose import Compose, ComposeFileError
 from opensvc_hb.linux.containers.compose_errors import public_output, refusal_cause
 from opensvc_hb.linux.process.bounded_io import CommandResult
-from opensvc_hb.parsing.secret_words import without_quotations
+from opensvc_hb.linux.process.secret_words import without_quotations
 
 UNSET = r'time="2027-01-01T00:00:00Z" level=warning msg="The \"Marker\" variable is not set. Defaulting."'
 REFUSALS = {
@@ -31,7 +31,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("stderr", REFUSALS)
-def test_refusal_of_compose_is_told_in_our_words(stderr: str) -> None:
+def test_refusal_of_compose_is_reported_in_our_words(stderr: str) -> None:
     assert refusal_cause(stderr) == REFUSALS[stderr]
 
 

@@ -13,7 +13,8 @@ from opensvc_hb.cli.hbmgr.add import join, move_data
 from opensvc_hb.cli.hbmgr.provisioning import directories
 from opensvc_hb.cli.hbmgr.provisioning.data_hints import HintFinder, Traces
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import parse_mount, with_directories
-from opensvc_hb.errors import HbError
+from opensvc_hb.drivers.resource.fs.bind import FsBind
+from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux import homes
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import DataFinder, is_node_folder
@@ -178,6 +179,14 @@ def test_move_follows_no_link_on_the_disk(running, private, link):
     assert ([path.name for path in private.iterdir()], running.target["why"]) == (["key"], "")
 
 
+def test_start_mounts_nothing_from_behind_a_link_of_a_user(cluster, private):
+    cluster.disk.chmod(0o777)
+    (cluster.disk / ".hbmgr").symlink_to(private)
+    bind = FsBind("fs#2", {"type": "bind", "dev": f"{cluster.disk}/.hbmgr/key", "mnt": "/m"}, None)
+    with pytest.raises(ActionError, match="is a link that everybody can set"):
+        bind.check_file_system()
+
+
 def test_directory_that_is_a_link_of_a_user_is_refused(running, private):
     running.more.chmod(0o777)
     (running.more / "uploads").symlink_to(private)
@@ -240,6 +249,12 @@ def test_home_of_a_person_never_moves_as_a_whole(tmp_path, monkeypatch):
         assert is_node_folder(folder)
         with pytest.raises(ValueError, match="has the home of"):
             parse_mount(folder)
-    for folder in ("/home/anna/shop", "/home/daemon", "/home/git", "/home/no-account", f"{tmp_path}/app"):
+    for folder in (
+        str(Path("/home/anna", "shop")),
+        "/home/daemon",
+        "/home/git",
+        "/home/no-account",
+        f"{tmp_path}/app",
+    ):
         assert (is_node_folder(folder), parse_mount(folder)) == (False, folder)
     assert DataFinder(read_mounts(), ())._obstacle("/home/anna") == "anna needs a home on each node"
