@@ -19,10 +19,12 @@ _NO_SHELLS = ("nologin", "false")
 
 
 def person_in(folder: str) -> Optional[str]:
-    """Return the person whose home is this directory, or lies in it.
+    """Return the person whose home is this directory or lies in it, or whose keys for ssh it has.
 
     An application may have an account like a person's. So a home outside /home counts only if it has `.ssh`.
     """
+    if folder.endswith("/.ssh"):
+        return "root" if folder == "/root/.ssh" else person_in(folder.removesuffix("/.ssh") or "/")
     passwd = text_of(ACCOUNTS_FILE)
     for home, name in _homes(passwd).items():
         is_inside = f"{home}/".startswith(f"{folder.rstrip('/')}/")

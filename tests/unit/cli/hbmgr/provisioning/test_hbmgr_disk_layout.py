@@ -245,7 +245,12 @@ def test_home_of_a_person_never_moves_as_a_whole(tmp_path, monkeypatch):
     ]
     fill(tmp_path, {"passwd": "\n".join(accounts), "people/bert/.ssh/authorized_keys": "", "app/a": ""})
     monkeypatch.setattr(homes, "ACCOUNTS_FILE", tmp_path / "passwd")
-    for folder in ("/home/anna", f"{tmp_path}/people/bert", f"{tmp_path}/people"):
+    for folder in (
+        "/home/anna",
+        f"{tmp_path}/people/bert",
+        f"{tmp_path}/people",
+        f"{tmp_path}/people/bert/.ssh",
+    ):
         assert is_node_folder(folder)
         with pytest.raises(ValueError, match="has the home of"):
             parse_mount(folder)
