@@ -5,7 +5,7 @@ hang: the error is logged and the round is repeated, and `health` lets the verdi
 worker. To add one, write a subclass, list it in `daemon/components`, and say in `node/finding/source_texts`
 what users lose without it.
 
-Runs in: `work`, `discard`, `finish`, `pause` and the tasks in the worker's thread; the rest in any thread.
+Runs in: `step`, `work`, `discard`, `finish`, `pause` and the tasks in the worker's thread; the rest in any.
 """
 
 from __future__ import annotations
@@ -58,6 +58,12 @@ class Worker:
 
     def finish(self) -> None:
         """Do what must follow the last round."""
+
+    def step(self) -> Optional[float]:
+        """Run the submitted tasks and one round, as the thread does whenever it wakes up."""
+        self._run_tasks()
+        self._busy_since = boottime()
+        return None if self.is_closing else self.work()
 
     def start(self) -> None:
         self._thread.start()
@@ -119,9 +125,7 @@ class Worker:
     def _wait_and_work(self, wait_s: Optional[float]) -> Optional[float]:
         self._busy_since = None
         self._trigger.wait(wait_s)
-        self._run_tasks()
-        self._busy_since = boottime()
-        return None if self.is_closing else self.work()
+        return self.step()
 
     def _run_tasks(self) -> None:
         while self._submitted:

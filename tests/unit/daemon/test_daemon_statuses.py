@@ -1,20 +1,16 @@
 """Status documents: when each service is evaluated, and what is made of the answers."""
 
 import logging
-import queue
-import threading
-import time
 
 import pytest
 
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import read_status
-from opensvc_hb.daemon.watchers.status_cache import StatusCache
+from opensvc_hb.daemon.watchers.status_cache import STATUS_INTERVAL_S, StatusCache
 from opensvc_hb.daemon.watchers.status_schedule import StatusSchedule
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated
 from opensvc_hb.runner.protocol.status_codec import encode_status
-from tests.waiting import LIMIT_S
 
 
 def play(schedule, until, took=0.0, now=0.0):
@@ -217,40 +213,36 @@ def evaluated(svcname, document, age_s=0.0):
 
 
 class Bench:
-    """The statuses thread with an agent of our own, and a clock that stands still."""
+    """The status cache with an agent and a clock of our own. It has no thread: the bench calls its steps."""
 
     def __init__(self):
         self.now_s = 1000.0
-        self.questions = queue.Queue()
-        self.reports = queue.Queue()
+        self.questions = []
+        self.reports = []
         self.statuses = StatusCache(
-            lambda svcnames, callback, limit_s, at_once: self.questions.put(
-                (svcnames, callback, limit_s, at_once)
-            ),
-            lambda report: self.reports.put((report, threading.current_thread().name)),
+            lambda *question: self.questions.append(question),
+            self.reports.append,
             logging.getLogger("test.statuses"),
             clock=lambda: self.now_s,
             limit_s=30.0,
         )
-        self.statuses.start()
 
     def next_question(self, *svcnames):
-        asked, callback, limit_s, self.was_urgent = self.questions.get(timeout=LIMIT_S)
+        self.statuses.step()
+        asked, callback, limit_s, self.was_urgent = self.questions.pop(0)
         assert (asked, limit_s) == (svcnames, 30.0)
         return callback
 
     def next_report(self):
-        report, thread = self.reports.get(timeout=LIMIT_S)
-        assert thread == "statuses"
-        self.resources = report.resources
+        assert self.reports == [], "only a step may report, because the worker's thread runs it"
+        self.statuses.step()
+        report = self.reports.pop(0)
         return report.service, report.avail
 
 
 @pytest.fixture
 def bench():
-    bench = Bench()
-    yield bench
-    bench.statuses.close()
+    return Bench()
 
 
 def services(*svcnames):
@@ -376,24 +368,13 @@ def test_service_that_got_no_result_from_group_probe_is_probed_alone(bench, capl
     assert not caplog.records
 
 
-def test_status_thread_wakes_by_itself_when_probe_is_due():
-    count = threading.Semaphore(0)
-
-    def ask(svcnames, callback, limit_s, at_once):
-        assert svcnames == ("svc1",)
-        count.release()
-        callback(evaluated("svc1", UP))
-
-    statuses = StatusCache(ask, lambda *_: None, logging.getLogger("test.statuses"), interval_s=0.05)
-    statuses.start()
-    try:
-        began = time.monotonic()
-        statuses.set_services(services("svc1"))
-        for _ in range(5):
-            assert count.acquire(timeout=LIMIT_S)
-        assert time.monotonic() - began >= 0.15
-    finally:
-        statuses.close()
+def test_step_asks_to_be_called_again_when_the_next_probe_is_due(bench):
+    bench.statuses.set_services(services("svc1"))
+    for _ in range(3):
+        bench.next_question("svc1")(evaluated("svc1", UP))
+        wait_s = bench.statuses.step()
+        assert (wait_s, bench.questions) == (pytest.approx(STATUS_INTERVAL_S), [])
+        bench.now_s += wait_s
 
 
 def test_status_from_before_a_reported_change_is_followed_by_a_new_one(bench):
