@@ -14,8 +14,9 @@ from typing import Callable, Optional
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.effects import DrainLinks
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.peers.membership import drain_is_incomplete
-from opensvc_hb.core.peers.start_permit import StartPermit, renew_permit
+from opensvc_hb.core.peers.start_permit import renew_permit
 from opensvc_hb.core.queries.snapshot import make_stored_state
 from opensvc_hb.core.step import steps
 from opensvc_hb.daemon.executor import EffectExecutor

@@ -22,8 +22,8 @@ from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRepeated, NodeNotReset, Stored
 from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb, Avail
-from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.journal.writer import JournalThread
 from opensvc_hb.daemon.notifications.entry_log import log_entry

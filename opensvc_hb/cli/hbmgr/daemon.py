@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.process.priority import renice_threads
 from opensvc_hb.linux.tracking import process_tags
@@ -18,7 +20,9 @@ def run_daemon(_options: object, node_root: Root) -> ExitCode:
     renice_result = renice_threads()
     process_tags.reset_timer_slack()
     require_for_daemon()
+    gc.disable()  # collections would take a sixth of the imports' time, and find nothing
     from opensvc_hb.daemon.main import run
 
+    gc.enable()
     run(node_root, node_name(), renice_result)
     return ExitCode.DONE

@@ -18,8 +18,8 @@ from typing import Callable, Mapping, Optional, Protocol, Sequence, Union
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, StartWaits
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ActionVerb
-from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program

@@ -1,7 +1,7 @@
 """Until when may waiting actions begin? The daemon writes that to a shared page after each turn.
 
 An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
-`core/peers/start_permit` defines what the page means.
+`core/model/start_permit` defines what the page means.
 Runs in: the daemon's event loop (`PermitShm`), workers of the runner process (`may_still_begin`).
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import struct
 
-from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
+from opensvc_hb.core.model.start_permit import StartPermit, may_begin
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Request
 

@@ -14,9 +14,9 @@ from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRepeated, LinkDrained, StatesStored
 from opensvc_hb.core.model.instance import Purpose
+from opensvc_hb.core.model.start_permit import may_begin
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import Stored
-from opensvc_hb.core.peers.start_permit import may_begin
 from opensvc_hb.sim.cluster import agents, fences, transport
 from opensvc_hb.sim.cluster.disk_threads import when_running
 from opensvc_hb.sim.cluster.hosts import CrashKind, Host

@@ -16,9 +16,9 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ActionFinished, Event
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ProbeStatus, State, Verb
 from opensvc_hb.core.model.stored_state import Stored
-from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.sim.cluster.actions import Runner
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.disks import DiskPath, SlotReader, SlotWriter

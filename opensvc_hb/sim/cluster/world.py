@@ -16,8 +16,8 @@ from typing import Optional
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.node_state import new_node
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import Avail, State, Verb
-from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.sim.cluster.agents import make_report
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX

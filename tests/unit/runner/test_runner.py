@@ -12,8 +12,8 @@ import pytest
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionResult, StartWaits
+from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ActionVerb, Avail
-from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.runner.client.api import QueryFailed, StatusEvaluated

@@ -7,8 +7,9 @@ import pytest
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.start_permit import StartPermit, may_begin
 from opensvc_hb.core.model.states import ActionVerb, State, Verb
-from opensvc_hb.core.peers.start_permit import StartPermit, may_begin, renew_permit
+from opensvc_hb.core.peers.start_permit import renew_permit
 from tests.core_builders import (
     NOW,
     TIMEOUT_S,
