@@ -24,13 +24,13 @@ from tests.bench.figures import NO_CLUSTER
 from tests.bench.outage import DataDisk
 from tests.bench.pacemaker import CIB, COROSYNC, MEMBER, OPTION, Pacemaker, corosync_timeouts_ms
 from tests.bench.wire import Wire
+from tests.built_packages import put_debs
 from tests.lab.installed_lab import PATH, SUITE, CleanSystem, stock_system
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.systemd_node import SystemdNode
 from tests.nodes import LabError
 from tests.waiting import poll
 
-BUILD_DEB = Path(__file__).resolve().parents[2] / "packaging/build-deb"
 ADDRESS = "10.9.0.50"
 UNIT = "postgresql@15-main"
 DATA = "/var/lib/postgresql"
@@ -279,7 +279,7 @@ class OpensvcDatabase(Database):
 
     def configure(self, system: CleanSystem) -> None:
         """One service of four sections."""
-        subprocess.run([BUILD_DEB, system.root / "today"], check=True, stdout=subprocess.DEVNULL)
+        put_debs(system.root / "today")
         system.run("dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb && hbmgr keygen")
         system.run("systemctl disable opensvc-hb")
         monitor = [

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Iterable
 
-from tests import released
+from tests.built_packages import put_debs
 from tests.lab.installed_lab import CleanSystem
 from tests.lab.shared_disk import set_connected
 from tests.lab.systemd_node import SystemdNode
@@ -101,7 +101,7 @@ class Site(contextlib.ExitStack):
         self._preparation = preparation
 
     def build_packages(self, folder: Path) -> None:
-        subprocess.run([released.TOP / "packaging/build-deb", folder], check=True)
+        put_debs(folder)
 
     def boot(self, workdir: Path, disk_names: Iterable[str]) -> None:
         first = CleanSystem(workdir / "n1", "trixie", BASE_PACKAGES + self._packages, self._label)

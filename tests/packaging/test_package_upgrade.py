@@ -12,6 +12,7 @@ import subprocess
 import pytest
 
 from tests import released
+from tests.built_packages import put_debs
 
 pytestmark = pytest.mark.nightly
 
@@ -59,7 +60,7 @@ def test_apt_upgrades_last_release_and_dpkg_downgrades_again(released_source, tm
     if os.geteuid() != 0:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("installing a package needs root")
     for name, tree in (("release", released_source), ("today", released.TOP)):
-        subprocess.run([tree / "packaging/build-deb", tmp_path / "packages" / name], check=True)
+        put_debs(tmp_path / "packages" / name, tree)
     copy = tmp_path / "copy"
     copy.mkdir()
     enter = ["unshare", "--mount", "--pid", "--fork", "--net", "--ipc", "--uts", "sh", "-c", ENTER, "enter"]

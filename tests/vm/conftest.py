@@ -13,20 +13,19 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import subprocess
 import tempfile
 import time
 from pathlib import Path
 
 import pytest
 
+from tests.built_packages import put_debs
 from tests.evidence import on_failure
 from tests.vm.bed import NODES, Bed
 from tests.vm.image import CACHE, digest_of, ensure_image, locked
 from tests.vm.vm import File
 
 HERE = Path(__file__).resolve().parent
-TREE = HERE.parent.parent
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
 LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
@@ -80,7 +79,7 @@ def vm_workdir(pytestconfig):
 def packages(vm_workdir):
     """The Debian packages of a node without an OpenSVC agent, built from the tree."""
     folder = Path(tempfile.mkdtemp(prefix="packages-", dir=vm_workdir))
-    subprocess.run([TREE / "packaging/build-deb", folder], check=True, stdout=subprocess.DEVNULL)
+    put_debs(folder)
     return [*folder.glob("opensvc-hb_*.deb"), *folder.glob("opensvc-hb-agent_*.deb")]
 
 

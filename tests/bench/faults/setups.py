@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import re
-import shutil
 import subprocess
 import threading
 import time
@@ -14,7 +12,6 @@ from typing import Collection
 
 from opensvc_hb.node.installed_agent import Family, find_agent
 from tests.bench import figures
-from tests.bench.database import BUILD_DEB
 from tests.bench.faults.applications import APPLICATIONS, Application
 from tests.bench.faults.site import (
     ADDRESS,
@@ -29,6 +26,7 @@ from tests.bench.faults.site import (
     write,
 )
 from tests.bench.pacemaker import COROSYNC, MEMBER
+from tests.built_packages import put_debs
 from tests.lab import power_strip
 from tests.lab.installed_lab import CleanSystem, stock_system
 from tests.nodes import LabError
@@ -73,14 +71,6 @@ class Setup:
         """Return when n1 runs the application, and the software has nothing left to do."""
 
 
-@functools.cache
-def _our_packages() -> Path:
-    """Return the folder with the packages of this tree, which a run builds once."""
-    folder = BUILD_DEB.parents[1] / "build/bench/packages"
-    subprocess.run([BUILD_DEB, folder], check=True, stdout=subprocess.DEVNULL)
-    return folder
-
-
 class Ours(Setup):
     """`hbmgr setup` and `hbmgr add`, with no keyword."""
 
@@ -94,7 +84,7 @@ class Ours(Setup):
         self.timeout_s = timeout_s
 
     def install(self, system: CleanSystem) -> None:
-        shutil.copytree(_our_packages(), system.root / "today")
+        put_debs(system.root / "today")
         system.run(self.installation)
 
     def configure(self, site: Site, application: Application) -> None:

@@ -15,6 +15,7 @@ from conftest import LABS
 
 from opensvc_hb.daemon.configuration.directories import STATE_FOLDERS
 from tests import released
+from tests.built_packages import put_debs
 from tests.lab.agents.trees import make_tree
 from tests.lab.installed_lab import SUITES, CleanSystem, InstalledLab
 from tests.lab.lab_config import ProbeService
@@ -163,7 +164,7 @@ def test_make_demo_works_on_clean_system_with_only_make_installed(system):
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, system, request):
-    subprocess.run([released.TOP / "packaging/build-deb", system.root / "src"], check=True)
+    put_debs(system.root / "src")
     system.run(f"apt-get update -qq && cd /src && {INSTALL} ./opensvc-hb*.deb")
     system.run("dpkg --verify && svcmon && svcmgr --version && /usr/local/cluster/bin/openha status")
     assert system.run("allupservices syncall --cron") == ""
@@ -204,7 +205,7 @@ def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_ha
 
 
 def test_dpkg_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_removal(workdir, system):
-    subprocess.run([released.TOP / "packaging/build-deb", system.root / "debs"], check=True)
+    put_debs(system.root / "debs")
     for release in (1, 2):
         tree = agent_tree(workdir, release)
         (tree / "DEBIAN").mkdir()

@@ -10,6 +10,7 @@ import pytest
 
 from opensvc_hb import __version__
 from tests import released
+from tests.built_packages import put_debs
 from tests.lab.agents.trees import make_tree
 from tests.lab.installation.released_playbooks import run_steps_after_upgrade
 from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem
@@ -60,7 +61,7 @@ def pair(workdir, needs_root, source_of, release):
     first = CleanSystem(workdir / "n1")
     first.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
     for name, tree in (("release", source_of(release)), ("today", released.TOP)):
-        subprocess.run([tree / "packaging/build-deb", first.root / name], check=True)
+        put_debs(first.root / name, tree)
     first.run("rm --force /release/*-openha_* && dpkg --install /release/*.deb")
     etc = first.root / "etc/opensvc"
     (etc / "hb/nodes").write_text("n1\nn2\n")
@@ -173,7 +174,7 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
 def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):
     system = CleanSystem(workdir / "n1")
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
-    subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
+    put_debs(system.root / "today")
     agent = make_tree(workdir / "agent", "2.1")
     subprocess.run(["cp", "--archive", f"{agent}/.", system.root], check=True)
     (system.root / "etc/systemd/system/opensvc-agent.service").write_text(AGENT_UNIT)
@@ -194,7 +195,7 @@ def test_boot_starts_standby_resources_and_autostart_services_but_upgrade_does_n
 ):
     system = CleanSystem(workdir / "n1", suite)
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
-    subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
+    put_debs(system.root / "today")
     install = "dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb"
     system.run(install)
     standby = "\n[app#2]\nscript = /srv/proxy\nstart = 2\nstop = 2\ncheck = 2\nalways_on = nodes\n"

@@ -15,6 +15,7 @@ from typing import Mapping
 import pytest
 
 from tests import released
+from tests.built_packages import put_debs
 from tests.lab.docker_node import LIMITS, write_image
 from tests.lab.installed_lab import CleanSystem
 from tests.lab.shared_disk import SharedDisk
@@ -278,7 +279,7 @@ class Site:
     def __init__(self, workdir: Path, applications: Applications, files: Mapping[str, str] = FILES) -> None:
         self.applications = applications
         first = CleanSystem(workdir / "n1", SUITE, NEEDS)
-        subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
+        put_debs(first.root / "today")
         write_image(first.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
         services = {
             f"etc/opensvc/{name}.env": SERVICE.format(definition[0])
@@ -315,7 +316,7 @@ class Site:
         """Build the packages of a source tree, and install them on both nodes."""
         for node in self.nodes[::-1]:
             packages = node.system.root / "packages"
-            subprocess.run([source / "packaging/build-deb", packages], check=True)
+            put_debs(packages, source)
             node.run("dpkg --install /packages/*.deb", 300.0)
 
     def switch_all(self, node: SystemdNode) -> None:
@@ -448,7 +449,7 @@ def test_each_application_runs_on_only_one_node_through_switches_crashes_and_reb
 def system(workdir, needs_root):
     """The files of a single node with today's packages."""
     system = CleanSystem(workdir / "n1", SUITE, NEEDS)
-    subprocess.run([released.TOP / "packaging/build-deb", system.root / "today"], check=True)
+    put_debs(system.root / "today")
     write_image(system.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
     system.run(f"dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*; systemctl mask {NOT_HERE}")
     return system

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests import released
+from tests.built_packages import put_debs
 from tests.lab.installed_lab import SUITES, CleanSystem
 from tests.lab.systemd_node import SystemdNode
 
@@ -66,7 +66,7 @@ def pair(workdir, needs_root, suite):
     """Both nodes, with the unit enabled, as a package does it."""
     first = CleanSystem(workdir / "n1", suite)
     first.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {NEEDS}")
-    subprocess.run([released.TOP / "packaging/build-deb", first.root / "today"], check=True)
+    put_debs(first.root / "today")
     first.run("dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb")
     for place, text in {
         "etc/opensvc/hb/nodes": "n1\nn2\n",
