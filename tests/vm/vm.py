@@ -1,8 +1,8 @@
 """One machine of the VM tier: a kernel of its own, a disk, network links, and a plug to pull.
 
-The machine is a process of qemu, which emulates a processor, so it runs wherever the tests run. SIGKILL
-of it is a power cut: what the machine had not written to its disk is lost, and nothing of it runs on.
-It has one processor, which is ten times slower than a real one.
+The machine is a process of qemu. SIGKILL of it is a power cut: what the machine had not written to its disk
+is lost, and nothing of it runs on. It has one processor. On a host without KVM, qemu emulates that
+processor, which is then ten times slower than a real one.
 
 A machine is reached by ssh over a link that is no part of any test. One connection is made when it has
 booted, and every command goes through that. It also leads to the daemon's control socket: `hbmgr status`
@@ -248,6 +248,8 @@ class Vm(ClusterNode):
         words = [
             *self.network,
             *("setpriv", "--pdeathsig", "KILL", "--", "qemu-system-x86_64", "-nodefaults", "-no-user-config"),
+            *(("-accel", "kvm") if os.access("/dev/kvm", os.R_OK | os.W_OK) else ()),
+            # If KVM fails, qemu takes the next accelerator.
             *("-accel", f"tcg,tb-size={TRANSLATED_CODE_MIB}", "-cpu", "Nehalem"),
             *("-m", str(self.memory_mib), "-no-reboot"),
             *("-display", "none", "-qmp", "stdio", "-device", "virtio-rng-pci"),
