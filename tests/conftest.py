@@ -10,6 +10,8 @@ from hypothesis import settings
 
 from tests import released
 from tests.evidence import Evidence
+from tests.quick_selection import QuickSelection, is_plain_call
+from tests.thread_delays import ThreadDelays
 
 GC_THRESHOLD = 20_000
 """New objects between two collections. With Python's 700, the simulator causes many that find nothing."""
@@ -22,6 +24,10 @@ settings.register_profile("same examples", deadline=None, derandomize=True)
 def pytest_configure(config):
     """In `make test` a failure is the change's doing; other stages draw new examples."""
     config.pluginmanager.register(Evidence(config))
+    if config.getoption("--delay-threads") is not None:
+        config.pluginmanager.register(ThreadDelays(config.getoption("--delay-threads")))
+    if is_plain_call(config):
+        config.pluginmanager.register(QuickSelection())
     is_each_change = "not nightly" in config.getoption("-m")
     settings.load_profile("same examples" if is_each_change else "new examples")
 
@@ -39,6 +45,7 @@ def pytest_collection():
 def pytest_addoption(parser):
     """`pytest --rewrite` regenerates golden files; commit only a difference you can explain."""
     parser.addoption("--rewrite", action="store_true", help="write the golden files anew")
+    parser.addoption("--delay-threads", type=int, metavar="SEED", help="pause threads, to find races")
 
 
 @pytest.fixture
