@@ -59,9 +59,14 @@ def parse_spec(assignments: list[str]) -> Spec:
 
 
 class Play:
-    """One conversation being performed. `rules` collects the rows that decided anything."""
+    """One conversation being performed. `rules` collects the rows that decided anything.
 
-    def __init__(self):
+    Args:
+        notes_rules: whether to fill `rules`, which takes a third of the time.
+    """
+
+    def __init__(self, notes_rules=False):
+        self._notes_rules = notes_rules
         self.world = None
         self.hands = None
         self.rules = set()
@@ -174,7 +179,8 @@ class Play:
     def _begin(self, world, *hands, **how):
         self.world = world
         self.hands = ScriptRunner(world, *hands, **how)
-        self.world.on_step = self._note_rules
+        if self._notes_rules:
+            self.world.on_step = self._note_rules
 
     def _note_rules(self, node, effects, performed):
         self.rules.update(e.rule for e in effects if isinstance(e, fx.Journal) and e.rule)
@@ -221,5 +227,5 @@ def _with_monitoring(config, monitoring):
 
 def perform(text):
     """Perform a conversation; return its text as it would be today, and the rows it used."""
-    play = Play()
+    play = Play(notes_rules=True)
     return play.perform(text), frozenset(play.rules)
