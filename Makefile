@@ -14,27 +14,29 @@ PYTHON = $(shell packaging/find-python system)
 OLDEST_VERSION := 3.9
 NO_PYTHON := This needs Python $(OLDEST_VERSION) or newer with venv. As root: apt install python3-venv, or dnf install python3
 
-QUICK_TESTS := tests/unit tests/property tests/golden tests/sim tests/bench
 PYTEST := $(BIN)/pytest --timeout 300
-FAST := not slow and not patient and not nightly
 RUN_STAGES := $(BIN)/python tests/run_stages.py
-# the stages of `make test`; tests/stages.ini declares all stages
-# Three run at once. The lab ends first, and packaging follows: beside the lab, a build gets too little processor time.
-EACH_CHANGE := lab suite decisions packaging lint
+# tests/stages.ini declares the stages. Three run at once, in this order.
+# The lab ends first, and packaging follows: beside the lab, a build gets too little processor time.
+QUICK_STAGES := lab suite decisions lint
+SLOW_STAGES := lab-slow suite-slow decisions-slow packaging
 TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
-.PHONY: help setup setup-all venv demo lint test test-all test-results test-quick \
+.PHONY: help setup setup-slow setup-all venv demo lint test test-slow test-all test-results test-quick \
 	test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-setup: ## install the Debian packages that building and testing need (as root; only what is missing)
-	@packaging/install-system-packages packaging/build-packages.txt packaging/system-packages.txt
+setup: ## install the Debian packages that `make test` needs (as root; only what is missing)
+	@packaging/install-system-packages packaging/system-packages.txt
 
-setup-all: setup
+setup-slow: setup
+	@packaging/install-system-packages packaging/build-packages.txt packaging/system-packages-slow.txt
+
+setup-all: setup-slow
 	@packaging/install-system-packages packaging/system-packages-all.txt
 
 venv: setup $(BIN)/.tools ## make the development environment, .venv (PYTHON=... chooses another interpreter)
@@ -59,28 +61,35 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/codespell $(PROSE)
 
 # Status 3: no stage has failed, but the table shows one that this machine cannot run in full. CI must run the lab.
-test: venv ## what each change must pass, as CI runs it (root for the lab; its limit is 10 minutes)
-	@$(RUN_STAGES) --again --at-once 3 --only-these $(EACH_CHANGE) || [ $$? = 3 ]
-	@[ "$$CI" != true ] || packaging/can-run-lab
+define run_for_each_change
+@$(RUN_STAGES) --again --at-once 3 --only-these $(1) || [ $$? = 3 ]
+@[ "$$CI" != true ] || packaging/can-run-lab
+endef
 
-test-all: venv setup-all ## each stage that has not passed for this tree (root; the limit of each is 40 minutes; STAGE='a b': only these; AGAIN=1: passed ones too)
+test: venv ## lint, the quick tests, and real nodes for the main promises (root for the nodes; about 6 minutes)
+	$(call run_for_each_change,$(QUICK_STAGES))
+
+test-slow: venv setup-slow ## the slow tests, more real nodes, and the packages; CI runs it after `test` (root)
+	$(call run_for_each_change,$(SLOW_STAGES))
+
+test-all: venv setup-all ## each stage that has not passed for its files (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)
 
 test-results: venv ## the table of all stages for this tree; runs nothing
 	@$(RUN_STAGES) --table
 
-test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute
-	$(PYTEST) -n 3 --dist loadfile -m '$(FAST)' $(QUICK_TESTS)
+test-quick: venv ## the quick tests, as a plain `pytest` chooses them, on all processors (no root; about 3 minutes)
+	$(PYTEST) -n auto --dist loadgroup
 
-test-takeovers: venv ## the lab's takeover and guardian tests, 20 times over (root; 40 minutes; TIMES=...)
+test-takeovers: venv setup-slow ## the lab's takeover and guardian tests, 20 times over (root; TIMES=...)
 	LAB_TIMES=$(TIMES) $(PYTEST) -n 4 $(TAKEOVERS)
 
-monkey: venv ## random use of two real nodes, judged from outside (root; a minute for each of ROUNDS=10; SEED=, STEPS=25)
+monkey: venv setup-slow ## random use of two real nodes, judged from outside (root; ROUNDS=10, SEED=, STEPS=25)
 	@seed=$(or $(SEED),$$RANDOM); echo "SEED=$$seed ROUNDS=$(or $(ROUNDS),10) STEPS=$(or $(STEPS),25)"; \
 	LAB_SEED=$$seed LAB_ROUNDS=$(or $(ROUNDS),10) LAB_STEPS=$(or $(STEPS),25) \
 		$(PYTEST) -n 2 -p no:randomly --show-capture=no tests/lab/operators/test_random_use.py
 
-test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
+test-agents: venv setup-slow ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
 	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py tests/lab/sweep
 	$(if $(AGENT),AGENT=$(abspath $(AGENT)) $(PYTEST) tests/lab -m any_agent)
 
@@ -90,7 +99,7 @@ vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's 
 sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
 	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
-bench: venv ## every figure of docs/performance.md, next to Pacemaker (root; 80 minutes; FULL=1: more samples; AGENT=DIR)
+bench: venv setup-slow ## every figure of docs/performance.md, next to Pacemaker (root; hours; FULL=1: more samples; AGENT=DIR)
 	@tests/bench/install-peers
 	$(BIN)/python tests/bench/bench.py $(if $(FULL),--full) $(addprefix --agent ,$(AGENT))
 

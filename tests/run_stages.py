@@ -1,6 +1,6 @@
 """Run stages of tests/stages.ini in the current directory, and print the table of results.
 
-`make test` and `make test-all` call this program. After a failure the other stages still run.
+`make test`, `test-slow` and `test-all` call this program. After a failure the other stages still run.
 
 Exit status: 0 if each stage that was asked for has passed, 1 if one has failed, 2 for a wrong argument,
 3 if none has failed but one was not run or was incomplete, 130 after an interrupt.
@@ -44,6 +44,7 @@ class Stage:
     run: str
     needs: str
     repeats: str
+    ignores: Sequence[str]
 
 
 def read_stages(top: Path) -> dict[str, Stage]:
@@ -54,8 +55,14 @@ def read_stages(top: Path) -> dict[str, Stage]:
     for name in parser.sections():
         section = parser[name]
         command = section["run"].replace("\n", " ")
-        stages[name] = Stage(name, command, section.get("needs", ""), section.get("repeats", ""))
+        ignores = section.get("ignores", "").split()
+        stages[name] = Stage(name, command, section.get("needs", ""), section.get("repeats", ""), ignores)
     return stages
+
+
+def inputs_of(stage: Stage) -> Tree:
+    """Return the files on which the result of a stage depends, as they are now."""
+    return current_tree(Path.cwd()).without(stage.ignores)
 
 
 def obstacle(stage: Stage) -> str:
@@ -86,7 +93,7 @@ class RunningStage:
 
     def __init__(self, stage: Stage, results: Path) -> None:
         self.stage = stage
-        self.tree = current_tree(Path.cwd())
+        self.tree = inputs_of(stage)
         self.began = time.monotonic()
         prefix = f"{time.strftime('%Y%m%d-%H%M%S')}-{stage.name}-"
         self.folder = Path(tempfile.mkdtemp(prefix=prefix, dir=results))
@@ -116,7 +123,7 @@ class RunningStage:
         """Return the result of a stage that has ended."""
         took_s = time.monotonic() - self.began
         outcome, note = judge(self.process.returncode, self.output(), self.folder)
-        if outcome is Outcome.PASSED and current_tree(Path.cwd()).digest != self.tree.digest:
+        if outcome is Outcome.PASSED and inputs_of(self.stage).digest != self.tree.digest:
             outcome = Outcome.INCOMPLETE
             note = "files were changed while it ran"
         return Result(self.stage.name, outcome, took_s, self.tree.digest, self.tree.commit, note)
@@ -156,20 +163,20 @@ class Run:
         finally:
             self._end_running()
 
-    def result_of(self, stage: str, tree: Tree) -> Optional[Result]:
+    def result_of(self, stage: Stage, tree: Tree) -> Optional[Result]:
         """Return the result for the table: the one of this run, or else a recorded one for this tree."""
-        own = self.ended.get(stage)
+        own = self.ended.get(stage.name)
         if own is not None and (own.outcome is not Outcome.PASSED or tree.digest == ""):
             return own
-        recorded = self.record.for_tree(stage, tree)
+        recorded = self.record.for_tree(stage.name, tree.without(stage.ignores))
         if recorded is None:
             return None
-        return dataclasses.replace(recorded, commit=tree.commit)  # the files may have been committed since
+        return dataclasses.replace(recorded, commit=tree.commit)  # its inputs are those of this commit
 
     def _start(self, stage: Stage) -> None:
         reason = obstacle(stage)
         if reason:
-            tree = current_tree(Path.cwd())
+            tree = inputs_of(stage)
             self._add(Result(stage.name, Outcome.NOT_RUN, 0.0, tree.digest, tree.commit, reason))
             return
         running = RunningStage(stage, self.results)
@@ -215,13 +222,13 @@ def has_passed(result: Optional[Result]) -> bool:
     return result is not None and result.outcome is Outcome.PASSED
 
 
-def report(run: Run, shown: Sequence[str], asked: Sequence[str]) -> int:
+def report(run: Run, shown: Sequence[Stage], asked: Sequence[str]) -> int:
     """Print the table of the stages that are shown; return the exit status for those that were asked for."""
     tree = current_tree(Path.cwd())
-    results = {name: run.result_of(name, tree) for name in shown}
+    results = {stage.name: run.result_of(stage, tree) for stage in shown}
     print()
-    print(table([row(name, results[name], run.record) for name in shown]))
-    passed = [name for name in shown if has_passed(results[name])]
+    print(table([row(name, result, run.record) for name, result in results.items()]))
+    passed = [name for name, result in results.items() if has_passed(result)]
     print(f"\n{len(passed)} of {len(shown)} stages have passed for this tree ({tree.commit}).")
     if run.is_interrupted:
         print("The run was interrupted. `make test-all` continues with the stages that have not passed.")
@@ -256,11 +263,12 @@ def main() -> int:
     run = Run(results)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, run.interrupt)
+    chosen = [stages[name] for name in asked]
     if not arguments.table:
         tree = current_tree(Path.cwd())
-        due = [name for name in asked if arguments.again or not has_passed(run.result_of(name, tree))]
-        run.run([stages[name] for name in due], arguments.at_once)
-    return report(run, asked if arguments.only_these else list(stages), asked)
+        due = [stage for stage in chosen if arguments.again or not has_passed(run.result_of(stage, tree))]
+        run.run(due, arguments.at_once)
+    return report(run, chosen if arguments.only_these else list(stages.values()), asked)
 
 
 if __name__ == "__main__":

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import hashlib
 import json
 import os
 import shutil
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
 STAGE_LIMIT_S = 40 * 60
 """The table points out a stage that took longer."""
@@ -31,15 +32,27 @@ class Outcome(str, enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class Tree:
-    """The files of a worktree as they are now, committed or not."""
+    """Files of a worktree as they are now, committed or not."""
 
-    digest: str
-    """Git's name for these files; empty if it is unknown."""
+    files: Mapping[str, str]
+    """Git's mode and name of each file's content, by the file's path; empty if git cannot list them."""
     commit: str
-    """For people: the commit, followed by a plus sign if the files differ from it."""
+    """For people: the commit, followed by a plus sign if the worktree differs from it."""
+
+    @property
+    def digest(self) -> str:
+        """A name for these files; empty if they are unknown."""
+        if not self.files:
+            return ""
+        return hashlib.sha256(json.dumps(self.files, sort_keys=True).encode()).hexdigest()
 
     def is_same(self, digest: str) -> bool:
         return self.digest != "" and self.digest == digest
+
+    def without(self, ignored: Sequence[str]) -> Tree:
+        """Return the tree without these files and folders."""
+        files = {path: content for path, content in self.files.items() if not is_below(path, ignored)}
+        return Tree(files, self.commit)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,6 +66,11 @@ class Result:
     commit: str
     note: str
     """The reason of an outcome other than PASSED."""
+
+
+def is_below(path: str, places: Sequence[str]) -> bool:
+    """Tell whether a path is one of these files, or lies in one of these folders."""
+    return any(f"{path}/".startswith(f"{place}/") for place in places)
 
 
 def _git(top: Path, *words: str, **variables: str) -> str:
@@ -88,12 +106,17 @@ def current_tree(top: Path) -> Tree:
                 "GIT_ALTERNATE_OBJECT_DIRECTORIES": str(objects),
             }
             _git(top, "add", "--all", **apart)
-            digest = _git(top, "write-tree", **apart)
+            written = _git(top, "write-tree", **apart)
+            entries = _git(top, "ls-files", "--stage", **apart).splitlines()
         commit = _git(top, "rev-parse", "--short=8", "HEAD")
-        is_committed = digest == _git(top, "rev-parse", "HEAD^{tree}")
+        is_committed = written == _git(top, "rev-parse", "HEAD^{tree}")
     except (OSError, subprocess.CalledProcessError):
-        return Tree(digest="", commit="unknown")
-    return Tree(digest, commit if is_committed else f"{commit}+")
+        return Tree(files={}, commit="unknown")
+    files = {}
+    for entry in entries:
+        content, _tab, path = entry.partition("\t")
+        files[path] = content
+    return Tree(files, commit if is_committed else f"{commit}+")
 
 
 class Record:

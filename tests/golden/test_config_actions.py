@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
 
 TOP = Path(__file__).resolve().parents[2]
 CAPTURE = Path(__file__).parent / "agent/transcript-config-actions.txt"

@@ -39,7 +39,6 @@ def test_running_a_scenario_twice_gives_the_same_log():
     assert perform(PLAYS[0].read_text(encoding="utf-8")) == performed(PLAYS[0])
 
 
-@pytest.mark.patient
 def test_every_decision_rule_is_used_by_at_least_one_scenario():
     """A rule that no scenario needs has no reason to be in the table."""
     used = frozenset().union(*(performed(path)[1] for path in PLAYS))

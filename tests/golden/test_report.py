@@ -14,7 +14,7 @@ from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from tests.golden.two_journals import BEGAN, ZONE, Cluster, config
 
-pytestmark = pytest.mark.xdist_group("report")  # one process makes the night
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("report")]  # one process makes the night
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 HOSTILE = "<script src=//example.com/x.js></script> & \"quotes' \x1b[2J"

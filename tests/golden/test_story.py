@@ -74,6 +74,7 @@ def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
     check("explain-both-journals.txt", cluster.story("n1", "n2"))
 
 
+@pytest.mark.slow
 def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check):
     cluster = Cluster()
     cluster.world.run(30)
@@ -84,6 +85,7 @@ def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check)
     check("explain-cut-off.txt", cluster.story("n1", "n2"))
 
 
+@pytest.mark.slow
 def test_explain_of_planned_switch_begins_with_the_user_who_requested_it(check):
     cluster = Cluster(wrong_by_s=-3.0)
     cluster.world.run(30)
@@ -95,6 +97,7 @@ def test_explain_of_planned_switch_begins_with_the_user_who_requested_it(check):
     check("explain-switch.txt", story)
 
 
+@pytest.mark.slow
 def test_explain_of_failed_switch_shows_return_to_original_node(check):
     cluster = Cluster()
     cluster.world.command("n1", "web", Verb.SWITCH)
@@ -119,6 +122,7 @@ def test_explain_of_failed_takeover_shows_start_failed_and_no_outage_duration(ch
     check("explain-failed.txt", story)
 
 
+@pytest.mark.slow
 def test_after_power_cut_of_both_nodes_explain_shows_last_active_node(check):
     cluster = Cluster()
     cluster.world.run(30)
@@ -137,6 +141,7 @@ def test_after_power_cut_of_both_nodes_explain_shows_last_active_node(check):
     check("explain-power-cut.txt", story)
 
 
+@pytest.mark.slow
 def test_explain_shows_service_restart_on_same_node_after_power_cut_of_both_nodes(check):
     cluster = Cluster()
     cluster.world.run(30)
@@ -151,6 +156,7 @@ def test_explain_shows_service_restart_on_same_node_after_power_cut_of_both_node
     check("explain-same-node.txt", story)
 
 
+@pytest.mark.slow
 def test_explain_does_not_count_manual_restart_on_same_node_as_a_move():
     cluster = Cluster()
     cluster.world.run(30)
@@ -196,6 +202,7 @@ def test_explain_reports_no_move_for_service_that_never_moved():
         cluster.story("n1", "n2")
 
 
+@pytest.mark.slow
 def test_each_service_move_is_listed_on_one_line_with_nodes_downtime_and_reason(golden):
     cluster = Cluster()
     cluster.world.run(60)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,6 +52,7 @@ def no_context(name, nodes, drpnodes, default):
 FINDER = DriverFinder(None)
 
 
+@pytest.mark.slow
 @given(TEXTS)
 def test_any_service_file_is_loaded_or_refused_with_line_numbers(text):
     try:
@@ -63,6 +65,7 @@ def test_any_service_file_is_loaded_or_refused_with_line_numbers(text):
     assert service.service_type == "DEV"
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.from_regex(r"[a-z_]{1,8}(@n[12])?", fullmatch=True),

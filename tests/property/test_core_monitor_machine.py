@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -117,6 +118,7 @@ class Watched:
         self.give(BeatReceived(self.state.config.links_from("deb2")[0].id, beat))
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     events=EVENTS,

@@ -6,6 +6,7 @@ import dataclasses
 import enum
 import typing
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ def is_about(rule, situation):
     return True
 
 
+@pytest.mark.slow
 @given(situations)
 def test_first_matching_rule_of_decision_table_is_chosen(situation):
     assert decide(situation) is next(rule for rule in RULES if is_about(rule, situation))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ instances = st.builds(
 changes = st.dictionaries(st.sampled_from(SERVICES), instances, max_size=len(SERVICES))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(changes, st.booleans(), st.booleans()), max_size=6))
 def test_incrementally_updated_state_summary_equals_recomputed_summary(steps):
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))

@@ -5,10 +5,13 @@ from __future__ import annotations
 from functools import reduce
 from itertools import permutations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.core.model.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_target
+
+pytestmark = pytest.mark.slow
 
 texts = st.sampled_from(["", "root", "a reason"])
 targets = st.builds(

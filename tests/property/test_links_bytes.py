@@ -118,6 +118,7 @@ def beats(draw):
     )
 
 
+@pytest.mark.slow
 @given(beats(), st.integers(800, 4096))
 def test_encrypted_heartbeat_decrypts_to_the_original(beat, limit_bytes):
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, limit_bytes)
@@ -128,6 +129,7 @@ def test_encrypted_heartbeat_decrypts_to_the_original(beat, limit_bytes):
     assert all(opener.open(datagram).reason is RejectReason.REPLAYED for datagram in datagrams)
 
 
+@pytest.mark.slow
 @given(beats(), st.randoms(use_true_random=False))
 def test_reordered_and_repeated_datagrams_deliver_service_states_exactly_once(beat, random):
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, 800) * 2
@@ -157,6 +159,7 @@ class _OpenerOfAnything(Opener):
         return datagram[header_length:]
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400), st.integers(0, 200), st.lists(st.tuples(numbers, numbers), max_size=3))
 def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
     opener = _OpenerOfAnything(KEYRING, LINK, {}, NODES[1])
@@ -188,6 +191,7 @@ nodes = st.text(max_size=60).filter(lambda name: len(name.encode("utf-8", "ignor
 lease_nodes = nodes.filter(lambda name: name.encode("utf-8", "ignore").decode() == name)
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         LeaseBlock, lease_nodes.filter(bool), numbers, numbers, numbers, st.floats(0, 3600), lease_nodes

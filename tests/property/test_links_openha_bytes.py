@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -14,6 +15,8 @@ from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, e
 from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
 from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, Sealer
 from tests.links_builders import KEYRING, NODES, make_beat, make_link
+
+pytestmark = pytest.mark.slow
 
 LINK = make_link()
 PLAIN = encode(OpenHaPacket(NODES[0], (("web", State.STARTED), ("db", State.STOPPED)), 1795348080, 111))

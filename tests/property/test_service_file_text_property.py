@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def says(text):
     }
 
 
+@pytest.mark.slow
 @given(TEXTS, SECTIONS, NAMES, st.text(max_size=8))
 def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, key, value):
     with contextlib.suppress(UnwritableError, ConfigurationErrors):
@@ -42,6 +44,7 @@ def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, k
         assert [line for line in after.split("\n") if line.strip()[:1] in ("#", ";")] == comments
 
 
+@pytest.mark.slow
 @given(TEXTS)
 def test_unsetting_a_keyword_restores_previous_service_file_settings(text):
     with contextlib.suppress(ConfigurationErrors):

@@ -3,6 +3,7 @@
 from contextlib import closing
 from dataclasses import replace
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -10,6 +11,8 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.daemon.store.format import Copy, RecordCache, UnreadableCopy, decode_copy, encode_copy
 from opensvc_hb.daemon.store.store_file import Store
+
+pytestmark = pytest.mark.slow
 
 NUMBERS = st.integers(min_value=0, max_value=2**64 - 1)
 TEXTS = st.text(st.characters(), max_size=40)  # lone surrogates too, as a command line gives them

@@ -6,7 +6,8 @@ import pytest
 
 from tests.sim.test_relations import Cluster
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
+
 
 FOLLOWS = "app/hard_affinity/db,app/parents/db"
 NODE_MOVES = ["standby deb1 on deb2 entering", "try-leave deb1"]

@@ -91,6 +91,7 @@ def test_exactly_one_node_stays_on_and_runs_the_service(case):
     assert world.nodes_running("svc1") == [survivor]
 
 
+@pytest.mark.slow
 def test_nodes_that_count_different_services_do_not_power_each_other_off():
     scene = (
         "seed=2155889838 links=net:0.5,unicast:0.5 rates=0.9843,1.0157 start_s=0.01 limit_s=1.5 heal=stop "

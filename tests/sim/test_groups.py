@@ -16,7 +16,8 @@ from opensvc_hb.sim.scenarios.profiles import Profile
 from tests.sim.mutants import Edit, Mutant, applied
 from tests.sim.test_relations import Cluster, codes
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
+
 
 FOLLOWS = "app/hard_affinity/db,app/parents/db"
 CHILD = "app/parents/db,db/children/app"

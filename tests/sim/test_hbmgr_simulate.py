@@ -17,7 +17,7 @@ from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial
 from tests.conversation import Play
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
 
 WORDS = ("--seed", "4", "--steps", "1500", "--faults", "quiet")
 

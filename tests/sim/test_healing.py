@@ -21,8 +21,6 @@ from opensvc_hb.sim.trial import execute_trial
 from tests.conversation import parse_spec
 from tests.sim.mutants import Edit, Mutant, applied
 
-pytestmark = pytest.mark.patient
-
 OPENING = (
     ScriptLine(0.0, "boot deb1"),
     ScriptLine(0.0, "boot deb2"),
@@ -48,6 +46,7 @@ def test_last_surviving_node_starts_every_service_it_is_allowed_to_run(links, go
     assert ended(scene=f"links={links} gone={gone} restart_within_s=4.0") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -103,6 +102,7 @@ LATE_BESIDES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("besides", LATE_BESIDES)
 @pytest.mark.parametrize("is_broken", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_simulator_flags_service_that_stays_down_after_its_slow_stop_has_finished(besides, is_broken):

@@ -710,6 +710,7 @@ has_twins=True
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", KEPT)
 def test_saved_fault_sequences_that_once_broke_an_invariant_now_pass(what):
     scene, *deeds = (line.split(maxsplit=1) for line in KEPT[what].strip().splitlines())

@@ -25,6 +25,8 @@ from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Trial
 from tests.sim.mutants import Edit, Mutant, applied
 
+pytestmark = pytest.mark.slow
+
 
 class Cluster:
     """A simulated cluster with all invariants, on which all services are turned on together."""
@@ -358,7 +360,6 @@ BROKEN = {
 
 
 @pytest.mark.nightly
-@pytest.mark.patient
 @pytest.mark.parametrize("rule", BROKEN)
 def test_dependency_scenario_fails_if_the_rule_it_covers_is_broken(rule):
     """So each scenario really depends on its rule."""
@@ -367,7 +368,6 @@ def test_dependency_scenario_fails_if_the_rule_it_covers_is_broken(rule):
         scenario()
 
 
-@pytest.mark.slow
 def test_forced_start_overrides_affinity_even_if_takeover_needs_operator_consent():
     assert campaign.run(Profile.PLACEMENT, 35, 4600).failure is None
 

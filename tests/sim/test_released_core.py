@@ -25,6 +25,7 @@ def laid_out(released_source, tmp_path_factory):
     released_core.lay_out(released_source, tmp_path_factory.mktemp("core"))
 
 
+@pytest.mark.slow
 def test_data_structures_of_previous_release_convert_to_current_field_names_and_back(laid_out):
     translator = released_core.Translator()
     old = importlib.import_module(f"{released_core.PACKAGE}.core.node_state")

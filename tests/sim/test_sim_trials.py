@@ -23,7 +23,6 @@ from opensvc_hb.sim.trial import Trial, draw_trial, execute_trial, run_trial
 from tests.conversation import Play, parse_spec
 from tests.sim.mutants import Mutant, applied
 
-pytestmark = pytest.mark.patient
 MADE_SHORT_ONCE = pytest.mark.xdist_group("made short")
 
 STEPS = 2_500
@@ -94,6 +93,7 @@ def test_make_sim_draws_new_seeds_unless_one_is_given_and_covers_each_profile_an
         assert {(profile, nodes) for profile, _, nodes in done} == set(product(Profile, (2, 3, 4, 5)))
 
 
+@pytest.mark.slow
 def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
     with applied(
         Mutant(
@@ -140,6 +140,7 @@ def test_simulated_faults_stay_within_clock_drift_and_pause_limits_that_lease_as
         assert not (scene.judged and stuck and slept), "a reset may come late once, not twice"
 
 
+@pytest.mark.slow
 def test_generated_clusters_vary_in_all_parameters():
     scenes = [draw_trial(profile, 1, number)[0] for profile in Profile for number in range(60)]
     for name in ("links", "uneven", "services", "wait_for_peer_s", "takeover", "heal", "lease", "holds_more"):
@@ -165,6 +166,7 @@ def violation_of(scene, deeds, prepare=lambda world: None):
     return None
 
 
+@pytest.mark.slow
 def test_isolated_node_stops_service_before_peer_starts_it():
     hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
     stuck = ScriptLine(5.0, "processes svc1 on deb1 stuck")
@@ -189,6 +191,7 @@ def test_service_that_survives_kill_and_reset_breaks_lease_safety():
     assert violation_of(endless, (*OPENING, *deeds, *ISOLATED)) == ONE_INSTANCE
 
 
+@pytest.mark.slow
 def test_nodes_using_different_lease_disks_break_lease_safety():
     def two_disks(world):
         for node in NODES:
@@ -231,6 +234,7 @@ def paused_while_ending(share):
     return found
 
 
+@pytest.mark.slow
 def test_machine_pause_within_documented_limit_keeps_lease_safe():
     assert paused_while_ending(MACHINE_PAUSE_SHARE) == {None}
     assert ONE_INSTANCE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)

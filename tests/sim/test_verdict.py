@@ -72,6 +72,7 @@ def green_outputs(status):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "order", "protection", "words"),
     [
@@ -134,6 +135,7 @@ def test_missing_evidence_makes_readiness_unknown(node, missing, words):
     assert words in status["services"]["app"]["readiness"]["deb2"]["cause"]
 
 
+@pytest.mark.slow
 def test_what_a_parent_lacks_leaves_its_child_unprotected():
     cluster = Cluster(relations="app/parents/db")
     evidence = evidence_of(cluster.world, "deb1")
@@ -148,6 +150,7 @@ def test_what_a_parent_lacks_leaves_its_child_unprotected():
     assert status["alarms"] == []
 
 
+@pytest.mark.slow
 def test_accepted_service_is_quiet_until_it_is_down():
     cluster = Cluster()
 
@@ -179,6 +182,7 @@ def test_reports_from_before_a_switch_keep_the_verdict_green():
     assert green_outputs(cluster.status("deb2", evidence)) == {True}
 
 
+@pytest.mark.slow
 def test_both_nodes_advise_the_thaw_of_a_service_that_the_agent_has_frozen():
     cluster = Cluster()
     for order, fix in (("freeze-start", "hbmgr unfreeze app"), ("agent-freeze", " thaw")):
@@ -246,6 +250,7 @@ def test_unreadable_report_is_no_report(document):
     assert decode_report("deb2", document) is None
 
 
+@pytest.mark.slow
 def test_simulator_finds_a_false_ready(monkeypatch):
     cluster = Cluster()
     cluster.do("freeze-stop app on deb2")
@@ -254,6 +259,7 @@ def test_simulator_finds_a_false_ready(monkeypatch):
         invariant.check_power_cut(cluster.trial.checker, cluster.nodes, cluster.trial.do, 10.0)
 
 
+@pytest.mark.slow
 def test_planned_move_of_a_group_is_never_an_error():
     """A follower is stopped on all nodes while its leader starts. That must wake nobody."""
     cluster = Cluster(relations="app/hard_affinity/db")
@@ -266,6 +272,7 @@ def test_planned_move_of_a_group_is_never_an_error():
     assert levels == {"unknown", "well"}
 
 
+@pytest.mark.slow
 def test_freeze_by_an_installed_agent_names_its_thaw():
     """That command gives an order and then sets the agent's flag, which `hbmgr unfreeze` would leave."""
     cluster = Cluster()
@@ -275,6 +282,7 @@ def test_freeze_by_an_installed_agent_names_its_thaw():
     assert [finding["command"] for finding in cluster.status()["findings"]] == ["svcmgr -s app thaw"]
 
 
+@pytest.mark.slow
 def test_follower_of_two_services_that_avoid_each_other_is_not_protected():
     """The takeover of db drives cache away, so app finds no node that has both."""
     relations = "cache/hard_anti_affinity/db,app/hard_affinity/cache,app/hard_affinity/db"
@@ -338,6 +346,7 @@ def test_switch_of_a_stack_compares_first_and_names_what_would_be_missing(
     assert ("the nodes were not compared now" in warnings) is not is_compared
 
 
+@pytest.mark.slow
 def test_held_service_on_a_silent_node_is_not_called_stopped():
     """A held service runs on without its daemon."""
     cluster = Cluster()

@@ -60,7 +60,7 @@ class RealServices(Services):
 
     pause_s = SHORTEST_PAUSE_S
     start_limit_s = 720.0
-    """Longer than an action may take. CONTRIBUTING.md says where the time of a takeover goes."""
+    """Longer than an action may take. CONTRIBUTING.md says why a takeover takes minutes here."""
     states_before_look = None
 
     def place(self, node):

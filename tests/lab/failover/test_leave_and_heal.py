@@ -27,6 +27,7 @@ def ready(lab, more="", timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
+@pytest.mark.main_promise
 def test_leaving_node_hands_services_over_without_waiting_for_timeout(lab):
     ready(lab, timeout_s=KILLED_TIMEOUT_S)
     n1 = lab.node("n1")

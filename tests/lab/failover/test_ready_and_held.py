@@ -60,6 +60,7 @@ class Sticky(Resource):
 '''
 
 
+@pytest.mark.main_promise
 def test_resource_left_active_after_stop_blocks_start_on_peer(lab):
     place = "/srv/thing"
     more = f"[fs#1]\ntype = sticky\npath = {place}\n"

@@ -24,6 +24,7 @@ def now():
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
+@pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_peer_takes_over_service_after_node_loses_power(lab):
     web = ProbeService(
@@ -62,6 +63,7 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
     lab.wait(shows_all_up, "the agent shows each resource up")
 
 
+@pytest.mark.main_promise
 @pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])
 def test_no_takeover_happens_while_one_network_still_carries_heartbeats(lab, alive):
     """The last cut causes a takeover, which shows that the node could have taken over earlier."""
@@ -128,6 +130,7 @@ def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(l
     assert not lab.overlaps()
 
 
+@pytest.mark.main_promise
 def test_switch_command_moves_service_to_peer_and_back(lab):
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()

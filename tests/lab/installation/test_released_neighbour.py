@@ -67,6 +67,7 @@ def frozen_idle(node):
     return node.status()["services"]["idle"]["instances"][node.name]["frozen"]
 
 
+@pytest.mark.main_promise
 @pytest.mark.parametrize(
     ("release", "old", "protocol"),
     [

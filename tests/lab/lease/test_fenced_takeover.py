@@ -82,6 +82,7 @@ def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
     assert lab.overlaps() == []
 
 
+@pytest.mark.main_promise
 def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip):
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")

@@ -28,6 +28,7 @@ TIMEOUT_S = 4.0
 SHORT_TIMEOUT_S = 2.0
 
 
+@pytest.mark.main_promise
 def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -49,6 +50,7 @@ def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
     assert len(lab.spans("web")) == 1
 
 
+@pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_isolated_node_stops_service_before_peer_starts_it(lab):
     ready(lab, TIMEOUT_S)

@@ -125,6 +125,7 @@ def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol)
     assert len(lab.spans()) == 1, lab.report()
 
 
+@pytest.mark.main_promise
 @pytest.mark.parametrize("openha", ["n1", pytest.param("n2", marks=pytest.mark.nightly)])
 def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, openha):
     pair, c, ours = mixed(lab, openha)

@@ -30,6 +30,7 @@ def texts(lab, node, rule):
     return [entry["text"] for entry in lab.node(node).events("web") if entry["rule"] == rule]
 
 
+@pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_an_application_that_dies_is_restarted_where_it_ran(lab):
     lab.configure(TIMEOUT_S, [watched(restarts=2)], more=PACE)

@@ -54,7 +54,6 @@ def test_health_check_result_depends_only_on_exit_status(site, lines, status, de
     assert finding.prevents is (status == "unknown")
 
 
-@pytest.mark.patient
 @pytest.mark.parametrize("form", ["{}", "env -i {}", "(setsid {} &); sleep 30", "timeout 30 {}"])
 def test_timeout_of_health_check_ends_all_that_the_call_started(site, tmp_path, form):
     """That includes children with another environment, process group or session."""

@@ -21,7 +21,7 @@ from tests.unit.agent_site import BASE, Site
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = [
-    pytest.mark.patient,
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning"),
 ]
 

@@ -143,10 +143,12 @@ def container(number, digits, state="running"):
 # -- the tree ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_status_tree_shows_reason_when_docker_daemon_is_down(site):
     assert site.svcmgr("-s", SVC, "print", "status").stdout == DOWN
 
 
+@pytest.mark.slow
 def test_status_tree_shows_container_ids_when_docker_daemon_runs(site):
     engine = FakeEngine(
         site.socket,
@@ -177,6 +179,7 @@ def test_status_tree_warns_when_docker_daemon_hangs(site):
     assert done.stdout.count("docker daemon does not answer") == 3
 
 
+@pytest.mark.slow
 def test_docker_library_is_not_imported_without_running_daemon(site):
     code = (
         "import sys; from opensvc_hb.cli.svcmgr import main; "
@@ -199,6 +202,7 @@ def test_docker_library_is_not_imported_without_running_daemon(site):
 # -- the file ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
@@ -234,6 +238,7 @@ def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new
 # -- SVC docker ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(site):
     engine = site.listening()
     try:
@@ -244,6 +249,7 @@ def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(s
     assert (done.stderr, done.returncode) == ("", 7)
 
 
+@pytest.mark.slow
 def test_docker_action_on_several_services_runs_docker_client_for_each(site):
     site.service("other", CONFIGURATION.replace("CLIENT", str(site.client)))
     engines = [site.listening(), site.listening("other")]

@@ -200,6 +200,7 @@ def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
     assert first.messages == second.messages == ("unable to determine status: broken driver",)
 
 
+@pytest.mark.slow
 def test_sync_on_passive_node_reports_age_of_local_copy(site):
     site.service("svc", BASE + FS)
     assert sync(site) == [(Status.WARN, ("passive node needs update",))]
@@ -389,6 +390,7 @@ def test_only_services_with_slow_preconditions_are_checked_in_advance_of_start(s
     assert [each.asks_ahead for each in adapter(site).declare().services] == [True, False]
 
 
+@pytest.mark.slow
 def test_node_conf_error_is_reported_once_and_services_stay_configured(site):
     site.service("a", BASE + HEARTBEAT + FS)
     site.service("b", BASE + HEARTBEAT + "name = a\n")

@@ -106,6 +106,7 @@ def test_started_service_with_unknown_status_is_not_reported_stopped(site):
     assert (look.avail, look.because) == (Avail.UNKNOWN, words)
 
 
+@pytest.mark.slow
 def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts(site):
     second = "[fs#2]\ntype = fake\nfile = FILE:never\nready_timeout = 5\n"
     third = "[fs#3]\ntype = fake\nfile = FILE:never\n"

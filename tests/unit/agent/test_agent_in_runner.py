@@ -18,7 +18,8 @@ from opensvc_hb.runner.client.api import Runner
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
+
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 TEXT = BASE + "[hb#0]\ntype = OpenHA\nname = web\n[fs#1]\ntype = fake\nfile = FILE:up\n"

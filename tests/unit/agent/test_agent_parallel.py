@@ -15,6 +15,7 @@ from tests.waiting import LIMIT_S, growing_limits, wait_for
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 
 
+@pytest.mark.slow
 def test_results_of_tasks_sharing_few_worker_processes_come_in_task_order():
     answers = run_forked([lambda n=n: [n, os.getpid()] for n in range(200)], LIMIT_S, 3)
     assert [answer.value[0] for answer in answers] == list(range(200))
@@ -46,6 +47,7 @@ def test_task_that_raises_or_dies_does_not_affect_other_tasks():
     assert [answer.value for answer in answers[2:]] == [1] * 5
 
 
+@pytest.mark.slow
 def test_timeout_kills_only_the_process_group_of_the_hung_task(tmp_path):
     pid_file = tmp_path / "pid"
 
@@ -63,6 +65,7 @@ def test_timeout_kills_only_the_process_group_of_the_hung_task(tmp_path):
     wait_for(lambda: not _lives(int(pid_file.read_text())), "the end of what the task started")
 
 
+@pytest.mark.slow
 def test_extra_worker_is_forked_when_all_workers_are_blocked():
     last_runs, say_so = os.pipe()
 
@@ -124,6 +127,7 @@ def test_interrupt_of_caller_terminates_all_children():
     assert not _lives(pids[0])
 
 
+@pytest.mark.slow
 def test_task_without_time_limit_gets_its_own_worker_process():
     begun = []
     tasks = [lambda: [os.getpid(), os.getpgrp()]] * 5

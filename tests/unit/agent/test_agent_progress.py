@@ -24,8 +24,6 @@ from opensvc_hb.agent.support.progress import (
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S
 
-pytestmark = pytest.mark.patient
-
 TOP = Path(__file__).resolve().parents[3]
 ERASE = "\r\x1b[K"
 
@@ -120,6 +118,7 @@ def test_closed_terminal_does_not_interrupt_action():
     os.close(write)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("term", ["xterm", "dumb"])
 def test_slow_start_shows_progress_on_terminal(tmp_path, term):
     site = Site(tmp_path)

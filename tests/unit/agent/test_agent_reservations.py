@@ -128,6 +128,7 @@ file = FILE:container
 """
 
 
+@pytest.mark.slow
 def test_every_disk_is_reserved_before_anything_is_activated(site):
     site.service("svc", BASE + TWO_GROUPS)
     for action, first in (("start", True), ("stop", False)):

@@ -9,6 +9,8 @@ from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
 from tests.unit.agent_site import BASE, Site
 
+pytestmark = pytest.mark.slow
+
 SHARING = BASE + "".join(
     f"[{rid}]\ntype = fake\nfile = FILE:{rid.replace('#', '')}\n"
     for rid in ("ip#1", "ip#2", "disk#1", "fs#1", "share#1", "share#2", "container#1")

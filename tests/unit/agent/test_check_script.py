@@ -90,6 +90,7 @@ def test_stonith_symlink_is_run_as_check_script_when_opensvc_agent_is_installed(
     assert asked == [f"{site.top}/web.example.com.stonith", ""]
 
 
+@pytest.mark.slow
 def test_start_time_limit_includes_check_script(site, adapter):
     services(site, "/bin/true")
     (plain,) = adapter.declare().services

@@ -34,8 +34,6 @@ from opensvc_hb.runner.client.api import DeclaredServices, Runner
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S, growing_limits
 
-pytestmark = pytest.mark.patient
-
 REPOSITORY = Path(__file__).resolve().parents[3]
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 
@@ -425,6 +423,7 @@ def finished(runner, inbox, verb, action_id, limit_s=LIMIT_S):
             return event
 
 
+@pytest.mark.slow
 def test_action_runner_starts_verifies_and_stops_script_service(site, runner, inbox, caplog):
     registry(site, "echo hello from $1")
     with caplog.at_level(logging.INFO):
@@ -439,6 +438,7 @@ def test_action_runner_starts_verifies_and_stops_script_service(site, runner, in
     assert (event.outcome, event.avail) == (ActionResult.DONE, Avail.DOWN)
 
 
+@pytest.mark.slow
 def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox):
     body = f"echo $$ > {site.top}/pid; exec {sys.executable} -c 'import time; time.sleep(600)'"
     registry(site, body)

@@ -20,7 +20,7 @@ from tests.waiting import LIMIT_S, wait_for
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = [
-    pytest.mark.patient,
+    pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning"),
 ]
 

@@ -98,6 +98,7 @@ def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site
     assert (site.root.etc / "svc.env").read_text() == BASE
 
 
+@pytest.mark.slow
 def test_an_editor_that_fails_or_does_not_exist_changes_nothing(site, editor):
     assert edit(site, editor("exit 3")) == (1, "svc.env: left as it is: the editor failed (exit status 3)\n")
     code, output = edit(site, editor('echo "app = web" >> "$1"', "exit 1"))

@@ -93,6 +93,7 @@ def test_switch_target_must_be_another_node_in_service_node_list(site, to, messa
     assert (site.log, site.journal, site.commands) == ([f"ERROR SVC {message}"], [], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [False, True])
 def test_switch_of_cluster_managed_service_goes_through_daemon(site, cluster):
     asked = []

@@ -92,6 +92,7 @@ def test_default_value_is_shown_in_config_file_syntax():
     assert [default_text(Keyword("k", "t", default=value)) for value, _ in values] == [t for _, t in values]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("page", "options"), [("docs/man/svc.env.5", []), ("docs/service-file.md", ["--markdown"])]
 )

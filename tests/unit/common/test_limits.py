@@ -110,6 +110,7 @@ def test_more_than_1000_services_for_each_second_are_warned_of(excess):
     assert len(service_count_notes(config)) == excess
 
 
+@pytest.mark.slow
 def test_openha_carries_128_services(root, excess):
     (root.hb / "hb.conf").write_text("[hb]\nprotocol = openha\n")
     lines = [f"s{number} /none n1 n2 /bin/true\n" for number in range(127 + excess)]

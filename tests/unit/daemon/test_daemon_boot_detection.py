@@ -183,6 +183,7 @@ def test_no_shutdown_is_detected_on_running_machine():
     assert shutdown_in_progress() is False
 
 
+@pytest.mark.slow
 def test_realtime_thread_takes_permitted_priority_and_reports_refusals():
     script = """
 import os, resource, sys, threading
@@ -245,6 +246,7 @@ print(f"{priority.name}: {priority.detail}")
     assert run_python(script).startswith("real-time priority: ")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
 def test_daemon_raises_its_scheduling_priority_before_importing_modules():
     """Its imports are most of its start, and what an earlier daemon left running ends if it is late."""
@@ -267,6 +269,7 @@ main(["daemon"])
 ROOT_EVERYWHERE = os.geteuid() == 0 and Path("/proc/self/uid_map").read_text().split()[-1] == str(2**32 - 1)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not ROOT_EVERYWHERE, reason="the limit on locked memory counts for all but root")
 def test_root_can_lock_memory_even_without_capability_to_raise_memlock_limit():
     script = """
@@ -308,6 +311,7 @@ print(resident_kib(sys.argv[1]), int(everything.split()[1]) >> 10)
         assert everything_mib < 64
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
 def test_unprivileged_process_continues_after_priority_requests_are_refused():
     script = """

@@ -121,6 +121,7 @@ def test_requests_on_one_connection_are_answered_in_order(path):
         assert [json.loads(answers.readline())["text"] for _ in range(3)] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_a_thousand_quick_requests_are_answered(path):
     with serving(path) as server:
         with connected(path) as (connection, answers):

@@ -121,6 +121,7 @@ def test_entry_larger_than_file_size_limit_is_still_written(path):
     assert numbers(read_entries(path)) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_reader_sees_no_gap_or_duplicate_during_rotation(path):
     writer = writer_of(path, rotate_bytes=1500, rotated_files=8)
     done = threading.Event()

@@ -130,6 +130,7 @@ def test_write_torn_at_any_byte_preserves_previous_state(path, writes):
         assert reread(path).incarnation == expected, f"torn behind byte {cut - begin}"
 
 
+@pytest.mark.slow
 def test_any_subset_of_written_sectors_leaves_one_complete_state_copy(path):
     many = 40
     with closing(Store.open(path, many, sync=no_sync)) as store:
@@ -275,6 +276,7 @@ def test_store_has_room_for_twice_the_services_with_longest_names(path):
     assert read.peers == stored.peers
 
 
+@pytest.mark.slow
 def test_oversized_state_is_refused_and_previous_one_kept(path):
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -317,6 +319,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_a_daemon_killed_at_any_moment_loses_nothing_it_announced(path):
     chance = random.Random(11)
     last = 0
@@ -380,6 +383,7 @@ def run_on_full_disk(directory, before, fill, says, wrapper=()):
     )
 
 
+@pytest.mark.slow
 def test_state_is_stored_even_when_file_size_limit_forbids_growth(tmp_path):
     limit = 2 * copy_size_for(2)
     finished = run_on_full_disk(
@@ -392,6 +396,7 @@ def test_state_is_stored_even_when_file_size_limit_forbids_growth(tmp_path):
     assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] != limit, "the limit is the child's own"
 
 
+@pytest.mark.slow
 def test_state_is_stored_even_on_full_disk(tmp_path):
     wrapper = ["unshare", "--mount", "--propagation", "private"]
     if os.geteuid() != 0:

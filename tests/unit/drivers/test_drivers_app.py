@@ -461,7 +461,6 @@ esac
 """
 
 
-@pytest.mark.patient
 @pytest.mark.parametrize("stop", ["while runs; do sleep 0.02; done", "sleep 600", "true"])
 def test_recovery_kills_a_program_that_ignores_its_stop(tmp_path, stop):
     path = script(tmp_path, STUBBORN.format(lock=tmp_path / "lock", stop=stop))

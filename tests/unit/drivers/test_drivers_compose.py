@@ -207,6 +207,7 @@ def test_containers_stopped_by_docker_upgrade_do_not_count_as_failed(shop, monke
     assert known.status is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
 
 
+@pytest.mark.slow
 def test_start_removes_restart_policies_before_containers_run(shop):
     """Else the daemon would start the containers after a power cut, whoever has the service then."""
     engine, make, file = shop
@@ -363,6 +364,7 @@ def test_grace_period_of_a_database_follows_that_of_its_application(shop):
     assert "compose gives cache 40 s to stop" in concern
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("code", "database_s"), [(1, 20), (0, 20), (0, 100), (1, 100)])
 def test_start_restarts_an_application_that_exits_until_its_database_answers(shop, clock, code, database_s):
     engine, make, file = shop

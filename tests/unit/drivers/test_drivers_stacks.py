@@ -156,6 +156,7 @@ def test_container_that_exits_cleanly_is_restarted_as_its_policy_would_and_uses_
     assert (node.engine.named("db").state, node.calls) == ("running", [])
 
 
+@pytest.mark.slow
 def test_container_that_keeps_exiting_cleanly_gets_growing_pauses(node, monkeypatch):
     now = 1000.0
     monkeypatch.setattr(restart_policies, "boottime", lambda: now)
@@ -289,6 +290,7 @@ def test_monitor_leaves_the_containers_to_a_running_deployment(node, type_compos
     assert node.engine.named("web").state == "exited"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", ["logs -f", "pull", "-p other up -d", "run --rm web up"])
 def test_other_call_of_compose_does_not_delay_the_restart_after_a_crash(node, type_compose, words):
     end(node.engine.named("web"), 137)
@@ -297,6 +299,7 @@ def test_other_call_of_compose_does_not_delay_the_restart_after_a_crash(node, ty
     assert node.engine.named("web").state == "running"
 
 
+@pytest.mark.slow
 def test_deployment_of_a_project_in_a_subdirectory_is_not_ours(node, type_compose):
     (node.top / "inner").mkdir()
     (node.top / "inner/compose.yaml").touch()
@@ -338,6 +341,7 @@ def test_start_fails_before_a_container_runs_with_another_volume(node):
     assert node.engine.named("web").state == "created"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_on_disk", "volume"), [(True, UNNAMED), (False, "b" * 64)])
 def test_container_gives_up_its_own_volume_only_for_one_on_the_disk(node, monkeypatch, is_on_disk, volume):
     node.resource().stop()
@@ -430,6 +434,7 @@ def test_own_address_of_a_container_is_announced_with_its_mac_address(node, monk
 # -- a start that fails ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("situation", "limit_s"), [("healthy", 5), ("starting", 60), ("stated limit", 60), ("further app", 60)]
 )

@@ -147,7 +147,7 @@ class Node:
         return done.returncode, done.stdout + done.stderr
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
 def test_opensvc_agent_status_shows_current_cluster_state_of_service(tmp_path, version, python):
     node = Node(tmp_path, version, python)
@@ -170,7 +170,7 @@ def test_opensvc_agent_status_shows_current_cluster_state_of_service(tmp_path, v
     )
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
 def test_manual_agent_action_is_forwarded_to_daemon(tmp_path, version, python):
     node = Node(tmp_path, version, python)
@@ -190,7 +190,7 @@ def test_manual_agent_action_is_forwarded_to_daemon(tmp_path, version, python):
     assert (status, daemon.error in output) == (1, True)
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
 def test_provision_action_requires_stopped_service_but_no_cluster_option(tmp_path, version):
     """The agent alone wants --cluster, which must not take the action past our check."""
@@ -204,7 +204,6 @@ def test_provision_action_requires_stopped_service_but_no_cluster_option(tmp_pat
     assert node.svcmgr("provision")[0] == 0
 
 
-@pytest.mark.patient
 def test_older_daemon_without_on_and_off_commands_gets_per_node_commands(tmp_path, python):
     """As during an upgrade: the driver may be newer than the daemon that runs."""
     node = Node(tmp_path, "1.8", python)
@@ -216,7 +215,6 @@ def test_older_daemon_without_on_and_off_commands_gets_per_node_commands(tmp_pat
     assert daemon.orders == ["freeze-stop", "unfreeze", "start"]
 
 
-@pytest.mark.patient
 def test_freeze_and_thaw_in_opensvc_agent_1_8_also_apply_to_cluster_daemon(tmp_path, python):
     node = Node(tmp_path, "1.8", python)
     status, output = node.svcmgr("freeze")
@@ -231,7 +229,7 @@ def test_freeze_and_thaw_in_opensvc_agent_1_8_also_apply_to_cluster_daemon(tmp_p
     assert not (node.var / "FROZEN.web").exists()
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_refused_stop_of_frozen_service_does_not_turn_it_off_and_thaw_still_works(tmp_path, python):
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
@@ -247,7 +245,6 @@ def test_refused_stop_of_frozen_service_does_not_turn_it_off_and_thaw_still_work
     assert node.svcmgr("thaw")[0] == 0, "the agent's own flag goes"
 
 
-@pytest.mark.patient
 def test_driver_that_cannot_hook_into_agent_gives_warning_status(tmp_path):
     node = Node(tmp_path, "1.8", sys.executable)
     Daemon(node.socket)
@@ -275,7 +272,6 @@ print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], on
 """
 
 
-@pytest.mark.patient
 def test_slow_daemon_delays_opensvc_agent_only_once_by_half_a_second(tmp_path, python):
     node = Node(tmp_path, "1.8", python)
 
@@ -304,7 +300,7 @@ print(hb.need_stonith())
 """
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["etc/openha", "usr/local/cluster/conf"])
 def test_original_opensvc_driver_is_used_for_openha_before_migration_and_after_rollback(
     tmp_path, python, place
@@ -365,7 +361,6 @@ class Node(object):
 HERE = os.uname().nodename.lower()
 
 
-@pytest.mark.patient
 @pytest.mark.parametrize(
     ("state", "typed", "result"),
     [
@@ -604,7 +599,6 @@ except LookupError:
 """
 
 
-@pytest.mark.patient
 @pytest.mark.parametrize(
     ("state", "typed", "result"),
     [

@@ -494,7 +494,6 @@ def test_check_keyword_of_systemd_unit_resource_must_be_a_command(tmp_path):
         assert message in str(error)
 
 
-@pytest.mark.patient
 def test_unit_does_not_count_as_down_when_systemd_is_unresponsive(tmp_path):
     class Silent(Recorder):
         def run(self, argv, timeout_s):
@@ -506,7 +505,6 @@ def test_unit_does_not_count_as_down_when_systemd_is_unresponsive(tmp_path):
     assert "Connection reset" in resource.messages[0]
 
 
-@pytest.mark.patient
 def test_briefly_disconnected_systemd_is_queried_again():
     """systemd answers "disconnected" while it re-executes itself."""
     answers = [
@@ -553,7 +551,7 @@ def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path,
     assert unit_launcher._unit_status(unit) == unit_launcher.EXIT_UNKNOWN
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_symlink_named_after_unit_acts_as_its_start_script(tmp_path):
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)

@@ -59,8 +59,6 @@ from tests.unit.fake_watchdog import FakeWatchdog
 from tests.unit.guardian_site import short_of_descriptors
 from tests.waiting import LIMIT_S, wait_for
 
-pytestmark = pytest.mark.patient
-
 TOP = Path(__file__).resolve().parents[3]
 
 # -- words ----------------------------------------------------------------------------------------
@@ -101,12 +99,14 @@ answers = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(requests)
 def test_daemon_requests_survive_encode_and_decode(request_):
     line = wire.encode(request_)
     assert (line.count(b"\n"), wire.read_request(line)) == (1, request_)
 
 
+@pytest.mark.slow
 @given(answers)
 def test_guardian_messages_survive_encode_and_decode(answer):
     assert wire.read_answer(wire.encode(answer)) == answer
@@ -467,6 +467,7 @@ print(resetter.reset("why"), flush=True)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("agrees", [True, False])
 def test_reset_of_namespace_node_kills_its_pid_1_when_permitted(agrees):
     wrapper = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
@@ -794,6 +795,7 @@ def test_guardian_keeps_watching_resources_while_service_file_is_invalid(tmp_pat
     assert loaded(QueryFailed("", "the agent hangs")) == {"svc1": mount}
 
 
+@pytest.mark.slow
 def test_daemon_reports_why_guardian_is_unreachable(tmp_path):
     keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
     problem = keeper.connect_or_start()
@@ -962,16 +964,19 @@ def run_short(what, tmp_path):
     return ended.stdout.strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("room", ["0", "1", "2"])
 def test_stop_action_that_cannot_be_spawned_fails_with_reason(tmp_path, room):
     assert run_short(room, tmp_path) == "svc1 1 no process: Too many open files False None"
 
 
+@pytest.mark.slow
 def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
     """Its process may not lead a process group of its own yet."""
     assert run_short("called off", tmp_path) == "[]"
 
 
+@pytest.mark.slow
 def test_log_is_written_even_if_handle_of_log_writer_process_cannot_be_opened(tmp_path):
     assert run_short("log", tmp_path) == "['one', 'two']"
 

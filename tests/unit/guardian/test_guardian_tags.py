@@ -93,6 +93,7 @@ def test_status_probe_processes_get_no_service_marker_variables(site):
     assert ACTION_TAG not in os.environ
 
 
+@pytest.mark.slow
 def test_service_definition_lists_resources_for_guardian_to_watch(site):
     folder = site.root.etc / "drivers/resource/disk"
     (folder / "holder.py").write_text(HOLDER)

@@ -96,6 +96,7 @@ def test_lost_fragment_loses_service_states_but_not_heartbeat():
     assert isinstance(opened[1], Rejected)
 
 
+@pytest.mark.slow
 def test_service_state_fragments_may_arrive_with_different_heartbeats():
     sealer, opener = make_sealer(), make_opener()
     start, sequence, opened = 0, 0, []
@@ -314,6 +315,7 @@ def test_rejection_reasons_are_strings_in_json():
     assert json.loads(json.dumps({RejectReason.TOO_SHORT: 3})) == {"too short": 3}
 
 
+@pytest.mark.slow
 def test_flood_of_junk_datagrams_is_refused_and_valid_heartbeat_still_accepted():
     opener = make_opener()
     junk = [os.urandom(200) for _ in range(1000)]

@@ -103,13 +103,14 @@ def test_disk_heartbeat_of_another_cluster_is_not_overwritten():
     assert "another cluster" in look(disk((0, OTHERS)), 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "options", "what"),
     [("mkfs.ext4", ["-q", "-F"], "ext"), ("mkfs.xfs", ["-q"], "xfs"), ("mkswap", [], "swap")],
 )
 def test_disk_signatures_written_by_real_tools_are_recognised(tmp_path, program, options, what):
     if shutil.which(program) is None:
-        pytest.fail(f"{program} is missing: system-packages.txt")
+        pytest.fail(f"{program} is missing: make setup-slow")
     path = tmp_path / "disk"
     path.write_bytes(bytes(1))
     with open(path, "r+b") as file:

@@ -88,7 +88,7 @@ for result in map(opener.open, datagrams):
 """
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_older_release_ignores_document_fragments_and_still_gets_service_states(sent, released_source):
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
     given = pickle.dumps((render(KEYRING), SimpleNamespace(id=LINK.id, node=LINK.node), datagrams))

@@ -31,7 +31,8 @@ from tests.free_ports import free_port
 from tests.links_builders import KEYRING, NODES, HandClock, make_config, make_link, make_slot
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
+
 
 KEYS = (f"/{time.time_ns()}/{number}" for number in range(10**6))
 

@@ -90,7 +90,6 @@ def secured(tmp_path):
     etcd.stop()
 
 
-@pytest.mark.patient
 def test_etcd_is_reached_by_tls_with_client_certificate(secured, tmp_path):
     etcd, authority = secured
     certificate, key = authority.sign("")

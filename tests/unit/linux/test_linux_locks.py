@@ -91,6 +91,7 @@ def test_action_waits_for_lock_held_by_earlier_release(tmp_path, holding):
         fcntl.flock(its, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
+@pytest.mark.slow
 def test_status_probe_waits_for_lock_held_by_earlier_release(tmp_path, holding):
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))

@@ -11,8 +11,6 @@ import pytest
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.linux.process.terminate import end_after
 
-pytestmark = pytest.mark.patient
-
 
 @pytest.mark.parametrize(
     "at_sigterm", ["sleep 600 & exit", "trap '' TERM; sleep 600 & exit"], ids=["polite child", "deaf child"]

@@ -55,6 +55,7 @@ def test_signal_handler_can_queue_item_while_its_thread_waits():
         signal.signal(signal.SIGUSR1, before)
 
 
+@pytest.mark.slow
 def test_wait_never_exceeds_its_timeout():
     """If the time is over before the thread begins to wait, `queue.SimpleQueue` sleeps on."""
     items = TimedQueue()

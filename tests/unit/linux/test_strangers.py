@@ -53,6 +53,7 @@ def spawn(monkeypatch):
         yield start
 
 
+@pytest.mark.slow
 def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tmp_path, spawn, monkeypatch):
     monkeypatch.setattr(strangers, "read_mounts", lambda: [mount("8:1", tmp_path)])
     holding = Holding(HoldingKind.MOUNT_POINT, str(tmp_path))

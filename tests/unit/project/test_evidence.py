@@ -68,7 +68,7 @@ def run_pytest(folder, *options):
     return Path(done.stdout.splitlines()[-1].removeprefix("The evidence of the failed tests is in "))
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_failed_tests_keep_reports_and_files_in_a_folder_that_the_next_run_leaves(tmp_path):
     first = run_pytest(tmp_path, "-p", "xdist.plugin", "-n", "1")
     second = run_pytest(tmp_path, "-k", "test_fails")

@@ -130,7 +130,6 @@ def project_files():
     return texts
 
 
-@pytest.mark.patient
 def test_prose_mentions_only_names_that_exist():
     """A rename must reach the comments. Names of other programs are listed in foreign-names.txt."""
     foreign = set(re.sub(r"#.*", "", FOREIGN_NAMES.read_text(encoding="utf-8")).split())

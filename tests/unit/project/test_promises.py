@@ -56,6 +56,7 @@ def test_list_of_public_interfaces_matches_output_of_past_releases(tmp_path, gol
     golden(PROMISES, "".join(f"{line}\n" for line in sorted(printed)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", released.RELEASES)
 def test_version_differs_from_that_of_each_past_release(source_of, commit):
     """Otherwise pip and dnf would leave the old code in place, and all nodes would report one version."""
@@ -64,7 +65,7 @@ def test_version_differs_from_that_of_each_past_release(source_of, commit):
     assert f'"{__version__}"' not in declaration, "raise __version__, then: make docs"
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_custom_driver_written_for_past_release_still_works(tmp_path):
     etc = tmp_path / "etc/opensvc"
     (etc / "drivers/resource/app").mkdir(parents=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shlex
@@ -13,20 +14,28 @@ from pathlib import Path
 import psutil
 import pytest
 from run_stages import judge, read_stages
-from stage_results import Outcome, Record, Result, row
+from stage_results import Outcome, Record, Result, is_below, row
 
 from tests.waiting import LIMIT_S, wait_for
 
 TOP = Path(__file__).resolve().parents[3]
 RUNNER = [sys.executable, str(TOP / "tests/run_stages.py")]
-SELECTED_BY_MARKS = {None: {"nightly", "other"}, "nightly": {"nightly"}, "not nightly": {"other"}}
+SELECTED_BY_MARKS = {
+    None: {"quick", "slow", "nightly"},
+    "not nightly": {"quick", "slow"},
+    "not slow and not nightly": {"quick"},
+    "slow and not nightly": {"slow"},
+    "main_promise and not nightly": {"quick"},
+    "not main_promise and not nightly": {"slow"},
+    "nightly": {"nightly"},
+}
 ONE_AND_TWO = "[one]\nrun = echo one >>../ran\n[two]\nrun = echo two >>../ran\n"
 
 
 def selection(command):
-    """Return (file, "nightly" or "other") for the tests that a command selects."""
+    """Return (file, "quick", "slow" or "nightly") for the tests that a command selects."""
     words = shlex.split(command)
-    assert not {"-k", "--deselect"} & set(words), "a stage selects only by paths and by the mark nightly"
+    assert not {"-k", "--deselect"} & set(words), "a stage selects only by paths and marks"
     marks = None
     files = set()
     ignored = set()
@@ -45,19 +54,45 @@ def test_every_test_belongs_to_exactly_one_stage():
     selections = {stage.name: selection(stage.run) for stage in stages}
     wrong = []
     for file in sorted([*TOP.glob("tests/**/test_*.py"), *TOP.glob("tests/**/*_test.py")]):
-        for kind in ("nightly", "other"):
+        for kind in SELECTED_BY_MARKS[None]:
             names = [name for name, selected in selections.items() if (file, kind) in selected]
             if len(names) != 1:
                 wrong.append(f"{file.relative_to(TOP)}, {kind} tests: in the stages {names}")
     assert wrong == [], "change tests/stages.ini"
 
 
-def test_make_test_runs_every_stage_that_leaves_out_nightly_tests():
-    [named] = re.findall(r"(?m)^EACH_CHANGE := (.*)$", (TOP / "Makefile").read_text())
-    stages = read_stages(TOP).values()
-    short = {stage.name for stage in stages if "-m 'not nightly'" in stage.run}
-    assert short
-    assert short <= set(named.split()) <= {stage.name for stage in stages}
+def test_ci_runs_every_test_that_is_not_nightly():
+    makefile = (TOP / "Makefile").read_text()
+    named = " ".join(re.findall(r"(?m)^(?:QUICK|SLOW)_STAGES := (.*)$", makefile)).split()
+    stages = read_stages(TOP)
+    assert set(named) <= set(stages)
+    for name, stage in stages.items():
+        if name not in named and not stage.repeats and not name.startswith("vm-"):
+            assert {kind for _file, kind in selection(stage.run)} <= {"nightly"}, name
+    assert re.findall(r"(?m)^timeout .* make (\S+)", (TOP / ".ci/run").read_text()) == ["test", "test-slow"]
+
+
+@functools.cache
+def imported_test_modules(file):
+    """Return the files below tests/ that a module imports."""
+    names = re.findall(r"(?m)^ *import (tests\.[\w.]+)", file.read_text())
+    for package, members in re.findall(r"(?m)^ *from (tests[\w.]*) import (\([^)]*\)|.*)", file.read_text()):
+        names += [package, *(f"{package}.{member}" for member in re.findall(r"\w+", members))]
+    paths = (TOP / f"{name.replace('.', '/')}.py" for name in names)
+    return {path for path in paths if path.exists()}
+
+
+def test_no_stage_ignores_a_module_that_its_tests_import():
+    for stage in read_stages(TOP).values():
+        assert [place for place in stage.ignores if not (TOP / place).exists()] == []
+        waiting = {file for file, _kind in selection(stage.run) if stage.ignores and file.suffix == ".py"}
+        used = set()
+        while waiting:
+            file = waiting.pop()
+            used.add(file)
+            waiting |= imported_test_modules(file) - used
+        ignored = [file for file in used if is_below(str(file.relative_to(TOP)), stage.ignores)]
+        assert ignored == [], f"change `ignores` of {stage.name}"
 
 
 class Project:
@@ -108,6 +143,7 @@ def cells(done, stage):
     return [cell for cell in re.split(r"  +", line) if not re.fullmatch(r"\d+:\d\d", cell)]
 
 
+@pytest.mark.slow
 def test_stage_that_has_passed_for_this_tree_runs_again_only_on_request(project):
     first = project.create(ONE_AND_TWO)
     done = project.run("two")
@@ -120,6 +156,7 @@ def test_stage_that_has_passed_for_this_tree_runs_again_only_on_request(project)
     assert project.ran() == ["two", "one", "one", "two"]
 
 
+@pytest.mark.slow
 def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project):
     """A file that git does not know yet already makes another tree."""
     commit = project.create(ONE_AND_TWO)
@@ -134,6 +171,19 @@ def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project)
     assert project.git("count-objects") == objects
 
 
+def test_change_of_an_ignored_file_keeps_the_result_of_that_stage_only(project):
+    project.create(ONE_AND_TWO + "ignores = notes\n")
+    project.run()
+    (project.top / "notes").mkdir()
+    (project.top / "notes/today").write_text("a comma")
+    assert project.run().returncode == 0
+    assert project.ran() == ["one", "two", "one"]
+    (project.top / "notes.py").write_text("pass")
+    assert project.run("two").returncode == 0
+    assert project.ran() == ["one", "two", "one", "two"]
+
+
+@pytest.mark.slow
 def test_worktrees_of_a_repository_share_their_results(project):
     project.create(ONE_AND_TWO)
     project.run("one")
@@ -144,6 +194,7 @@ def test_worktrees_of_a_repository_share_their_results(project):
     assert project.run("--table").returncode == 0
 
 
+@pytest.mark.slow
 def test_failed_stage_keeps_its_output_and_a_later_pass_does_not_hide_the_failure(project):
     project.create("[one]\nrun = echo the reason; test -e ../ran\n[two]\nrun = echo two >>../ran\n")
     done = project.run()
@@ -153,6 +204,7 @@ def test_failed_stage_keeps_its_output_and_a_later_pass_does_not_hide_the_failur
     assert Path(note.removeprefix("see "), "output.log").read_text() == "the reason\n"
 
 
+@pytest.mark.slow
 def test_stage_that_cannot_run_here_is_not_run_with_the_reason(project):
     commit = project.create("[one]\nneeds = echo it needs root; false\nrun = echo one >>../ran\n")
     done = project.run()
@@ -160,7 +212,7 @@ def test_stage_that_cannot_run_here_is_not_run_with_the_reason(project):
     assert project.ran() == []
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_stage_with_skipped_tests_is_not_green(project):
     tests = "import pytest\ndef test_runs(): pass\ndef test_skips(): pytest.skip('no IPv6 here')\n"
     (project.top.parent / "test_some.py").write_text(tests)
@@ -180,6 +232,7 @@ def test_skipped_tests_are_noticed_without_their_reasons(summary):
     assert judge(0, f"...\n{summary}\n", Path())[0] is Outcome.INCOMPLETE
 
 
+@pytest.mark.slow
 def test_stage_during_which_a_file_changed_counts_for_no_tree(project):
     """Some of its tests have seen the old file and some the new one."""
     project.create("[one]\nrun = touch new\n")
@@ -199,6 +252,7 @@ def test_unknown_stage_is_refused_before_any_stage_runs(project):
     assert project.ran() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project, number):
     waits_once = "test -e ../pid || sh -c 'echo $$ >../new; mv ../new ../pid; exec sleep 600'"
@@ -221,11 +275,13 @@ def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project
     assert project.ran() == ["one", "two"]
 
 
+@pytest.mark.slow
 def test_stages_run_side_by_side_on_request(project):
     project.create("[one]\nrun = until test -e ../ran; do sleep 0.05; done\n[two]\nrun = touch ../ran\n")
     assert project.run("--at-once", "2").returncode == 0
 
 
+@pytest.mark.slow
 def test_variables_of_the_caller_do_not_shorten_a_stage(project):
     """make passes `STEPS=1` on to every make below it."""
     project.create('[one]\nrun = test -z "$STEPS$MAKEFLAGS$PYTEST_ADDOPTS"\n')
@@ -233,6 +289,7 @@ def test_variables_of_the_caller_do_not_shorten_a_stage(project):
     assert project.run().returncode == 0
 
 
+@pytest.mark.slow
 def test_without_git_every_stage_runs_each_time(project):
     """The tree is unknown, so no earlier result is known to be for it."""
     project.declare(ONE_AND_TWO)

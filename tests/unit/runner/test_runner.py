@@ -29,7 +29,7 @@ from tests.unit.runner_site import (
 )
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -218,7 +218,6 @@ while True: signal.pause()
 """
 
 
-@pytest.mark.slow
 def test_timeout_kills_whole_session_of_action_even_if_it_ignores_sigterm(world):
     world.service(
         "svc1", GRANDCHILD.format(ignores=True, group=True, session=False, then="while True: signal.pause()")
@@ -685,7 +684,6 @@ def test_an_agent_that_cannot_be_loaded_fails_actions_with_the_reason(world):
     assert "cannot load the agent: module 'runner_fake_adapter' has no" in finished.detail
 
 
-@pytest.mark.slow
 def test_a_runner_that_cannot_even_be_started_fails_actions(world):
     world.ask(world.runner(argv=["/nonexistent/python"]), "svc1")
     finished = world.finished()

@@ -77,6 +77,7 @@ def test_lines_are_reassembled_regardless_of_read_boundaries():
     assert LineSplitter(longest=4).feed(b"ab\n\nabcdefghi\n") == [b"ab", b"", b"abcd", b"efgh", b"i"]
 
 
+@pytest.mark.slow
 def test_channel_send_never_blocks():
     left, right = socket.socketpair()
     with left, right:

@@ -40,8 +40,6 @@ from opensvc_hb.runner.worker.leftovers import StrayProcessDetector
 from tests.unit.runner_site import ARGV, BareRunner, World, is_gone, request_of
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
-pytestmark = pytest.mark.patient
-
 REPOSITORY = Path(__file__).resolve().parents[3]
 
 SAYS_PID = "import os\ndef stop(): print('pid', os.getpid())\n"
@@ -119,6 +117,7 @@ def stop():
 """
 
 
+@pytest.mark.slow
 def test_worker_that_ran_probes_in_threads_is_reused(world, caplog):
     pids = Pids(world, caplog)
     stops = [(svcname, ASKS_IN_A_THREAD) for svcname in ("svc1", "svc2", "svc3")]
@@ -166,6 +165,7 @@ def test_worker_that_left_background_process_is_not_reused(world, caplog, forks,
     assert read_pid(left).parent != first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "outcome"),
     [
@@ -212,6 +212,7 @@ def test_worker_is_not_reused_after_failed_action_or_lasting_change_to_its_proce
     assert pids.stop("svc2") not in (None, first)
 
 
+@pytest.mark.slow
 def test_process_settings_are_restored_after_action(world, caplog):
     tells = (
         "import json, os, signal\n"
@@ -236,6 +237,7 @@ def test_process_settings_are_restored_after_action(world, caplog):
     assert pids.logged("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
 
 
+@pytest.mark.slow
 def test_status_queries_run_at_background_priority(world, caplog):
     world.service(
         "svc1",
@@ -254,6 +256,7 @@ def test_status_queries_run_at_background_priority(world, caplog):
     wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
 def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
     world.service(
@@ -270,6 +273,7 @@ def test_status_queries_at_daemon_startup_run_at_raised_priority(world):
     assert tuple(finding.line for finding in answers[0].findings) == ("[-10, '-10']", "[-10, '-10']")
 
 
+@pytest.mark.slow
 def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplog):
     caplog.set_level(logging.INFO)
     text = "import os\ndef start(): print('pid', os.getpid())\ndef avail(): print('looked'); return 'up'\n"
@@ -315,6 +319,7 @@ def idle_worker(bare):
     return pid
 
 
+@pytest.mark.slow
 def test_an_idle_worker_that_is_killed_is_replaced(bare):
     os.kill(idle_worker(bare), signal.SIGKILL)
     wait_for(lambda: not bare.children(), "it to be buried")
@@ -322,6 +327,7 @@ def test_an_idle_worker_that_is_killed_is_replaced(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
+@pytest.mark.slow
 def test_preforked_worker_takes_next_action(bare):
     """A new process would take its time to begin, and would have read nothing."""
     expected = idle_worker(bare)
@@ -330,6 +336,7 @@ def test_preforked_worker_takes_next_action(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
+@pytest.mark.slow
 def test_start_is_run_by_worker_that_preloaded_its_service(world, caplog):
     pids = Pids(world, caplog)
     names = [f"svc{number}" for number in range(2 * PREFETCH_WORKERS)]
@@ -352,6 +359,7 @@ def test_start_is_run_by_worker_that_preloaded_its_service(world, caplog):
     assert pids.logged("svc0", "pid") in readers().values()
 
 
+@pytest.mark.slow
 def test_idle_workers_end_with_the_runner(world, bare):
     bare.hear(Ready)
     for number in range(20):
@@ -370,6 +378,7 @@ def finished(bare):
     return [message for message in bare.heard if isinstance(message, Finished)]
 
 
+@pytest.mark.slow
 def test_killed_worker_fails_only_its_own_action(world, caplog):
     pids = Pids(world, caplog)
     world.holding("svc1", "stop")
@@ -381,6 +390,7 @@ def test_killed_worker_fails_only_its_own_action(world, caplog):
     assert pids.stop("svc2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancels", [False, True], ids=["limit", "cancelled"])
 def test_one_timeout_covers_start_and_its_status_probe(world, cancels):
     world.service(
@@ -836,6 +846,7 @@ BURST = (
 )
 
 
+@pytest.mark.slow
 def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
     caplog.set_level(logging.INFO)
     world.service("killed", "import os, signal\ndef start(): os.kill(os.getpid(), signal.SIGKILL)\n")
@@ -853,6 +864,7 @@ def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
         assert [line.split()[0] for line in lines] == ["pid", "no"], "each has its own output, and all of it"
 
 
+@pytest.mark.slow
 def test_all_queued_starts_are_answered_after_runner_is_killed(world):
     world.service(
         "holds", "import os, signal\ndef start(): os.kill(os.getppid(), signal.SIGKILL); signal.pause()\n"
@@ -867,6 +879,7 @@ def test_all_queued_starts_are_answered_after_runner_is_killed(world):
     assert set(outcomes.values()) <= {ActionResult.DONE, ActionResult.FAILED}
 
 
+@pytest.mark.slow
 def test_start_queued_in_worker_can_be_cancelled(world):
     world.holding("svc0")
     names = [f"svc{number}" for number in range(1, 40)]
@@ -880,6 +893,7 @@ def test_start_queued_in_worker_can_be_cancelled(world):
     assert {answer.outcome for answer in answers.values()} == {ActionResult.DONE}
 
 
+@pytest.mark.slow
 def test_cancelling_one_start_does_not_affect_other_starts(world):
     os.mkfifo(world.top / "fifo")
     descriptor = os.open(world.top / "fifo", os.O_RDWR)
@@ -902,6 +916,7 @@ def test_cancelling_one_start_does_not_affect_other_starts(world):
     assert others == {ActionResult.DONE}
 
 
+@pytest.mark.slow
 def test_completed_start_is_probed_and_not_repeated_after_runner_dies(world):
     world.service(
         "svc1",
@@ -941,6 +956,7 @@ class Adapter(FakeAdapter):
 """
 
 
+@pytest.mark.slow
 def test_worker_setup_failure_fails_action_with_reason(world):
     (world.top / "not_well.py").write_text(NOT_WELL)
     world.environment["PYTHONPATH"] += f":{world.top}"
@@ -972,6 +988,7 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 """
 
 
+@pytest.mark.slow
 def test_action_received_just_as_runner_dies_is_not_executed(tmp_path):
     book = InflightLog()
     try:

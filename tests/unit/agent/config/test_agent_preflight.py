@@ -193,6 +193,7 @@ def test_released_hooks_of_a_site_driver_become_findings(site, method, expected)
     assert found(site, "[fs#1]\ntype = fake\nfile = FILE:up") == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.8", "2.1"])
 def test_installed_agents_sections_are_checked_or_unknown(tmp_path, version):
     """No section counts as fine only because we cannot read it."""

@@ -47,6 +47,7 @@ TAGGED = (
 )
 
 
+@pytest.mark.slow
 def test_tags_option_selects_resources_with_any_of_the_given_tags(site):
     assert do(site, "start", TAGGED, tags=("data", "front")) == 0
     assert site.journal == ["start ip#1", "start fs#1"]
@@ -66,6 +67,7 @@ def test_selecting_resources_by_unknown_tag_is_an_error(site):
     assert site.journal == []
 
 
+@pytest.mark.slow
 def test_failing_blocking_trigger_script_aborts_the_action(site):
     before = resource("ip#1") + resource("fs#1", "blocking_pre_start = bad now\n") + resource("fs#2")
     assert do(site, "start", before) == 1
@@ -105,6 +107,7 @@ REHEARSED = (
 )
 
 
+@pytest.mark.slow
 def test_dry_run_prints_steps_in_order_and_runs_none(site):
     assert do(site, "start", REHEARSED, dry_run=True) == 0
     assert site.log == [
@@ -128,6 +131,7 @@ def test_dry_run_prints_steps_in_order_and_runs_none(site):
     assert not (site.root.run / "svc.started").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [*ACTION_SEQUENCES, "boot"])
 def test_dry_run_of_any_action_changes_nothing(site, action):
     text = "autostart_node = n1\n" + REHEARSED

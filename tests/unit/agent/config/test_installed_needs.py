@@ -26,7 +26,7 @@ def found(root):
     ]
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_agent_without_our_driver_is_reported_once_it_has_a_service_of_the_heartbeat(tmp_path):
     """An archive of agent 1.8 brings its own driver."""
     root = Root(make_tree(tmp_path, "1.8"))
@@ -37,7 +37,7 @@ def test_agent_without_our_driver_is_reported_once_it_has_a_service_of_the_heart
     assert found(root) == []
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_agent_2_1_loses_our_driver_with_its_python(tmp_path):
     root = Root(make_tree(tmp_path / "node", "2.1"))
     (root.etc / "web.conf").write_text(WEB)

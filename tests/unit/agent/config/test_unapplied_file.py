@@ -1,5 +1,7 @@
 """The file of a running service names another resource, and nobody has applied that change."""
 
+import pytest
+
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import round_findings
 from tests.unit.agent_site import BASE, Site
@@ -21,6 +23,7 @@ def unapplied(site):
     return [finding for finding in round_findings(site.loader, "svc") if finding.subject == "unapplied"]
 
 
+@pytest.mark.slow
 def test_replaced_resource_is_an_advisory_warning_while_the_former_one_runs(tmp_path):
     site, adapter = edited_while_running(tmp_path, REPLACED)
     (finding,) = unapplied(site)
@@ -35,6 +38,7 @@ def test_edit_that_replaces_nothing_is_no_finding(tmp_path):
     assert unapplied(site) == []
 
 
+@pytest.mark.slow
 def test_monitor_restarts_the_resource_that_it_watches(tmp_path):
     _, adapter = edited_while_running(tmp_path, REPLACED)
     (tmp_path / "old").unlink()

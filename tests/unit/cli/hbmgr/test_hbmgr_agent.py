@@ -30,7 +30,7 @@ def _files(root):
     return {path.relative_to(root.top): path.read_bytes() for path in found}
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_behind(root, capsys):
     before = _files(root)
     with pytest.raises(agent_driver.AgentRefused, match="it loads its own driver: run hbmgr agent install"):
@@ -47,7 +47,7 @@ def test_installing_and_removing_our_driver_in_opensvc_agent_leaves_no_files_beh
     assert _files(root) == before
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_our_driver_survives_opensvc_agent_upgrade_and_is_cleaned_up_on_agent_removal(root):
     library = root.top / "usr/share/opensvc/lib"
     run(["agent", "install"])
@@ -67,7 +67,7 @@ def test_our_driver_survives_opensvc_agent_upgrade_and_is_cleaned_up_on_agent_re
     assert not library.exists()
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, monkeypatch):
     venv.create(tmp_path / "python", symlinks=True)
     python = str(tmp_path / "python/bin/python")
@@ -88,7 +88,7 @@ def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, mo
     assert not list(tmp_path.glob("python/lib/*/site-packages/*.pth"))
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("has_service", [False, True])
 def test_driver_install_finds_services_of_opensvc_agent_under_opt(tmp_path, monkeypatch, has_service):
     monkeypatch.setenv("OSVC_ROOT", str(make_tree(tmp_path, "1.5", sys.executable)))
@@ -149,7 +149,7 @@ class KeyDict(KeywordStore):
 """
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_agent_1_8_validates_our_keywords_before_any_file_has_a_heartbeat(root):
     library = root.top / "usr/share/opensvc/lib"
     store = Path(__file__).parents[3] / "lab/agents/two/core/objects/svcdict.py"

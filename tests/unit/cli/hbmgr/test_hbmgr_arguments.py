@@ -64,6 +64,7 @@ def daemon(root, handle):
         server.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "code", "message"),
     [
@@ -106,6 +107,7 @@ def test_planned_move_is_not_ordered_while_the_daemon_cannot_say_what_runs(root,
     assert inbox.empty()
 
 
+@pytest.mark.slow
 def test_planned_move_waits_for_a_starting_daemon(root):
     """A script restarts the daemon, and goes on at once."""
     seen = []
@@ -121,6 +123,7 @@ def test_planned_move_waits_for_a_starting_daemon(root):
     assert seen[-1] == "leave"
 
 
+@pytest.mark.slow
 def test_unwritable_output_gives_one_line_error(root):
     with Path("/dev/full").open("w") as full:
         ended = hbmgr(root, "config", "check", "--format", "json", stdout=full)
@@ -128,6 +131,7 @@ def test_unwritable_output_gives_one_line_error(root):
     assert ended.stderr == "hbmgr: output cannot be written: No space left on device\n"
 
 
+@pytest.mark.slow
 def test_openha_command_also_reports_unwritable_output_in_one_line():
     main = "from opensvc_hb.cli.openha.console import run_command; run_command"
     for script, message in (
@@ -166,12 +170,14 @@ def reloading(problems=(), refused=False, waiting=()):
     ).handle
 
 
+@pytest.mark.slow
 def test_reload_command_confirms_that_new_configuration_is_in_effect(root):
     with daemon(root, reloading()):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (0, "read again: 2 links and 1 service are in force\n")
 
 
+@pytest.mark.slow
 def test_reload_lists_settings_that_need_daemon_restart(root):
     with daemon(root, reloading(waiting=("max_parallel", "control_group"))):
         ended = hbmgr(root, "reload")
@@ -213,6 +219,7 @@ def write_ring(root, steps):
     keys.write(root.hb / "key", ring)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "known", "message"),
     [
@@ -234,6 +241,7 @@ def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, st
         assert hbmgr(root, "keygen", "--rotate", "--force").returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("steps", "key_ids", "heard_with"), [(0, [1], 1), (1, [1, 2], 1), (2, [2, 1], 2)])
 def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_with):
     write_ring(root, steps)
@@ -242,6 +250,7 @@ def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_wi
     assert f"step {steps + 1} of 3" in json.loads(ended.stdout)["text"]
 
 
+@pytest.mark.slow
 def test_option_with_two_different_values_is_refused_in_one_line(root):
     """The first disk must not be dropped without a word."""
     result = hbmgr(root, "add", "files", "--disk", "/a", "--disk", "/b")

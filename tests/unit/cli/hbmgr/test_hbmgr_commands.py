@@ -30,6 +30,7 @@ def test_module_declares_exactly_the_commands_that_the_list_gives_it(module):
     assert set(import_module(f"opensvc_hb.cli.hbmgr.{module}").COMMANDS) == listed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [[], ["status"], ["switch"], ["leave"]], ids=str)
 def test_command_loads_neither_other_commands_nor_the_daemon(names):
     """They would take longer to import than the command takes to run."""
@@ -40,6 +41,7 @@ def test_command_loads_neither_other_commands_nor_the_daemon(names):
     assert "opensvc_hb.daemon" not in loaded
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["docs/man/hbmgr.1", "conf.d/bash-completion/hbmgr"])
 def test_manual_page_and_completion_have_each_command_and_option(file, capsys):
     """A contributor learns this without building a package."""

@@ -129,6 +129,7 @@ def test_lease_check_is_inconclusive_if_disk_heartbeat_was_never_written(node):
     assert (code, found["lease"]["text"]) == (1, f"{node.disk} cannot be opened: No such file or directory")
 
 
+@pytest.mark.slow
 def test_lease_check_judges_write_access_to_disk_by_last_write_of_daemon(node, monkeypatch):
     node.share_a_disk(*NODES)
     ids = [link.id for link in read_monitor(node.root.hb / "monitor", NODES) if link.type.is_disk]

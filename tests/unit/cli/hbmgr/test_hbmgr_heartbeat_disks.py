@@ -53,6 +53,7 @@ def put(disk, at, content):
         file.write(content)
 
 
+@pytest.mark.slow
 def test_non_empty_heartbeat_disk_is_reported_and_cleared_only_on_request(root, disk, capsys):
     assert obstacles(root) == []
     others = make_slot(make_link(type=LinkType.DIO))

@@ -375,6 +375,7 @@ def test_wide_table_is_wrapped_between_columns():
     )
 
 
+@pytest.mark.slow
 def test_since_option_filters_events_by_time_and_rejects_invalid_time(tmp_path):
     log = tmp_path / "var/log/opensvc"
     log.mkdir(parents=True)

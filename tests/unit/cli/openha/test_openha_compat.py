@@ -189,6 +189,7 @@ def test_compat_removal_without_prior_install_gives_error(place):
         disable_tree(place)
 
 
+@pytest.mark.slow
 def test_compat_command_installs_and_removes_openha_compatibility_directory(place, prefix):
     done = hbmgr(place, "compat", "install")
     assert (done.returncode, done.stderr) == (0, "")
@@ -200,6 +201,7 @@ def test_compat_command_installs_and_removes_openha_compatibility_directory(plac
     assert done.stderr.startswith("hbmgr: no tree")
 
 
+@pytest.mark.slow
 def test_openha_shell_environment_works_without_alias_expansion(place, prefix):
     install(place)
     fake = FakeDaemon("n1", {"registry": FakeService(["n1", "n2"], {"n1": "STARTED", "n2": "STOPPED"})})
@@ -216,6 +218,7 @@ def test_openha_shell_environment_works_without_alias_expansion(place, prefix):
     ]
 
 
+@pytest.mark.slow
 def test_wrapper_scripts_pass_on_arguments_and_exit_codes(place, prefix):
     install(place)
     script = f"{prefix}/bin/service; echo $?; {prefix}/ezha; echo $?; {prefix}/bin/openha nothing; echo $?"

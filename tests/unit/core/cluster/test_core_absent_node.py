@@ -4,6 +4,8 @@ import pytest
 
 from tests.conversation import Play
 
+pytestmark = pytest.mark.slow
+
 
 def cluster(scene="links=net:5,dio:5", nodes=2):
     play = Play()

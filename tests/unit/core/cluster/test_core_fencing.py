@@ -307,6 +307,7 @@ def test_node_that_is_late_waits_for_its_next_turn(late_s, first_s, second_s):
     assert wait_s(node(position=1), late_s) == pytest.approx(second_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_way_s", [0.0, 1.0, 2.4, 2.6, 9.0, 19.0, 21.0, 40.0, 77.0])
 @pytest.mark.parametrize("deaf_position", [0, 1])
 def test_orders_never_overlap_if_one_direction_was_lost_first(one_way_s, deaf_position):

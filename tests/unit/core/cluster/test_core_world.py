@@ -27,6 +27,7 @@ def two_nodes(links=("net",)):
     return world
 
 
+@pytest.mark.slow
 def test_takeover_with_lease_waits_for_one_read_of_peer_disk_heartbeat():
     world = two_nodes(("net", "unicast", "dio"))
     for _ in range(20):
@@ -50,6 +51,7 @@ def test_takeover_with_lease_waits_for_one_read_of_peer_disk_heartbeat():
         assert world.nodes_running("svc1") == ["deb1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "before_s", "after_s"),
     [("deb1", 0.5, 10.0), ("deb2", 10.0, 0.5)],
@@ -89,6 +91,7 @@ def test_simulated_link_cut_affects_one_direction_and_can_be_healed():
     assert heard(world, "deb2") > before[0]
 
 
+@pytest.mark.slow
 def test_network_outage_shorter_than_timeout_causes_no_takeover():
     world = two_nodes()
     timeout_s = world.hosts["deb1"].config.longest_timeout_s
@@ -239,6 +242,7 @@ def test_simulated_guardian_process_stops_services_when_daemon_hangs():
     assert world.overlaps == []
 
 
+@pytest.mark.slow
 def test_simulated_node_can_crash_between_any_two_side_effects_of_a_step():
     for effects in range(6):
         world = leased()

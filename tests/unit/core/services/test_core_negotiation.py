@@ -56,6 +56,7 @@ def look(own, peer_state, role, liveness, acknowledged=False, **policies):
 EVERYTHING = list(itertools.product(State, ANNOUNCED, Role, Liveness, (False, True)))
 
 
+@pytest.mark.slow
 def test_negotiation_follows_decision_table_in_every_situation():
     for case in EVERYTHING:
         before, after, effects = look(*case)
@@ -74,6 +75,7 @@ def test_negotiation_follows_decision_table_in_every_situation():
         assert verbs == expected.get(verdict, []), case
 
 
+@pytest.mark.slow
 def test_start_stores_state_and_raised_start_counter_before_running_action():
     starts = 0
     for case in EVERYTHING:
@@ -91,6 +93,7 @@ def test_start_stores_state_and_raised_start_counter_before_running_action():
     assert starts > 50
 
 
+@pytest.mark.slow
 def test_state_change_is_stored_before_announced_in_every_situation():
     for case in EVERYTHING:
         before, after, effects = look(*case)
@@ -101,6 +104,7 @@ def test_state_change_is_stored_before_announced_in_every_situation():
         assert effects[0].stored.instances["svc1"].state is announced(effects), case
 
 
+@pytest.mark.slow
 def test_frozen_service_is_neither_started_nor_stopped_except_after_double_start():
     for own, peer_state, role, liveness, acknowledged in EVERYTHING:
         if own not in FROZEN:

@@ -7,6 +7,8 @@ from opensvc_hb.core.services import failback
 from opensvc_hb.daemon.control.documents import _placement_status
 from tests.conversation import Play
 
+pytestmark = pytest.mark.slow
+
 CHECKED, RETURNING = "check_s=1", "failback_s=20"
 
 

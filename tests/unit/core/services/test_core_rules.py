@@ -24,7 +24,7 @@ from opensvc_hb.core.rules.table import RULES, decide, strictest_rule
 from opensvc_hb.linux.libc import libc
 
 BOOLEANS = (False, True)
-pytestmark = [pytest.mark.patient, pytest.mark.xdist_group("whole product")]
+pytestmark = pytest.mark.xdist_group("whole product")
 """It takes seconds to make: one process does."""
 
 ACTIVE = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
@@ -163,6 +163,7 @@ def test_rule_ids_are_unique_and_every_rule_has_description():
         assert not rule.sentence.endswith(".")
 
 
+@pytest.mark.slow
 def test_local_start_blocker_prevents_every_start_and_changes_no_other_decision():
     begins = (Verdict.START, Verdict.OFFER, Verdict.CLAIM, Verdict.WAIT)
     seen = set()
@@ -177,6 +178,7 @@ def test_local_start_blocker_prevents_every_start_and_changes_no_other_decision(
 # -- safety, over the whole product ----------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_rules_start_only_a_service_that_is_stopped_or_has_requested_to_start():
     idle = {State.STOPPED, State.UNKNOWN}
     assert {s.own for s in situations(Verdict.OFFER)} == idle
@@ -213,6 +215,7 @@ def test_no_start_begins_while_silent_peer_may_be_alive(liveness):
     assert all(liveness is Liveness.WAITING and s.proof is ProofState.PASSED for s in found)
 
 
+@pytest.mark.slow
 def test_stopping_daemon_starts_nothing():
     assert not [s for s in situations(Verdict.START, Verdict.OFFER, Verdict.WAIT) if s.stopping]
     for situation, rule in whole_product():
@@ -226,6 +229,7 @@ def test_node_does_not_try_to_start_service_it_just_switched_to_live_peer():
         assert not s.switching_over or s.liveness is not Liveness.ALIVE or own_offer, s
 
 
+@pytest.mark.slow
 def test_expired_lease_stops_services_and_starts_nothing():
     for situation, rule in whole_product():
         if situation.lease_loss is not LeaseLoss.NONE and situation.own in ACTIVE:
@@ -234,6 +238,7 @@ def test_expired_lease_stops_services_and_starts_nothing():
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
+@pytest.mark.slow
 def test_only_lease_loss_triggers_self_fencing():
     for s in situations(Verdict.END):
         assert s.lease_loss is not LeaseLoss.NONE
@@ -268,6 +273,7 @@ CLAIMED = (ProofState.PENDING, ProofState.FENCING)
 """What a service waits for against silence: a claim that is out, or a node that is being powered off."""
 
 
+@pytest.mark.slow
 def test_start_request_that_peer_cannot_answer_is_withdrawn():
     for situation, rule in whole_product():
         if situation.own is State.START_READY:
@@ -276,12 +282,14 @@ def test_start_request_that_peer_cannot_answer_is_withdrawn():
                 assert situation.liveness is Liveness.ALIVE or situation.proof in CLAIMED
 
 
+@pytest.mark.slow
 def test_wait_and_withdraw_decisions_apply_only_to_pending_start_request():
     assert {s.own for s in situations(Verdict.WITHDRAW)} == {State.START_READY}
     unclaimed = {s.own for s in situations(Verdict.WAIT) if s.proof not in CLAIMED}
     assert unclaimed == {State.START_READY}
 
 
+@pytest.mark.slow
 def test_frozen_service_is_stopped_only_by_double_start_or_lease_loss():
     for situation, rule in whole_product():
         if situation.own in FROZEN and rule.verdict is not Verdict.HOLD:
@@ -298,6 +306,7 @@ def test_start_failed_state_clears_only_when_all_resources_are_up():
         assert s.peer not in ACTIVE | {State.STOPPING, State.START_READY}
 
 
+@pytest.mark.slow
 def test_failed_resource_raises_alarm_and_moves_nothing():
     for situation, rule in whole_product():
         if situation.own is State.STARTED and situation.app_health is not ResourceHealth.FINE:
@@ -377,6 +386,7 @@ STOPPED_WHERE_OPENHA_DOES_NOTHING = {
 }
 
 
+@pytest.mark.slow
 def test_every_difference_from_openha_decision_table_is_listed():
     held, started, stopped = set(), set(), set()
     for situation, rule in whole_product():

@@ -16,7 +16,7 @@ from opensvc_hb.core.rules.table import RULES, decide
 
 BOOLEANS = (False, True)
 FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})
-pytestmark = [pytest.mark.patient, pytest.mark.xdist_group("whole product")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("whole product")]
 
 
 @functools.cache

@@ -21,7 +21,8 @@ from opensvc_hb.node.finding.encoding import decode_status
 from tests.conversation import Play
 from tests.verdict_builders import evidence_of
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
+
 
 ORDER = StandbyOrder("deb1", 3, Stage.STANDBY, "deb2", "anna", "2026-01-02T03:04:05+00:00", "größer " * 25)
 

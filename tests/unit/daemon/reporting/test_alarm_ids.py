@@ -4,6 +4,8 @@ import ast
 import functools
 import re
 
+import pytest
+
 from opensvc_hb.node.finding.texts import TEXTS
 from tests.documented import TOP, sections
 
@@ -50,6 +52,7 @@ def test_documentation_lists_each_alarm_once_with_its_severity():
     assert {alarm_id: set(severity.split(", ")) for alarm_id, severity in rows} == alarms_in_code()
 
 
+@pytest.mark.slow
 def test_each_alarm_id_links_to_its_troubleshooting_heading():
     page = (TOP / "docs/alarms.md").read_text()
     linked = re.findall(r"^\| \[`([^`]+)`\]\(troubleshooting\.md#(\S+)\)", page, re.MULTILINE)
@@ -63,6 +66,7 @@ def test_each_alarm_id_links_to_its_troubleshooting_heading():
     assert dict(linked).keys() == alarms_in_code().keys()
 
 
+@pytest.mark.slow
 def test_alarm_id_consists_of_hyphenated_lower_case_words():
     """Scripts use IDs as labels and in patterns."""
     assert [each for each in alarms_in_code() if not re.fullmatch(r"[a-z]+(-[a-z]+)+", each)] == []

@@ -11,6 +11,8 @@ from opensvc_hb.daemon.store.format import copy_size_for, decode_copy, encode_co
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 from tests.conversation import parse_spec
 
+pytestmark = pytest.mark.slow
+
 BOTH = {"deb1": ["peer-start-failed-earlier"], "deb2": ["start-failed-earlier"]}
 NONE = {"deb1": [], "deb2": []}
 

@@ -33,7 +33,6 @@ PAIRS = {
 
 
 @pytest.mark.nightly
-@pytest.mark.patient
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
 def test_failure_forecast_matches_simulated_outcome(scene):
     config = scene.config(NODES[0])
@@ -44,7 +43,6 @@ def test_failure_forecast_matches_simulated_outcome(scene):
 
 
 @pytest.mark.nightly
-@pytest.mark.patient
 def test_failure_outcomes_in_safety_documentation_match_simulation():
     argv = [sys.executable, str(TOP / "packaging/write-safety")]
     written = subprocess.run(argv, capture_output=True, text=True, check=True).stdout

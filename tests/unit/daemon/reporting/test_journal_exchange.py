@@ -51,6 +51,7 @@ def pair(tmp_path):
     return Node("n1", "n2", tmp_path), Node("n2", "n1", tmp_path)
 
 
+@pytest.mark.slow
 def test_node_fetches_missed_peer_journal_entries_in_batches_across_rotated_files(pair):
     n1, n2 = pair
     n1.write(1500), n2.write(3)

@@ -260,6 +260,7 @@ def chat():
         thread.join()
 
 
+@pytest.mark.slow
 def test_example_chat_script_posts_notification_text_as_json(chat, tmp_path):
     address, posted = chat
     text = (EXAMPLES / "notify-chat").read_text()

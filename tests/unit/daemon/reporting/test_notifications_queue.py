@@ -20,8 +20,6 @@ from opensvc_hb.runner.worker.notifications import EXCLUSIVE_S, SHUTDOWN_DRAIN_S
 from tests.unit.runner_site import World, is_gone, parent_of, request_of
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.patient
-
 STARTING = Facts(before="STOPPED", after="STARTING")
 NOTE = """#!/bin/sh
 cat >>{folder}/events
@@ -64,6 +62,7 @@ def lines(path):
     return path.read_text().splitlines() if path.exists() else []
 
 
+@pytest.mark.slow
 def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_path):
     notifier = make(script(tmp_path, NOTE))
     for number, kind in enumerate((STATE_EVENT, STATE_EVENT, TAKEOVER_EVENT), 1):
@@ -77,6 +76,7 @@ def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_pa
     assert lines(tmp_path / "variables")[2] == "takeover web STOPPED STARTING"
 
 
+@pytest.mark.slow
 def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
     text = (
         "#!/bin/sh\ncase $OPENSVC_TEXT in\n*1) echo $$ >>{folder}/hangs\n"
@@ -96,6 +96,7 @@ def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
     wait_for(lambda: all(map(is_gone, pids)), "nothing of it is left")
 
 
+@pytest.mark.slow
 def test_reload_resends_last_undelivered_notification_and_clears_delivery_alarm(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
     notifier = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
@@ -109,6 +110,7 @@ def test_reload_resends_last_undelivered_notification_and_clears_delivery_alarm(
     assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
 
 
+@pytest.mark.slow
 def test_failed_notify_command_is_retried(make, tmp_path):
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
     notifier = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
@@ -120,6 +122,7 @@ def test_failed_notify_command_is_retried(make, tmp_path):
     assert json.loads(lines(tmp_path / "events")[0])["attempt"] > 1
 
 
+@pytest.mark.slow
 def test_unrunnable_notify_command_is_reported_with_reason(make, tmp_path):
     notifier = make(tmp_path / "absent", pauses_s=[])
     notifier.put(happening())
@@ -143,6 +146,7 @@ def test_number_of_dropped_notifications_is_reported_in_next_one():
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["the worker", "the runner"])
 def test_notification_is_sent_again_after_notify_runner_process_is_killed(make, tmp_path, victim):
     text = (
@@ -159,6 +163,7 @@ def test_notification_is_sent_again_after_notify_runner_process_is_killed(make, 
     assert (event["text"], event["attempt"]) == ("change 1", 2)
 
 
+@pytest.mark.slow
 def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
     notifier = make(script(tmp_path, NOTE))
     count = IN_FLIGHT_MAX + 10
@@ -173,6 +178,7 @@ def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
     assert texts == [f"change {number}" for number in range(count)]
 
 
+@pytest.mark.slow
 def test_system_halt_does_not_wait_for_queued_notifications(make, world, tmp_path):
     notifier = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
     for number in range(5):
@@ -218,6 +224,7 @@ def test_notification_delivery_after_daemon_exit_is_time_limited():
     assert not notices
 
 
+@pytest.mark.slow
 def test_notify_command_inherits_neither_priority_nor_file_descriptors_of_daemon(make, tmp_path):
     text = (
         f"#!{sys.executable} -IS\nimport os, signal\n"
@@ -239,6 +246,7 @@ def test_no_events_are_queued_without_notify_command():
     assert not notifier._queued_events
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
 @pytest.mark.parametrize(
     ("user", "why"), [("nobody", "exit status 7: nobody nobody"), ("no-such", "there is no user no-such")]

@@ -44,6 +44,7 @@ def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
     assert module("disk._reservations").UNIT_ATTENTION == 6
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_any_sg_persist_output_is_parsed_without_crash(text):
     reservations = module("disk._reservations")

@@ -22,8 +22,6 @@ from opensvc_hb.agent.resource import ActionError
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 from tests.waiting import LIMIT_S
 
-pytestmark = pytest.mark.patient
-
 COMMANDS_MAX = 60
 """More than any action has."""
 
@@ -178,6 +176,7 @@ def turns_of(*actions: str) -> st.SearchStrategy[Drawn]:
     return st.lists(turn, min_size=6, max_size=24)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(turns_of(HAND, HAND, STOP, POWER_CUT))
 def test_manual_starts_never_activate_volume_group_on_both_nodes(turns):
@@ -186,6 +185,7 @@ def test_manual_starts_never_activate_volume_group_on_both_nodes(turns):
         finished(nodes, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("paths", [ONE_PATH, TWO_PATHS])
 @settings(max_examples=40, deadline=None)
 @given(turns=turns_of(HAND, CLUSTER, CLUSTER, FORCE, STOP, POWER_CUT, OTHER_PORT))

@@ -236,6 +236,7 @@ def test_recorded_lvmconfig_output_is_parsed():
     assert "volume_list" not in settings
 
 
+@pytest.mark.slow
 @given(st.text() | st.recursive(st.none() | st.text(), st.lists, max_leaves=5).map(str))
 def test_any_text_is_parsed_as_lvm_report_or_refused(text):
     with contextlib.suppress(ValueError):

@@ -114,6 +114,7 @@ def cluster(tmp_path, monkeypatch):
     return Cluster(tmp_path, monkeypatch)
 
 
+@pytest.mark.slow
 def test_add_command_writes_same_service_file_on_both_nodes(cluster):
     code, output = cluster.add("--script", cluster.script, "--ip", "10.0.0.5")
     assert code is ExitCode.DONE
@@ -122,12 +123,14 @@ def test_add_command_writes_same_service_file_on_both_nodes(cluster):
     assert output.endswith("written; the service starts with: hbmgr on web")
 
 
+@pytest.mark.slow
 def test_add_dry_run_writes_nothing(cluster):
     code, output = cluster.add("--script", cluster.script, "--dry-run")
     assert (code, cluster.files()) == (ExitCode.DONE, {"n1": [], "n2": []})
     assert "[app#1]" in output
 
 
+@pytest.mark.slow
 def test_after_option_writes_parent_services_and_refuses_circular_dependency(cluster):
     """The cycle may be closed by a file that only another node has."""
     other = cluster.roots["n2"].etc / "db.env"
@@ -143,6 +146,7 @@ def test_after_option_writes_parent_services_and_refuses_circular_dependency(clu
     assert "parents = db ldap\n" in (cluster.roots["n2"].etc / "web.env").read_text()
 
 
+@pytest.mark.slow
 def test_add_writes_extra_keywords_into_service_file(cluster):
     cluster.add("--script", cluster.script, "--kw", "app#1.restart=5", "--kw", "DEFAULT.comment=a shop")
     text = (cluster.roots["n2"].etc / "web.env").read_text()
@@ -150,6 +154,7 @@ def test_add_writes_extra_keywords_into_service_file(cluster):
     assert "comment = a shop\n" in text
 
 
+@pytest.mark.slow
 def test_check_and_failback_options_are_written_to_service_file_and_check_may_be_repeated(cluster):
     words = ("--ip", "10.0.0.5", "--check", "/bin/true", "--check", "test -e / || false", "--failback", "60")
     cluster.add(*words)
@@ -159,6 +164,7 @@ def test_check_and_failback_options_are_written_to_service_file_and_check_may_be
     assert cluster.add(*words)[1].startswith("web exists on all nodes: nothing to do")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", ["http://localhost/", "http://[::1]:81/up?a=1&b=%20;c#d"])
 def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster, monkeypatch, url):
     """A URL has characters that a shell or the file would interpret."""
@@ -170,6 +176,7 @@ def test_app_check_by_url_reaches_curl_unchanged_and_may_be_typed_twice(cluster,
     assert "nothing to do" in cluster.add(*words)[1]
 
 
+@pytest.mark.slow
 def test_plan_explains_the_restart_after_a_hang_and_its_option_turns_that_off(cluster):
     words = ("--script", cluster.script, "--dry-run")
     assert "it is restarted; for only an alarm: --kw app#1.tags=\n" in cluster.add(*words)[1]
@@ -184,6 +191,7 @@ def test_add_writes_service_file_on_all_nodes_or_none(cluster, failing):
     assert (cluster.files(), cluster.run.changed) == ({"n1": [], "n2": []}, False)
 
 
+@pytest.mark.slow
 def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypatch):
     """The daemon answers each reload with that error; what counts is whether it has the new service."""
     services = {}
@@ -198,6 +206,7 @@ def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypa
     assert cluster.add("--script", cluster.script)[0] is ExitCode.DONE
 
 
+@pytest.mark.slow
 def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
     words = ("--script", cluster.script, "--ip", "10.0.0.5/24", "--kw", "app#1.restart=5", "--start")
     cluster.add(*words)
@@ -303,6 +312,7 @@ def test_add_proposes_only_networks_shared_by_all_nodes():
     assert shared_networks(looked) == "10.0.0.0/24"
 
 
+@pytest.mark.slow
 def test_add_reports_failure_of_first_file_sync_to_peer(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     command._sync_to_peers("web")

@@ -59,7 +59,7 @@ def test_installed_agent_sees_added_service_and_remove_leaves_no_files(cluster_o
     assert cluster.files()["n2"] == []
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.5", "1.8", "2.1"])
 def test_add_wraps_systemd_unit_in_start_script_for_installed_opensvc_agent(cluster_of, version, tmp_path):
     """Agent 1.8 resolves the link before it calls it; the daemon still knows that it is a unit."""

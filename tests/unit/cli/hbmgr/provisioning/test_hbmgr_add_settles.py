@@ -45,17 +45,20 @@ def cluster(tmp_path, monkeypatch):
     return cluster
 
 
+@pytest.mark.slow
 def test_socket_and_path_units_are_one_step_for_both_nodes(cluster, golden):
     golden(GOLDEN / "add-cups.txt", cluster.add("--unit", "cups", "--start")[1] + "\n")
     assert cluster.commands == BINDING * 2
 
 
+@pytest.mark.slow
 def test_socket_of_an_application_that_keeps_running_is_not_stopped(cluster):
     cluster.seen["n1"]["judged"] = {"runs": True}
     cluster.add("--unit", "cups", "--start")
     assert cluster.commands == ["systemctl disable cups.path cups.socket", BINDING[1], *BINDING]
 
 
+@pytest.mark.slow
 def test_failed_add_gives_the_socket_back_and_never_touches_a_unit_of_the_node(cluster):
     cluster.seen["n2"]["service write"] = True
     with pytest.raises(StepsFailed, match="all steps were undone"):

@@ -250,6 +250,7 @@ def running(cluster, host, monkeypatch):
     return Running(cluster, host, monkeypatch)
 
 
+@pytest.mark.slow
 def test_stack_joins_with_its_data_and_only_it_is_stopped(running):
     stopped = []
     running.cluster.seen["n1"]["service stop"] = lambda request: stopped.append(request["text"]) or {}
@@ -277,6 +278,7 @@ def test_interrupted_copy_of_a_joining_stack_is_undone(running, monkeypatch):
     running.expect(has_joined=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["n1 service set aside", "n1 service apply", "n2 service replace"])
 def test_killed_join_is_continued_by_the_same_command(running, where):
     """The stopped stack no longer shows its data."""
@@ -291,6 +293,7 @@ def test_killed_join_is_continued_by_the_same_command(running, where):
     running.expect(has_joined=True)
 
 
+@pytest.mark.slow
 def test_join_is_refused_before_the_stack_is_stopped(running):
     refusals = {
         ("--compose", running.file, "--start"): "would not move with the service",
@@ -311,6 +314,7 @@ def test_join_is_refused_before_the_stack_is_stopped(running):
     running.expect(has_joined=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed_at", [None, ("n1", "service apply"), ("n2", "service replace")])
 def test_stack_leaves_with_its_newest_data_and_can_join_again(running, killed_at):
     running.join()
@@ -333,6 +337,7 @@ def test_stack_leaves_with_its_newest_data_and_can_join_again(running, killed_at
     running.expect(has_joined=True)
 
 
+@pytest.mark.slow
 def test_directory_that_another_stack_uses_stays_on_the_disk(running, host):
     running.join()
     host.add("blog", mounts=[{"Source": f"{running.pages}/sub"}])

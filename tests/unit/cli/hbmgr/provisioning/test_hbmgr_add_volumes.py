@@ -36,6 +36,7 @@ def with_volume(cluster):  # noqa: F811
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("on_n2", "deactivations"), [(VOLUME, ["n2", "n1"]), (INACTIVE, ["n1"])])
 def test_add_writes_the_group_and_leaves_its_activation_to_the_service(with_volume, on_n2, deactivations):
     with_volume.seen["n2"]["disk"] = on_n2
@@ -78,6 +79,7 @@ def test_erasure_is_only_suggested_for_a_disk_that_no_node_uses(with_volume, is_
     assert ("to erase" in str(refusal.value)) == is_erasable_on_n2
 
 
+@pytest.mark.slow
 def test_failed_add_gives_the_group_back(with_volume):
     with_volume.seen["n2"]["service write"] = True
     with pytest.raises(StepsFailed, match="all steps were undone"):

@@ -515,6 +515,7 @@ def test_unfreeze_without_previous_import_is_refused(field):
 # -- the command ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_dry_run_shows_only_effective_lines_of_commented_file(field):
     field.root.hb.mkdir(parents=True, exist_ok=True)
     (field.root.hb / "hb.conf").write_text((REPOSITORY / "conf.d/hb.conf").read_text())
@@ -522,6 +523,7 @@ def test_dry_run_shows_only_effective_lines_of_commented_file(field):
     assert "hb.conf (replaced)\n    [hb]\n    protocol = both\nservice" in text
 
 
+@pytest.mark.slow
 def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"6\0")
@@ -532,6 +534,7 @@ def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
     assert sorted(field.top.rglob("*")) == before
 
 
+@pytest.mark.slow
 def test_import_of_openha_from_system_directories_prints_expected_notes(fhs, golden):
     fhs.tunables("FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START=yes\nHEARTBEAT_TALK_DELAY_ON_START=4\n")
     fhs.write("monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n# comment\n")
@@ -548,6 +551,7 @@ def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
     golden(GOLDEN / "errors.txt", shown(field, import_here()))
 
 
+@pytest.mark.slow
 def test_import_with_json_format_prints_one_document(field, import_here):
     ended = run(field, "import", str(field.directory), "--dry-run", "--format", "json")
     document = json.loads(ended.stdout)

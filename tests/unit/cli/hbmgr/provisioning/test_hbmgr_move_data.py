@@ -21,6 +21,8 @@ from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import (
     fill,
 )
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["cluster"]
 MORE = {"letter": "text"}
 

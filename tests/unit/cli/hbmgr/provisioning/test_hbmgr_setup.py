@@ -103,6 +103,7 @@ def pair(tmp_path):
     return Pair(tmp_path)
 
 
+@pytest.mark.slow
 def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pair, disk):
     code, output = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, output
@@ -126,7 +127,7 @@ def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pa
         assert files["key"].split()[-1] not in output
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
     pair.runs_check = True
     code, output = pair.set_up("--disk", str(disk))
@@ -334,6 +335,7 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
     assert "otherwise than --timeout says" in refused["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [(), ("--dry-run",)])
 def test_setup_does_not_erase_non_empty_disk_without_consent(pair, disk, monkeypatch, words):
     used = bytes(1080) + b"\x53\xef" + bytes(1 << 20)
@@ -375,6 +377,7 @@ def rebuilt(pair, disk, monkeypatch):
     return pair
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", LOOPBACK)
 def test_reinstalled_node_receives_cluster_config_and_its_services(rebuilt, source):
     assert rebuilt.set_up(source=source)[0] is ExitCode.DONE
@@ -395,6 +398,7 @@ def test_reinstalled_node_receives_cluster_config_and_its_services(rebuilt, sour
     assert "nothing was changed" in rebuilt.set_up(source=source)[1]
 
 
+@pytest.mark.slow
 def test_reinstalled_node_receives_service_symlinks_for_installed_agent(rebuilt, monkeypatch):
     """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
     place = rebuilt.roots["n2"]
@@ -405,6 +409,7 @@ def test_reinstalled_node_receives_service_symlinks_for_installed_agent(rebuilt,
     assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
 
 
+@pytest.mark.slow
 def test_failed_setup_leaves_reinstalled_node_unchanged(rebuilt):
     before, rebuilt.refusing["n2"] = rebuilt.files("n2"), "check"
     with pytest.raises(HbError, match="all steps were undone"):
@@ -425,6 +430,7 @@ def test_joining_node_is_refused_if_its_heartbeat_disk_has_same_name_but_is_not_
         rebuilt.set_up()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("source", "other"), [("n1", "n3"), ("n3", "n2")])
 @pytest.mark.parametrize("failing", ["", "n1", "n2"])
 def test_a_third_node_joins_and_an_interrupted_join_is_continued(pair, disk, source, other, failing):
@@ -522,7 +528,7 @@ def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, message,
     assert message.splitlines()[-1] in str(refused.value)
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", released.RELEASES)
 @pytest.mark.parametrize("step", ["service look", "service parts", "service obstacles"])
 def test_step_sent_to_node_of_older_release_names_both_versions(
@@ -566,7 +572,7 @@ node_steps.run_remote_step(Root(pathlib.Path(sys.argv[1])), "n2")
 """
 
 
-@pytest.mark.patient
+@pytest.mark.slow
 def test_remote_setup_process_holds_lock_and_exits_when_its_ssh_session_ends(tmp_path):
     argv, request = [sys.executable, "-c", LONG_STEP, str(tmp_path)], b'{"do": "long", "service": "web"}'
     with subprocess.Popen(
@@ -635,6 +641,7 @@ def test_offer_of_a_watchdog_shows_its_timeout_and_follows_the_answer(answer, ti
     assert (chosen.uses_watchdog, chosen.timeout_s) == (answer, timeout_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["setup n2 --networks-alone", "check", "keygen", "daemon"])
 def test_in_fips_mode_a_command_is_refused_in_one_line(tmp_path, command):
     (tmp_path / "sitecustomize.py").write_text("import hashlib\nhashlib.blake2b = lambda data=b'': None\n")
