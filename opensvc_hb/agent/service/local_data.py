@@ -135,6 +135,17 @@ def _update_record(
     return [used.place for used in current]
 
 
+def note_left_behind(root: Root, svcname: str, places: Sequence[DataPlace]) -> None:
+    """Record the places that `hbmgr add` has not moved; raises HbError and OSError.
+
+    The application may never be seen to write there. Like any place, each warns until the file covers it.
+    """
+    if places:
+        by_path = {used.place.path: used for used in used_places.read(root, svcname)}
+        by_path.update({place.path: UsedPlace(place, (place.path,)) for place in places})
+        used_places.save(root, svcname, sorted(by_path.values()))
+
+
 def has_records(root: Root, svcname: str) -> bool:
     try:
         return used_places.path_of(root, svcname).exists() or bool(recent_writes.read(root, svcname))

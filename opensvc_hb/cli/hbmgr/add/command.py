@@ -16,6 +16,7 @@ from functools import partial
 from typing import Container, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.service.local_data import forget_local_data, note_left_behind
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import app_check, data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
@@ -197,12 +198,16 @@ class AddCommand:
     def _run_steps(self, steps: Sequence[Step]) -> None:
         self._plan_file.parent.mkdir(parents=True, exist_ok=True)
         replace_file(self._plan_file, json.dumps(asdict(self._plan)).encode(), 0o600)
+        # A command that continues an interrupted one does not search for the data again.
+        note_left_behind(self._root, self._svc, self._request.left_behind)
         os.chdir("/")  # a directory that is renamed or mounted must not be in use
         try:
             self._run.run_steps(steps)
         except StepsFailed:
             if not self._run.changed:
                 self._delete_plan()
+            if self._svc not in list_services(self._root):
+                forget_local_data(self._root, self._svc)
             raise
         self._delete_plan()
 

@@ -17,6 +17,7 @@ from opensvc_hb.agent.config.edit_text import delete_sections
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.monitoring.parted_stacks import projects_of
 from opensvc_hb.agent.service.change import split_parameter
+from opensvc_hb.agent.service.local_data import note_left_behind
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.add.data_choice import DataChooser
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk
@@ -290,6 +291,7 @@ class JoinCommand:
         own_step.do()
 
     def _report_result(self, plan: StackPlan) -> None:
+        note_left_behind(self._maintenance.root, self._name, self._left_behind)
         report_differences(self._maintenance.root, self._name, self._procedure)
         self._transfer.report_old_files(plan.suffix)
         for place in self._left_behind:

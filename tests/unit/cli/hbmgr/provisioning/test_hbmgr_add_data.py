@@ -18,6 +18,7 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.host_check import DeviceFacts
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Terminal
@@ -358,6 +359,8 @@ def test_hint_that_stays_behind_is_a_warning(cluster, tmp_path, words, left):
     cluster.seen["n1"]["service places"] = {"places": [], "hints": hints}
     output = cluster.add_all(*words)[1]
     assert [name for name in doubts if f"({name}) does not move with web" in output] == left
+    recorded = [used.place.usage for used in used_places.read(cluster.roots["n1"], "web")]
+    assert [name for name in doubts if name in recorded] == left
 
 
 def test_other_unit_that_uses_the_data_is_named_before_anything_stops(cluster):
