@@ -40,6 +40,13 @@ class DescribedFact(NamedTuple):
     must_match: bool = False
 
 
+class Age(NamedTuple):
+    """What tells whether a node's file or image is newer than that of another node."""
+
+    written_ns: Optional[int] = None  # the file's last change, or the image's build
+    has_changed: Mapping[str, bool] = {}  # by peer, since both nodes were equal; a peer may have no entry
+
+
 class Endpoint(NamedTuple):
     """A TCP port of a service's address, at which `hbmgr drill` may find the service."""
 
@@ -56,6 +63,9 @@ class Description:
     failure: str = ""  # the reason why the service could not be described
     has_file: bool = True  # False for a service of scripts alone, whose needs nobody knows
     disks: Mapping[str, UsedDisk] = field(default_factory=dict)  # the mounted disks, by resource ID
+    ages: Mapping[tuple[str, str], Age] = field(default_factory=dict)  # by the kind and the name of a fact
+    # The kind and the name of each fact whose path a user other than root may have chosen.
+    guesses: frozenset[tuple[str, str]] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -231,7 +241,12 @@ def _encode_description(description: Description) -> object:
     disk_rows = [
         DescribedFact(_DISK_ORIGIN, rid, json.dumps(disk)) for rid, disk in description.disks.items()
     ]
-    return sorted((*description.facts, *endpoint_rows, *disk_rows))
+    rows = []
+    for fact in sorted((*description.facts, *endpoint_rows, *disk_rows)):
+        age = description.ages.get((fact.kind, fact.name))
+        is_guessed = (fact.kind, fact.name) in description.guesses
+        rows.append((*fact, is_guessed, age) if age or is_guessed else fact)  # older releases cut a row off
+    return rows
 
 
 def _decode_description(encoded: Any) -> Description:
@@ -240,34 +255,49 @@ def _decode_description(encoded: Any) -> Description:
     facts = []
     endpoints = []
     disks = {}
+    ages = {}
+    guesses = set()
     for row in encoded:
         fact = DescribedFact(*row[: len(DescribedFact._fields)])
+        is_guessed, age, *_ = row[len(fact) :] or (False, None)
+        if is_guessed:
+            guesses.add((fact.kind, fact.name))
+        if age:
+            ages[fact.kind, fact.name] = Age(*age[: len(Age._fields)])
         if fact.origin == _DRILL_ORIGIN:
             endpoints.append(Endpoint(port=fact.kind, address=fact.name))
         elif fact.origin == _DISK_ORIGIN:
             disks[fact.kind] = UsedDisk(*json.loads(fact.name)[: len(UsedDisk._fields)])
         else:
             facts.append(fact)
-    return Description(facts, endpoints, disks=disks)
+    return Description(facts, endpoints, disks=disks, ages=ages, guesses=frozenset(guesses))
 
 
 def _encode_compared(by_svcname: Mapping[str, Sequence[Finding]], key: str) -> dict[str, object]:
-    """0.4.0 takes only whole lines. So another key lists the findings whose lines end in `hbmgr sync`."""
+    """0.4.0 takes only whole lines. So further keys tell the commands in which the lines end."""
     encoded: dict[str, object] = {key: _map_values(encode_differences, by_svcname)}
-    synced = {}
+    synced: dict[str, list[str]] = {}  # 0.5.0 knows only this command
+    other_fixes: dict[str, dict[str, Sequence[str]]] = {}
     for svcname, findings in by_svcname.items():
-        if any(finding.fix for finding in findings):
-            synced[svcname] = [finding.id for finding in findings if finding.fix]
+        for finding in findings:
+            if finding.fix == sync_fix(svcname):
+                synced.setdefault(svcname, []).append(finding.id)
+            elif finding.fix is not None:
+                other_fixes.setdefault(svcname, {})[finding.id] = finding.fix.words
     if synced:
         encoded[f"{key}_synced"] = synced
+    if other_fixes:
+        encoded[f"{key}_fixes"] = other_fixes
     return encoded
 
 
 def _decode_compared(encoded: Any, key: str) -> dict[str, Sequence[Finding]]:
     by_svcname = {}
     for svcname, texts in encoded.get(key, {}).items():
-        synced_ids = encoded.get(f"{key}_synced", {}).get(svcname, ())
-        by_svcname[svcname] = _decode_differences(texts, dict.fromkeys(synced_ids, sync_fix(svcname)))
+        fix_by_id = dict.fromkeys(encoded.get(f"{key}_synced", {}).get(svcname, ()), sync_fix(svcname))
+        for finding_id, words in encoded.get(f"{key}_fixes", {}).get(svcname, {}).items():
+            fix_by_id[finding_id] = Fix(tuple(words))
+        by_svcname[svcname] = _decode_differences(texts, fix_by_id)
     return by_svcname
 
 

@@ -47,3 +47,10 @@ def escape_document(json_value: Any) -> Any:
     if isinstance(json_value, (list, tuple)):
         return [escape_document(item) for item in json_value]
     return json_value
+
+
+def size_text(size_bytes: int) -> str:
+    for unit, unit_bytes in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20)):
+        if size_bytes >= unit_bytes:
+            return f"{size_bytes / unit_bytes:.3g} {unit}"
+    return f"{size_bytes >> 10} KiB"

@@ -10,11 +10,12 @@ import os
 import pwd
 import re
 from pathlib import Path
-from typing import Iterable, Iterator, Sequence
+from typing import Iterable, Iterator, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.managers.packages import Package, Packages, settings_named_like
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import contains, is_below, link_of
 
 FILES_MAX = 2000
@@ -90,10 +91,19 @@ def settings_texts(paths: Iterable[str]) -> Iterator[tuple[str, str]]:
             continue
         if entry.is_dir() and len(entries) < FILES_MAX:
             entries += [entry / name for name in sorted(names_in(entry))]
-        elif entry.is_file() and entry.stat().st_size < FILE_BYTES_MAX:
-            text = text_of(entry)
-            if not text.startswith("#!"):
+        else:
+            text = _small_text(entry)
+            if text is not None and not text.startswith("#!"):
                 yield str(entry), without_comments(text)
+
+
+def _small_text(path: Path) -> Optional[str]:
+    """Return None for anything but a small regular file. A user may put a pipe or a device in its place."""
+    with contextlib.suppress(OSError), open_regular(os.path.realpath(path)) as file:
+        size_bytes = os.fstat(file.fileno()).st_size
+        if size_bytes < FILE_BYTES_MAX:
+            return os.fsdecode(file.read(size_bytes)).rstrip("\n")
+    return None
 
 
 def without_comments(text: str) -> str:

@@ -1,19 +1,21 @@
 """Which files does an application use besides its settings? Those that the settings name, and mapped ones.
 
-No file format is known, so each answer is a guess that may only warn. Files that each node makes for itself
+No file format is known, so each answer is a guess that fails no start. Files that each node makes for itself
 are left out, because `hbmgr sync` would otherwise replace them. Changes nothing.
 """
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import os
 import re
 from itertools import islice
 from pathlib import Path
-from typing import Callable, Iterable, Iterator, Sequence
+from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.safe_paths import other_writer
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking.data_paths import is_below, is_disk_type, is_node_folder
 from opensvc_hb.linux.tracking.settings import paths_in, settings_texts
@@ -41,6 +43,13 @@ def is_system_file(path: str) -> bool:
     return _OF_THE_SYSTEM.match(os.path.realpath(path)) is not None
 
 
+class NamedFiles(NamedTuple):
+    """The files that settings name."""
+
+    by_root: list[str]  # those named by settings that only root can change
+    by_users: list[str]  # the others; a user could name any file of the node
+
+
 class UsedFiles:
     """Finds files on the node's own disks; other file systems may be a service's, or hang."""
 
@@ -52,11 +61,25 @@ class UsedFiles:
             if mount.mount_point != "/" and not is_the_nodes:
                 self._other_mounts.append(mount.mount_point)
 
-    def named_in(self, settings: Iterable[str]) -> list[str]:
+    def named_in(self, settings: Iterable[str], guessed_settings: Iterable[str] = ()) -> NamedFiles:
         """Return the files that these settings name, also through further settings."""
+        of_users = list(guessed_settings)
+
+        def is_roots(source: str) -> bool:
+            with contextlib.suppress(OSError):
+                if other_writer(source) is None:
+                    return True
+            of_users.append(source)
+            return False
+
+        by_root = self._named_in(settings, is_roots)
+        by_users = self._named_in(of_users, bool)
+        return NamedFiles(by_root, [path for path in by_users if path not in by_root])
+
+    def _named_in(self, settings: Iterable[str], is_read: Callable[[str], bool]) -> list[str]:
         found: dict[str, None] = {}
         sources = list(dict.fromkeys(filter(self._is_wanted, settings)))
-        for source in sources:  # the list grows during the loop
+        for source in filter(is_read, sources):  # the list grows during the loop
             for _, text in settings_texts([source]):
                 for path in filter(self._counts, self._candidates(text)):
                     found[path] = None

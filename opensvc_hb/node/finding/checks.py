@@ -46,6 +46,10 @@ def sync_fix(svcname: str) -> Fix:
     return command("hbmgr", "sync", svcname)
 
 
+def fetch_fix(svcname: str, spare_node: str) -> Fix:
+    return command("hbmgr", "sync", svcname, "--fetch-from", spare_node)
+
+
 def with_sync_fix(finding: Finding, svcname: str, of_running_node: Sequence[Finding]) -> Finding:
     """Give a spare node's finding `hbmgr sync` as its fix, if that would end it."""
     if "sendable" not in finding.facts or any(other.subject == finding.subject for other in of_running_node):

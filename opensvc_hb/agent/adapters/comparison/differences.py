@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+from dataclasses import replace
+from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
+from opensvc_hb.agent.adapters.comparison.ages import AGED_KINDS, Ages, latest_change_ns
 from opensvc_hb.agent.adapters.comparison.facts import (
     ADDRESS_ORIGIN,
     CONTENT_ORIGIN,
@@ -12,24 +17,31 @@ from opensvc_hb.agent.adapters.comparison.facts import (
 )
 from opensvc_hb.agent.adapters.comparison.probes import KINDS, has_image_content
 from opensvc_hb.agent.adapters.comparison.sources import FILES_MAX, files_in
-from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, stack_obstacles
-from opensvc_hb.agent.adapters.repairs import advice_for, is_synced
+from opensvc_hb.agent.adapters.comparison.stacks import described_stacks, holds_settings, stack_obstacles
+from opensvc_hb.agent.adapters.repairs import advice_for, is_synced, library_command
 from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.support.last_equal import Newer, file_name, remember
+from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.stack import KeptStacks
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.safe_paths import UnsafeLink, real_path
+from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.comparison_records import (
     START_FAILS,
     UNLIKE,
+    Age,
     DescribedFact,
     Description,
     not_compared,
 )
-from opensvc_hb.node.finding.checks import sync_fix
+from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import HoldingKind, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists
+_OWN_FILE_ORIGIN = "own file"  # its facts are only remembered; their names are relative to `etc/opensvc`
+_GUESS_ADVICE = "a user of the service can choose this path, so sync sends it only if config_paths names it"
 
 
 def _fact_finding(theirs: DescribedFact, variant: str, prevents: bool, **facts: str) -> Finding:
@@ -62,8 +74,52 @@ def _prevents_start(theirs: DescribedFact, own_value: str) -> bool:
     return theirs.must_match or (theirs.must_exist and not own_value)
 
 
+def _tree_with_further_file(theirs: DescribedFact, description: Description) -> str:
+    """Return the innermost compared tree around a file that the running node lacks; else ""."""
+    if theirs.kind != "file" or theirs.value:
+        return ""
+    trees = [fact.name for fact in description.facts if fact.kind == "settings in"]
+    return max((tree for tree in trees if is_below(theirs.name, [tree])), default="")
+
+
+def _is_empty(tree: str, description: Description) -> bool:
+    return not any(
+        fact.kind == "file" and fact.value and is_below(fact.name, [tree]) for fact in description.facts
+    )
+
+
+def _unfollowed_link(path: str) -> Optional[UnsafeLink]:
+    try:
+        real_path(path)
+    except OSError as error:
+        return error if isinstance(error, UnsafeLink) else None
+    return None
+
+
 class NodeComparison(ServiceFacts):
     """One service on this node, which can also be compared with another node's description."""
+
+    def describe(self) -> Description:
+        """Add what lets another node tell which version is the newer one."""
+        description = super().describe()
+        ages = Ages(self._loader.root, [node for node in self.config.nodes if node != self._loader.node])
+        by_key = {}
+        for fact in description.facts:
+            if fact.kind in AGED_KINDS and fact.value:
+                by_key[fact.kind, fact.name] = ages.age(fact)
+            elif fact.kind == "settings in":  # a removal changes the time of its directory
+                folders = {Path(file).parent for file in files_in(fact.name)}
+                by_key[fact.kind, fact.name] = Age(latest_change_ns([Path(fact.name), *folders]))
+        return replace(description, facts=[*description.facts, *self._own_file_facts()], ages=by_key)
+
+    def _own_file_facts(self) -> Iterator[DescribedFact]:
+        """Yield the service's file and scripts. Other commands than `hbmgr sync` also make them equal."""
+        etc = self._loader.root.etc.resolve()
+        file = Path(self.config.file.path)
+        paths = [str(file), *files_in(str(file.with_suffix(".dir"))), *files_in(str(file.with_suffix(".d")))]
+        for path in dict.fromkeys(map(os.path.realpath, paths)):
+            fact = self._described(_OWN_FILE_ORIGIN, Fact("file", path))
+            yield fact._replace(name=file_name(etc, Path(path)))
 
     def _facts_to_compare(self, described: Sequence[DescribedFact]) -> list[DescribedFact]:
         """Return the facts whose origins this node has, and one for each file that only this node has."""
@@ -74,12 +130,16 @@ class NodeComparison(ServiceFacts):
         ]
         own_files: set[str] = set()
         for fact in facts:
-            if fact.kind == "settings in":
+            if fact.kind == "settings in" and not self._is_library(fact.name):
                 own_files.update(files_in(fact.name))
         for path in sorted(own_files - {fact.name for fact in described}):
             if self._is_compared(path):
                 facts.append(DescribedFact("", "file", path))
         return facts
+
+    def _is_library(self, tree: str) -> bool:
+        """Tell whether containers read a directory that is too large on this node to hold settings."""
+        return tree in self._read_only_paths and not holds_settings(tree)
 
     def _port_difference(self, owner: str, theirs: DescribedFact) -> Optional[Finding]:
         """A port can be accepted, because the settings of this node may name another one."""
@@ -96,6 +156,12 @@ class NodeComparison(ServiceFacts):
             return self._port_difference(owner, theirs)
         if kind == "too many files in":
             return _fact_finding(theirs, "large-tree", prevents=False, count=str(FILES_MAX))
+        if kind == "settings in" and self._is_library(name):
+            advice = f"to copy the rest, on {self._loader.node}: {library_command(name, owner)}"
+            library = theirs._replace(kind="directory")
+            return _fact_finding(
+                library, "value", False, here="large", there="small", peer=owner, advice=advice
+            )
         if kind not in (*KINDS, "settings in") and not is_of_driver:
             return _fact_finding(theirs, "unread", prevents=False, reason="not compared")
         own_fact = self._driver_facts.get((theirs.origin, kind, name), Fact(kind, name))
@@ -113,17 +179,77 @@ class NodeComparison(ServiceFacts):
     def differences(self, owner: str, description: Description) -> Iterator[Finding]:
         """Yield a finding for each fact that differs here. Only a harmless one can be accepted."""
         contents = {fact.name: fact.value for fact in description.facts if fact.origin == CONTENT_ORIGIN}
-        for fact in self._facts_to_compare(description.facts):
+        ages = Ages(self._loader.root, [owner])
+        facts = self._facts_to_compare(description.facts)
+        equal_versions = self._equal_own_files(description, ages)
+        differing_files = []
+        for fact in facts:
+            versions = ages.versions(fact)  # read first, so that a later edit cannot count as equal
             difference = self._difference(owner, fact)
-            if difference is None or (self._is_accepted(fact.name) and not difference.prevents):
-                continue
-            if fact.kind != "docker image" or not has_image_content(
-                "docker", fact.name, contents.get(fact.name, "")
+            if difference is None or (
+                fact.kind == "docker image"
+                and has_image_content("docker", fact.name, contents.get(fact.name, ""))
             ):
-                yield difference
+                equal_versions.update(versions)
+            elif difference.prevents or not self._is_accepted(fact.name):
+                if fact.kind in ("file", "settings in"):
+                    differing_files.append(fact.name)
+                yield self._advised(difference, fact, description, ages, owner)
+        trees = [fact.name for fact in facts if fact.kind == "settings in"]
+        trees = [tree for tree in trees if not any(is_below(file, [tree]) for file in differing_files)]
+        with contextlib.suppress(HbError, OSError):  # a disk that cannot be written has its own alarm
+            remember(self._loader.root, owner, ages.equal(equal_versions, trees, self._is_followed))
         for difference in self._stack_differences(owner, description):
             if difference.prevents or not self._is_accepted(difference.subject):
                 yield difference
+
+    def _equal_own_files(self, description: Description, ages: Ages) -> dict[str, str]:
+        equal: dict[str, str] = {}
+        for fact in description.facts:
+            if fact.origin == _OWN_FILE_ORIGIN:
+                versions = ages.versions(fact)
+                if self._fact_value(Fact("file", str(self._loader.root.etc / fact.name))) == fact.value:
+                    equal.update(versions)
+        return equal
+
+    def _advised(
+        self, difference: Finding, theirs: DescribedFact, description: Description, ages: Ages, owner: str
+    ) -> Finding:
+        """Change the advice of a difference that a plain sync would not end."""
+        if difference.fix is None:
+            return difference
+        tree = _tree_with_further_file(theirs, description)
+        if not description.guesses.isdisjoint([(theirs.kind, theirs.name), ("settings in", tree)]):
+            return difference.with_facts(advice=_GUESS_ADVICE)._replace(fix=None)
+        link = _unfollowed_link(theirs.name) if theirs.name.startswith("/") else None
+        if link is not None:
+            return difference.with_facts(advice=f"{link}; add its target to config_paths")
+        if theirs.kind not in AGED_KINDS or difference.facts["here"] == "missing":
+            return difference
+        node = self._loader.node
+        fetched = difference._replace(fix=fetch_fix(self.config.svcname, node))
+        if not theirs.value:
+            return difference if self._is_deleted_there(theirs, description, ages, owner) else fetched
+        age = description.ages.get((theirs.kind, theirs.name), Age())
+        newer = ages.newer(theirs, age, node, owner)
+        if newer is Newer.RECEIVER:
+            return fetched.with_facts(advice=f"it is newer on {node}")
+        if newer is Newer.UNKNOWN and age.has_changed.get(node):
+            return difference.with_facts(advice="both nodes have changed it")
+        return difference
+
+    def _is_deleted_there(
+        self, theirs: DescribedFact, description: Description, ages: Ages, owner: str
+    ) -> bool:
+        """Tell whether the running node may have deleted what it lacks, so that a sync would remove it."""
+        tree = _tree_with_further_file(theirs, description)
+        is_needed = theirs.kind != "file" or theirs.must_exist or theirs.name in self._scripts
+        if is_needed or (tree and _is_empty(tree, description)):
+            return False
+        age = description.ages.get(("settings in", tree), Age())
+        if not tree or tree in self._read_only_paths:  # here only a record proves it
+            age = Age(written_ns=0)
+        return ages.newer(theirs, age, self._loader.node, owner) is not Newer.RECEIVER
 
     def _stack_differences(self, owner: str, description: Description) -> Iterator[Finding]:
         """Keep the running node's descriptions of the stacks, and yield what a start here could not make."""
@@ -156,11 +282,18 @@ class NodeComparison(ServiceFacts):
         return findings
 
     def _joined(self, kind: Finding, differences: Sequence[Finding]) -> Finding:
-        fix = next((difference.fix for difference in differences if difference.fix), None)
-        return kind._replace(subject=self._loader.node, fix=fix, variant="sync" if fix else "")
+        """A fetch comes first: a plain sync would only ask whether to replace the newer versions."""
+        fixes = [difference.fix for difference in differences]
+        node = self._loader.node
+        svcname = self.config.svcname
+        for variant, fix in (("", fetch_fix(svcname, node)), ("sync", sync_fix(svcname))):
+            if fix in fixes:
+                return kind._replace(subject=node, fix=fix, variant=variant)
+        return kind._replace(subject=node)
 
     def _joined_warnings(self, owner: str, warnings: Sequence[Finding]) -> Finding:
-        shown = warnings[:DIFFS_MAX]
+        fetch = fetch_fix(self.config.svcname, self._loader.node)
+        shown = sorted(warnings, key=lambda warning: warning.fix != fetch)[:DIFFS_MAX]
         causes = "; ".join(warning.cause for warning in shown)
         if len(warnings) > DIFFS_MAX:
             causes += "; and more"

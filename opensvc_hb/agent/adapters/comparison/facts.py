@@ -7,7 +7,7 @@ import os
 import re
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Iterator, Sequence
+from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.adapters.comparison.probes import image_content, probe
 from opensvc_hb.agent.adapters.comparison.sources import (
@@ -57,6 +57,14 @@ from opensvc_hb.node.ownership import Holding, HoldingKind
 SYSTEM_ORIGIN = "system"
 ADDRESS_ORIGIN = "at "  # followed by the address at which a port must be free
 CONTENT_ORIGIN = "image content"  # its facts have a digest of the image, and only excuse a different ID
+TREE_KINDS = ("settings in", "too many files in")
+
+
+class _Found(NamedTuple):
+    """Facts, by who has chosen their objects."""
+
+    known: list[Fact]  # root has
+    guessed: list[Fact]  # another user may have, by a file or a process; these are compared, and never sent
 
 
 @cache
@@ -72,6 +80,7 @@ class ServiceFacts:
         self._held = uses
         self._digest_key = key
         self._graph = UnitGraph(run)
+        self._packages = Packages(run)
         self.config = loader.read_config(name)
         self.section = loader.settings_section
         needed = [
@@ -112,36 +121,55 @@ class ServiceFacts:
             return f"#{hashlib.blake2b(fact_value, key=self._digest_key, digest_size=8).hexdigest()}"
         return "present" if fact_value is True else str(fact_value or "")[:200]
 
-    def _config_facts(self, units: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
-        paths = read_paths(self.config, self.section, "config_paths")
-        if not paths:
-            servers = server_packages(Packages(run), units, pids) if units else []
-            paths = tuple(guess_config_paths(units, pids, servers))
-        for user in login_users(list(filter(self._is_compared, paths))):
-            yield Fact("uid of", user)
-            yield Fact("groups of", user)
-        for stack in self.stacks:
-            for path in read_only_paths(stack, self._is_followed):
-                if holds_settings(path):
-                    paths += (path,)
-                else:
-                    yield Fact("directory" if Path(path).is_dir() else "system file", path)
+    def _guessed_config_paths(self, pids: Sequence[int]) -> list[str]:
+        units = units_of(self._held)
+        servers = server_packages(self._packages, units, pids) if units else []
+        return guess_config_paths(units, pids, servers)
+
+    def _config_paths(self, pids: Sequence[int], root_pids: Sequence[int]) -> tuple[list[str], list[str]]:
+        """Return the paths of the settings, and separately those that only another user's process shows."""
+        paths = list(read_paths(self.config, self.section, "config_paths"))
+        if paths:
+            return paths, []
+        paths = self._guessed_config_paths(root_pids)
+        of_all = self._guessed_config_paths(pids) if len(pids) > len(root_pids) else []
+        return paths, [path for path in of_all if not is_below(path, paths)]
+
+    def _tree_facts(self, paths: Sequence[str]) -> Iterator[Fact]:
         for path in filter(self._is_compared, (file.rstrip("/") for file in paths)):
             files = files_in(path)
             yield from (Fact("file", file) for file in files or [path])
             yield Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, "")
 
-    def _general_facts(self) -> list[Fact]:
+    @cached_property
+    def _read_only_paths(self) -> list[str]:
+        paths: list[str] = []
+        for stack in self.stacks:
+            paths += read_only_paths(stack, self._is_followed)
+        return paths
+
+    def _read_only_facts(self) -> Iterator[Fact]:
+        for path in self._read_only_paths:
+            if holds_settings(path):
+                yield from self._tree_facts([path])
+            else:
+                yield Fact("directory" if Path(path).is_dir() else "system file", path)
+
+    def _general_facts(self) -> _Found:
         """Return the facts that follow from the service's data, containers and processes."""
         containers = self._ports.containers
         pids = []
+        root_pids = []
         uids: list[int] = []
         for pid in service_pids(self._loader.root, self.config.svcname, self._held):
             status = text_of(f"/proc/{pid}/status")
             is_in_container = re.search(r"\nNSpid:\s+\d+\t", status)
             if not is_in_container:
+                real_uids = list(map(int, re.findall(r"\nUid:\s+(\d+)", status)))
                 pids.append(pid)
-                uids += map(int, re.findall(r"\nUid:\s+(\d+)", status))
+                uids += real_uids
+                if real_uids in ([0], [os.geteuid()]):
+                    root_pids.append(pid)
         facts: list[Fact] = []
         for mount_point in self._mounts:
             facts += owner_facts(Path(mount_point), uids, bool(containers))
@@ -150,11 +178,29 @@ class ServiceFacts:
                 facts.append(Fact(f"{container.engine} image", container.image, must_exist=True))
         for stack in self.stacks:
             facts += image_facts(stack)
-        config_facts = list(self._config_facts(units_of(self._held), pids))
-        facts += config_facts
-        facts += self._used_file_facts([fact.name for fact in config_facts if fact.kind == "file"], pids)
-        facts += process_facts(pids)
         facts += log_facts(uids)
+        found = self._path_facts(pids, root_pids)
+        return _Found(
+            self._without_made_folders([*facts, *found.known]), self._without_made_folders(found.guessed)
+        )
+
+    def _path_facts(self, pids: Sequence[int], root_pids: Sequence[int]) -> _Found:
+        """Return the facts of the settings, of the files that these name, and of what the processes use."""
+        user_pids = [pid for pid in pids if pid not in root_pids]
+        paths, guessed_paths = self._config_paths(pids, root_pids)
+        settings = _Found(
+            [*self._tree_facts(paths), *self._read_only_facts()], [*self._tree_facts(guessed_paths)]
+        )
+        known = list(settings.known)
+        for user in login_users(list(filter(self._is_compared, [*paths, *guessed_paths]))):
+            known += [Fact("uid of", user), Fact("groups of", user)]
+        used = self._used_file_facts(settings, root_pids, user_pids)
+        return _Found(
+            known=[*known, *used.known, *process_facts(root_pids)],
+            guessed=[*settings.guessed, *used.guessed, *process_facts(user_pids)],
+        )
+
+    def _without_made_folders(self, facts: Sequence[Fact]) -> list[Fact]:
         return [
             fact for fact in facts if not (fact.kind == "directory" and self._is_made_at_start(fact.name))
         ]
@@ -165,30 +211,37 @@ class ServiceFacts:
                 return True
         return False
 
-    def _used_file_facts(self, config_files: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
-        """Yield the files that the settings and the units name, and those that the processes have mapped."""
+    def _used_file_facts(
+        self, settings: _Found, root_pids: Sequence[int], user_pids: Sequence[int]
+    ) -> _Found:
+        """Return the files that the settings and the units name, and those that the processes have mapped."""
+        config_files = [fact.name for fact in settings.known if fact.kind == "file"]
         sources = [path for path in config_files if "-available/" not in path]  # these count by their links
         for unit in units_of(self._held):
             sources += paths_of_unit(unit, with_ours=False)
             sources += [file.path for file in self._graph.settings_of(unit).environment_files]
-        written = {write.path for write in recent_writes.read(self._loader.root, self.config.svcname)}
-        for pid in pids:
-            written.update(path for path, _ in written_files(pid))
+        left_out = {write.path for write in recent_writes.read(self._loader.root, self.config.svcname)}
+        left_out.update(config_files)
+        for pid in (*root_pids, *user_pids):
+            left_out.update(path for path, _ in written_files(pid))
         finder = UsedFiles(read_mounts(), self._is_followed)
-        paths = finder.named_in(sources)
-        paths += finder.mapped_by(pid for pid in pids if not is_our_cmd(command_line(pid)))
+        named = finder.named_in(sources, [fact.name for fact in settings.guessed if fact.kind == "file"])
+        known_paths = [*named.by_root, *finder.mapped_by(_without_ours(root_pids))]
+        guessed_paths = [*named.by_users, *finder.mapped_by(_without_ours(user_pids))]
+        found = _Found([], [])
         read_count = 0
-        for path in dict.fromkeys(paths):
-            if path in written or path in config_files:
+        for path in dict.fromkeys((*known_paths, *guessed_paths)):
+            if path in left_out:
                 continue
+            facts = found.known if path in known_paths else found.guessed
             if is_installed(path) or read_count == FILES_MAX:
-                yield Fact("system file", path)
+                facts.append(Fact("system file", path))
             else:
                 read_count += 1
-                yield Fact("file", path)
+                facts.append(Fact("file", path))
+        return found
 
-    def _facts_by_origin(self) -> dict[str, list[Fact]]:
-        general_facts = self._general_facts()
+    def _facts_by_origin(self, general_facts: Sequence[Fact]) -> dict[str, list[Fact]]:
         programs = [fact.name for fact in general_facts if fact.kind == "program"]
         by_origin = {
             "": [fact for fact in general_facts if fact.kind != "system file"],
@@ -200,10 +253,23 @@ class ServiceFacts:
             by_origin[script] = [Fact("file", script)]
         return by_origin
 
-    def _holding_facts(self) -> list[DescribedFact]:
+    def _guesses(self, general: _Found) -> frozenset[tuple[str, str]]:
+        """Return the kind and the name of each fact whose object only another user than root has named."""
+        if not general.guessed:
+            return frozenset()
+        known = list(self._driver_facts.values())
+        for facts in self._facts_by_origin(general.known).values():
+            known += facts
+        files = {fact.name for fact in known if fact.kind in ("file", "program")}
+        trees = [fact.name for fact in known if fact.kind in TREE_KINDS]
+        guessed = [fact for fact in general.guessed if not is_below(fact.name, trees)]
+        guessed = [fact for fact in guessed if fact.kind in TREE_KINDS or fact.name not in files]
+        return frozenset(_keys(guessed) - _keys(known))
+
+    def _holding_facts(self, general: _Found) -> list[DescribedFact]:
         """Return the facts that no driver gives; of two facts about one object, the stricter one counts."""
         strictest: dict[tuple[str, str], tuple[str, Fact]] = {}
-        for origin, facts in self._facts_by_origin().items():
+        for origin, facts in self._facts_by_origin([*general.known, *general.guessed]).items():
             compared = [fact for fact in facts if self._is_compared(fact.name)]
             for fact in (*compared, *permission_facts(compared)):
                 _, rival = strictest.get((fact.kind, fact.name), (origin, fact))
@@ -233,7 +299,8 @@ class ServiceFacts:
                 yield DescribedFact("", "port", listener.name, "free")
 
     def describe(self) -> Description:
-        facts = self._holding_facts()
+        general = self._general_facts()
+        facts = self._holding_facts(general)
         facts += self._synced_script_facts()
         for (origin, _, _), fact in self._driver_facts.items():
             facts.append(self._described(origin, fact))
@@ -242,4 +309,12 @@ class ServiceFacts:
         for name in {fact.name for fact in facts if fact.kind == "docker image" and fact.value}:
             facts.append(DescribedFact(CONTENT_ORIGIN, "image content", name, image_content("docker", name)))
         endpoints = [endpoint for endpoint in self._ports.endpoints() if not self._is_accepted(endpoint.port)]
-        return Description(sorted(facts), endpoints)
+        return Description(sorted(facts), endpoints, guesses=self._guesses(general))
+
+
+def _keys(facts: Sequence[Fact]) -> set[tuple[str, str]]:
+    return {(fact.kind, fact.name) for fact in (*facts, *permission_facts(facts))}
+
+
+def _without_ours(pids: Sequence[int]) -> list[int]:
+    return [pid for pid in pids if not is_our_cmd(command_line(pid))]

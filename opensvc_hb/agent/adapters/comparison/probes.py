@@ -10,26 +10,33 @@ import os
 import pwd
 import re
 import shutil
+from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
-from typing import Callable, Mapping, NamedTuple, Sequence
+from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.resource import ActionError, CommandResult, Fact
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.support.last_equal import SMALL_BYTES_MAX
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.safe_paths import open_regular
 
 _IMAGE_SETTINGS = (
     *("Cmd", "Entrypoint", "Env", "User", "WorkingDir", "Volumes"),
     *("ExposedPorts", "Healthcheck", "Labels", "StopSignal"),
 )
+_CREATED = re.compile(r"(?P<second>[\d-]{10}T[\d:]{8})(\.(?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:\d\d)")
+_FIRST_IMAGE_YEAR = 2000  # a reproducible build has a fixed, earlier date
+RunTool = Callable[[Sequence[str]], CommandResult]
 
 
 def _file_head(*paths: str) -> bytes:
     """Return the size and the first megabyte of each regular file."""
     file_bytes = b""
-    for path in (Path(name) for name in paths if Path(name).is_file()):
-        with path.open("rb") as file:
-            file_bytes += b"%d " % path.stat().st_size + file.read(1 << 20)
+    for path in filter(os.path.isfile, paths):
+        with open_regular(os.path.realpath(path)) as file:  # a user may put a device in its place
+            size_bytes = os.fstat(file.fileno()).st_size
+            file_bytes += b"%d " % size_bytes + file.read(min(size_bytes, SMALL_BYTES_MAX))
     return file_bytes
 
 
@@ -83,6 +90,17 @@ def image_content(engine: str, name: str) -> str:
     except (ValueError, LookupError, TypeError, AttributeError):
         return ""
     return hashlib.sha256(content.encode()).hexdigest()[:16]
+
+
+def image_created_ns(engine: str, name: str, run_there: Optional[RunTool] = None) -> Optional[int]:
+    """Return when an image was built; None if that is unknown. `run_there` asks another node."""
+    result = (run_there or run)((engine, "image", "inspect", "--format={{json .Created}}", "--", name))
+    created = _CREATED.search(result.stdout)
+    if created is None:
+        return None
+    moment = datetime.fromisoformat(created["second"] + created["zone"].replace("Z", "+00:00"))
+    created_ns = int(moment.timestamp()) * 10**9 + int((created["fraction"] or "").ljust(9, "0"))
+    return created_ns if moment.year >= _FIRST_IMAGE_YEAR else None
 
 
 def has_image_content(engine: str, name: str, content: str) -> bool:

@@ -31,7 +31,6 @@ from opensvc_hb.cli.hbmgr.provisioning.directories import (
     state_file,
     trusted_path,
 )
-from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import parse_mount
 from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
 from opensvc_hb.linux.managers.external_manager import pid_list
@@ -41,6 +40,7 @@ from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
 from opensvc_hb.linux.tracking.data_paths import is_below, written_files
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import size_text
 
 DATA_LOCK = "hbmgr add"  # the lock that a command holds while it works on a data disk
 _UNFINISHED_FILE = "unfinished"  # marks a copy in progress, with its source and directories

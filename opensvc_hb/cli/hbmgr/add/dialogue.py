@@ -12,6 +12,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     NodeFacts,
 )
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import PROGRAM_KINDS, parse_mount, shared_networks
+from opensvc_hb.parsing.printable import size_text
 
 ALL_STACKS = "all stacks"  # stands for a kind of application in the answer of `choose_programs`
 
@@ -62,7 +63,7 @@ def choose_disk(service: str, node_facts: Mapping[str, NodeFacts], needs_bytes: 
     name_width = max(map(len, disks), default=0)
     for name, disk in disks.items():
         content = " ".join(filter(None, (disk.type or "empty", disk.label and f"'{disk.label}'")))
-        print(f"  {name:<{name_width}}  {questions.size_text(disk.size_bytes):>9}  {content}")
+        print(f"  {name:<{name_width}}  {size_text(disk.size_bytes):>9}  {content}")
     default = _proposed_disk(service, disks, needs_bytes) if has_data else "none"
     return _prompt_optional("Disk for its data", default)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Mapping
 
 from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts
+from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts, refusal_text
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Action, Change
@@ -58,18 +58,18 @@ class FirstSync:
             for step in run.steps():
                 self._procedure.report(f"  {step.text}")
                 step.do()
+        run.remember()
         self._report_left(run)
         return is_agreed
 
     def _is_declined(self, delivery: Delivery, change: Change) -> bool:
-        """A newer file needs no second question: a package that was installed later has newer defaults."""
-        if not (change.services or change.programs):
+        reasons = doubts(delivery, change)
+        if not reasons:
             return False
-        reasons = doubts(change, delivery.node)
         question = f"On {delivery.node}, {change_text(change)}, although {reasons}?"
         if self._confirm(question, default=False):
             return False
-        self._procedure.report(f"warning: {change.name} stays, because {reasons}")
+        self._procedure.report(f"warning: {refusal_text(delivery, change)}")
         return True
 
     def _confirm(self, question: str, default: bool) -> bool:

@@ -7,7 +7,7 @@ from typing import Mapping, Optional
 
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts
+from opensvc_hb.cli.hbmgr.add.sync_run import Delivery, SyncRun, change_text, doubts, refusal_text
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
@@ -59,8 +59,11 @@ class SyncCommand:
         self._declined: list[str] = []
 
     def execute(self) -> ExitCode:
-        if self._options.source not in (None, *self._nodes):
-            raise WrongInvocation(f"sync --from: write {' or '.join(sorted(self._nodes))}")
+        for option, node in (("--from", self._options.source), ("--fetch-from", self._options.fetch_from)):
+            if node not in (None, *self._nodes):
+                raise WrongInvocation(f"sync {option}: write {' or '.join(sorted(self._nodes))}")
+        if self._options.source and self._options.fetch_from:
+            raise WrongInvocation("sync: write --from for a service that is off, or else --fetch-from")
         self._ask_for_services()
         self._plan()
         self._run.settle_shared_files()
@@ -70,6 +73,7 @@ class SyncCommand:
             withheld = self._run.drop_declined(self._is_declined)
             self._declined += withheld
             self._procedure.run_steps(self._run.steps())
+            self._run.remember()
         return self._report_result()
 
     def _ask_for_services(self) -> None:
@@ -104,13 +108,17 @@ class SyncCommand:
     def _plan_service(self, svcname: str) -> None:
         source = self._source_of(svcname)
         if source is None:
-            remedy = f"name the node that has the right files: hbmgr sync {svcname} --from NODE"
+            named = self._options.fetch_from or "NODE"
+            remedy = f"name the node that has the right files: hbmgr sync {svcname} --from {named}"
             if not self._options.all:
                 raise SetupRefused(f"{svcname} runs on no node; {remedy}")
             self._run.notes.append(f"{svcname} runs on no node, and is left out; {remedy}")
             return
         if source not in self._views[svcname]:
             raise SetupRefused(self._unreachable.get(source) or f"{source} has no file of {svcname}")
+        if self._options.fetch_from:
+            self._plan_fetch(svcname, self._options.fetch_from, source)
+            return
         view = self._views[svcname][source]
         if view.file_error:
             raise SetupRefused(f"{svcname} is not sent, because of its file on {source}: {view.file_error}")
@@ -120,6 +128,22 @@ class SyncCommand:
             if node in self._unreachable and not self._options.dry_run:
                 self._leave_to_daemon(svcname, source, node)
         self._run.plan(svcname, source, [node for node in nodes if node not in self._unreachable])
+
+    def _plan_fetch(self, svcname: str, spare_node: str, running_node: str) -> None:
+        if spare_node == running_node:
+            self._run.notes.append(
+                f"{svcname} runs on {spare_node} itself; to send from there: hbmgr sync {svcname}"
+            )
+            return
+        if spare_node not in self._views[svcname]:
+            raise SetupRefused(self._unreachable.get(spare_node) or f"{spare_node} has no file of {svcname}")
+        for node in (spare_node, running_node):
+            file_error = self._views[svcname][node].file_error
+            if file_error:
+                raise SetupRefused(
+                    f"nothing is fetched, because of the file of {svcname} on {node}: {file_error}"
+                )
+        self._run.plan_fetch(svcname, spare_node, running_node)
 
     def _leave_to_daemon(self, svcname: str, source: str, node: str) -> None:
         request = SyncRequest(service=svcname, node=node)
@@ -141,9 +165,9 @@ class SyncCommand:
         if len(running) > 1:
             raise SetupRefused(f"{where}, so no node is the source: see hbmgr status")
         if chosen not in (None, *running) and not self._options.all:
-            raise SetupRefused(
-                f"{where}, and a sync never writes there: leave out --from, or first: hbmgr off {svcname}"
-            )
+            fetch = f"hbmgr sync {svcname} --fetch-from {chosen}"
+            remedy = f"leave out --from, or take only what is newer on {chosen}: {fetch}"
+            raise SetupRefused(f"{where}, and --from never writes there: {remedy}")
         return running.pop()
 
     def _record_plan(self) -> None:
@@ -151,22 +175,20 @@ class SyncCommand:
         for delivery in self._run.deliveries:
             route = {"service": delivery.service, "from": delivery.source, "to": delivery.node}
             for change in delivery.changes:
-                question = doubts(change, delivery.node)
+                question = doubts(delivery, change)
                 rows.append(
                     {**route, "action": change.action.name.lower(), "name": change.name, "asks": question}
                 )
         self._procedure.result["changes"] = rows
 
     def _is_declined(self, delivery: Delivery, change: Change) -> bool:
-        reasons = doubts(change, delivery.node)
+        reasons = doubts(delivery, change)
         if not reasons or self._options.yes:
             return False
         question = f"On {delivery.node}, {change_text(change)}, although {reasons}?"
         if self._procedure.is_interactive and dialogue.confirm(question, default=False):
             return False
-        source = f" --from {delivery.source}" if self._options.source else ""
-        remedy = f"if {delivery.source} is right: hbmgr sync {delivery.service}{source} --yes"
-        self._declined.append(f"{change.name} stays, because {reasons}; {remedy}")
+        self._declined.append(refusal_text(delivery, change, is_source_named=bool(self._options.source)))
         return True
 
     def _remaining_findings(self) -> list[str]:
@@ -190,10 +212,7 @@ class SyncCommand:
             report("nothing was written")
         elif not left:
             for delivery in self._run.deliveries:
-                verb = "now has" if delivery.changes else "already has"
-                report(
-                    f"{delivery.service}: {delivery.node} {verb} the files and images of {delivery.source}"
-                )
+                report(f"{delivery.service}: {_result_text(delivery)}")
             if not self._run.deliveries:
                 report("there is nothing to send")
         if left:
@@ -204,10 +223,24 @@ class SyncCommand:
         return ExitCode.DONE
 
 
+def _result_text(delivery: Delivery) -> str:
+    node = delivery.node
+    if not delivery.is_fetch:
+        verb = "now has" if delivery.changes else "already has"
+        return f"{node} {verb} the files and images of {delivery.source}"
+    if not delivery.changes:
+        return f"{delivery.source} has nothing newer than {node}"
+    restart = f"svcmgr -s {delivery.service} restart"
+    return (
+        f"{node} now has the newer files and images of {delivery.source}; to use them, on {node}: {restart}"
+    )
+
+
 def _add_options(parser: argparse.ArgumentParser) -> None:
     add_value(parser, "services", "SVC", nargs="*")
     add_flag(parser, "--all", "all services")
     add_value(parser, "--from", "NODE", "the source for a service that is off", dest="source")
+    add_value(parser, "--fetch-from", "NODE", "give the running node what is newer on this spare node")
     add_flag(parser, "--yes", "also replace what is newer there, or used by others")
     add_flag(parser, "--dry-run", "show the plan; write nothing")
 

@@ -10,15 +10,16 @@ import contextlib
 import shlex
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
+from opensvc_hb.agent.adapters.comparison.probes import image_created_ns
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import progress, remote
+from opensvc_hb.agent.support.last_equal import MISSING, image_name
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr.add.node_calls import Reply, query_node
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client
-from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     Action,
     Change,
@@ -28,10 +29,13 @@ from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import (
     Outcome,
     SyncRequest,
 )
+from opensvc_hb.cli.hbmgr.provisioning.syncing.older_release import with_doubt_of_source
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 from opensvc_hb.linux.process.programs import NO_TIME_LIMIT
+from opensvc_hb.node.finding.checks import fetch_fix
+from opensvc_hb.parsing.printable import size_text
 
 _PULL_LIMIT_S = 3600.0
 
@@ -44,18 +48,40 @@ class Delivery:
     source: str
     node: str
     changes: list[Change]
-    is_unfinished: bool = False
+    offer: Offer
+    found: Comparison  # the receiving node's answer to the offer
+    is_fetch: bool = False  # True if the receiving node runs the service
 
 
-def doubts(change: Change, node: str) -> str:
+def doubts(delivery: Delivery, change: Change) -> str:
     """Return why a change needs a person's consent; "" if it needs none."""
+    node = delivery.node
     reasons = []
-    if change.is_newer:
-        reasons.append(f"only {node} has it" if change.action is Action.REMOVE else f"it is newer on {node}")
+    if change.doubt is not None:
+        reasons.append(change.doubt.value.format(node=node, source=delivery.source))
     users = [*(f"the service {name}" for name in change.services), *change.programs]
     if users:
         reasons.append(f"on {node} it is used by {', '.join(users)}")
     return "; ".join(reasons)
+
+
+def refusal_text(delivery: Delivery, change: Change, is_source_named: bool = False) -> str:
+    """Return why a change is left out, with the command for each decision."""
+    sync = f"hbmgr sync {delivery.service}"
+    if delivery.is_fetch:
+        forward = fetch_fix(delivery.service, delivery.source).line
+    else:
+        forward = f"{sync} --from {delivery.source}" if is_source_named else sync
+    reasons = doubts(delivery, change)
+    text = f"{change.name} stays, because {reasons}; if {delivery.source} is right: {forward} --yes"
+    if change.doubt is None or delivery.is_fetch:
+        return text
+    back = (
+        f"{sync} --from {delivery.node}"
+        if is_source_named
+        else fetch_fix(delivery.service, delivery.node).line
+    )
+    return f"{text}; if {delivery.node} is right: {back}"
 
 
 def change_text(change: Change) -> str:
@@ -69,8 +95,9 @@ def change_text(change: Change) -> str:
     return f"{text} (was {change.former})" if change.former else text
 
 
-def _changed_at(change: Change) -> int:
-    return 0 if change.entry is None else change.entry.mtime_ns
+def _rank(change: Change) -> tuple[bool, int]:
+    """Of two opposite changes, the one with the higher rank brings the later version."""
+    return change.doubt is None, 0 if change.entry is None else change.entry.mtime_ns
 
 
 class SyncRun:
@@ -107,17 +134,54 @@ class SyncRun:
                     offer, found = self._compare(
                         source, replace(request, further_files=found.missing_system_files)
                     )
-                self.deliveries.append(
-                    Delivery(service, source, node, list(found.changes), found.is_unfinished)
-                )
+                self.deliveries.append(Delivery(service, source, node, list(found.changes), offer, found))
                 self.left += [f"on {node}: {line}" for line in found.manual]
                 self.notes += offer.notes
 
+    def plan_fetch(self, service: str, spare_node: str, running_node: str) -> None:
+        """Plan that the running node gets what a sync would not replace or remove without a question."""
+        offer, found = self._compare(running_node, SyncRequest(service, node=spare_node))
+        if offer.last_equal is None or found.equal is None:
+            node = running_node if offer.last_equal is None else spare_node
+            switch = f"hbmgr switch {service} --to {spare_node}"
+            remedy = f"upgrade it, or move the service to the newer files: {switch}"
+            raise SetupRefused(f"the release of {node} cannot fetch: {remedy}")
+        doubted = [change for change in found.changes if change.doubt is not None]
+        request = SyncRequest(
+            service,
+            node=running_node,
+            further_paths=(*found.kept, *(change.name for change in doubted if change.image is None)),
+            further_images=tuple(change.image for change in doubted if change.image is not None),
+        )
+        offer = self.query(spare_node, "offer", request, Offer)
+        offer = replace(offer, trees=(), guarded_trees=(), units=(), absent=(), requirements=())
+        wanted = {change.record_name for change in doubted}
+        outdated = {change.record_name for change in found.changes} - wanted
+        found = self._answer_to(offer, service, running_node)
+        changes = []
+        for change in found.changes:
+            is_later = change.doubt is None and change.record_name not in outdated
+            if change.action is not Action.PERMIT and (is_later or change.record_name in wanted):
+                changes.append(replace(change, programs=()))  # the service's own programs are meant
+        self.deliveries.append(
+            Delivery(service, spare_node, running_node, changes, offer, found, is_fetch=True)
+        )
+        self.left += [f"on {running_node}: {line}" for line in found.manual]
+
     def _compare(self, source: str, request: SyncRequest) -> tuple[Offer, Comparison]:
         offer = self.query(source, "offer", request, Offer)
-        return offer, self.query(
-            request.node, "compare", SyncRequest(request.service, offer=offer), Comparison
-        )
+        return offer, self._answer_to(offer, request.service, request.node)
+
+    def _answer_to(self, offer: Offer, service: str, node: str) -> Comparison:
+        found = self.query(node, "compare", SyncRequest(service, offer=offer), Comparison)
+        if found.equal is not None:
+            return found
+
+        def created_ns(image: Image) -> Optional[int]:
+            return image_created_ns(image.engine, image.name, lambda argv: run(self._argv(node, argv)))
+
+        changes = tuple(with_doubt_of_source(change, offer, created_ns) for change in found.changes)
+        return replace(found, changes=changes)
 
     def settle_shared_files(self) -> None:
         """Send a file of several services once. If their sources disagree, only the newest version counts."""
@@ -139,9 +203,9 @@ class SyncRun:
 
     def _wins(self, delivery: Delivery, change: Change, versions: Sequence[tuple[Delivery, Change]]) -> bool:
         for other, rival in versions:
-            if other.node != delivery.source or _changed_at(rival) < _changed_at(change):
+            if other.node != delivery.source or _rank(rival) < _rank(change):
                 continue
-            if _changed_at(rival) == _changed_at(change):
+            if _rank(rival) == _rank(change):
                 names = " and ".join(sorted((delivery.service, other.service)))
                 self.left.append(
                     f"{names} run with different versions of {change.name}: sync only one of them"
@@ -161,7 +225,7 @@ class SyncRun:
             if delivery.changes:
                 self._procedure.report(f"{delivery.service}, from {delivery.source} to {delivery.node}:")
             for change in delivery.changes:
-                reasons = doubts(change, delivery.node)
+                reasons = doubts(delivery, change)
                 self._procedure.report(f"  {change_text(change)}{': ' if reasons else ''}{reasons}")
 
     def drop(self, is_dropped: Callable[[Delivery, Change], bool]) -> None:
@@ -192,10 +256,10 @@ class SyncRun:
         for delivery in self.deliveries:
             for change in delivery.changes:
                 if change.image is not None:
-                    send = partial(self._send_image, delivery, change.image, change.image_content)
+                    send = partial(self._send_image, delivery, change, change.image)
                     steps.append(self._step(f"send the image {change.name} to {delivery.node}", send))
             files = tuple(change for change in delivery.changes if change.image is None)
-            if files or delivery.is_unfinished:
+            if files or delivery.found.is_unfinished:
                 text = f"update the files of {delivery.service} on {delivery.node}"
                 steps.append(self._step(text, partial(self._send_files, delivery, files)))
         return steps
@@ -208,32 +272,41 @@ class SyncRun:
         return Step(text, attempt, is_final=True)
 
     def _send_files(self, delivery: Delivery, changes: tuple[Change, ...]) -> None:
-        request = SyncRequest(delivery.service, node=delivery.node)
+        request = SyncRequest(
+            delivery.service, node=delivery.node, changes=changes, is_fetch=delivery.is_fetch
+        )
         contents = tuple(change for change in changes if change.needs_content)
         if contents:
             folder = self.query(delivery.node, "prepare", request, Outcome).text
             self.query(delivery.source, "send", replace(request, folder=folder, changes=contents), Outcome)
-        backup = self.query(delivery.node, "install", replace(request, changes=changes), Outcome).text
+        backup = self.query(delivery.node, "install", request, Outcome).text
         if backup:
             self._procedure.report(f"  {delivery.node} keeps its old files in {backup}")
 
-    def _send_image(self, delivery: Delivery, image: Image, content: str) -> None:
-        request = SyncRequest(delivery.service, image=image, image_content=content)
+    def _send_image(self, delivery: Delivery, change: Change, image: Image) -> None:
+        request = SyncRequest(
+            delivery.service, image=image, image_content=change.image_content, is_fetch=delivery.is_fetch
+        )
 
-        def has_arrived() -> bool:
-            return self.query(delivery.node, "image", request, Outcome).text == image.id
+        def present_id() -> str:
+            return self.query(delivery.node, "image", request, Outcome).text
 
-        if has_arrived():
+        found_id = present_id()
+        if found_id == image.id:
             return
+        if found_id not in (change.former, MISSING):
+            raise HbError(
+                f"on {delivery.node}: image {image.name} has changed since the plan: repeat the command"
+            )
         pull = (image.engine, "pull", image.name)
         errors = ""
         if is_pinned(image.name):  # the digest proves that the registry's image is the same one
             errors = run(self._argv(delivery.node, pull), _PULL_LIMIT_S).stderr
-            if has_arrived():
+            if present_id() == image.id:
                 self._procedure.report("  pulled from its registry, because a digest pins it")
                 return
         errors += self._copy_image(delivery, image)
-        if not has_arrived():
+        if present_id() != image.id:
             problem = f"image {image.name} has not arrived with its name and ID ({remote.reason_of(errors)})"
             remedy = (
                 "only a registry can give it its digest" if is_pinned(image.name) else "if a registry has it"
@@ -256,6 +329,30 @@ class SyncRun:
             errors = pipe_image(save, load, NO_TIME_LIMIT, show)
         self._procedure.report(f"  {size_text(sent_bytes)} sent")
         return errors
+
+    def remember(self) -> None:
+        """Have both nodes of each delivery record what is equal now. Without that, a later sync may ask."""
+        for delivery in self.deliveries:
+            try:
+                self._remember(delivery)
+            except (HbError, OSError) as error:
+                self._procedure.report(f"warning: it was not recorded what is equal now: {error}")
+
+    def _remember(self, delivery: Delivery) -> None:
+        offer = delivery.offer
+        equal = delivery.found.equal
+        if equal is not None and delivery.changes:
+            equal = self._answer_to(offer, delivery.service, delivery.node).equal
+        if equal is None:
+            return
+        self.query(delivery.node, "remember", SyncRequest(node=delivery.source, equal=equal), Outcome)
+        if offer.last_equal is None:
+            return
+        # Docker's two image stores give one image different IDs.
+        source_ids = {image_name(image.engine, image.name): image.id for image in offer.images}
+        versions = {name: source_ids.get(name, version) for name, version in equal.versions.items()}
+        request = SyncRequest(node=delivery.node, equal=replace(equal, versions=versions))
+        self.query(delivery.source, "remember", request, Outcome)
 
     def _argv(self, node: str, words: Sequence[str]) -> Sequence[str]:
         return words if node == self._node else remote.ssh_argv(node, words)

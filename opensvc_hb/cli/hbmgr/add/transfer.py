@@ -13,8 +13,8 @@ from opensvc_hb.cli.hbmgr.add.node_calls import order, query_node
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
-from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import Contents, Request
+from opensvc_hb.parsing.printable import size_text
 
 _LISTED_MAX = 5  # a step names so many directories; the service's file has them all
 

@@ -13,6 +13,7 @@ from typing import Callable, Sequence, TypeVar
 
 from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SharedNet
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.parsing.printable import size_text
 
 Parsed = TypeVar("Parsed")
 
@@ -102,10 +103,3 @@ def confirm(question: str, default: str = "yes") -> bool:
         return answer.lower().startswith("y")
 
     return prompt(f"\n{question}", default, yes_or_no)
-
-
-def size_text(size_bytes: int) -> str:
-    for unit, unit_bytes in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20)):
-        if size_bytes >= unit_bytes:
-            return f"{size_bytes / unit_bytes:.3g} {unit}"
-    return f"{size_bytes >> 10} KiB"

@@ -88,7 +88,7 @@ class Nodes:
     def describe(self, key="01"):
         self.rows = self._round("n1", {"running": ["db"]}, key)["running"]["db"]
         assert self.compare(key) == {}, "equal nodes do not differ"
-        return self.rows
+        return [row for row in self.rows if row[0] != "own file"]
 
     def compare(self, key="01"):
         return self._round("n2", {"described": {"db": ["n1", self.rows]}}, key)["described"]["db"]
@@ -108,13 +108,12 @@ def test_config_files_differing_between_nodes_give_warning_with_config_hint(node
     further = nodes.write("conf/c.conf")
     ((kind, text),) = nodes.compare().items()
     assert kind == "warnings"
-    assert f"file {changed} differs;" in text
-    assert f"file {gone} is missing (n1: present);" in text
-    assert f"file {further} is present (n1: missing)." in text
-    line = f"accept_differences = {changed} {gone} {further}"
-    assert text.endswith(
-        f"write  {line}  into [DEFAULT]. To give n2 the files and images of n1: hbmgr sync db"
-    )
+    assert f"file {changed} differs: it is newer on n2;" in text
+    assert f"file {gone} is missing (n1: present)." in text
+    assert f"file {further} is present (n1: missing);" in text
+    line = f"accept_differences = {changed} {further} {gone}"
+    assert f"write  {line}  into [DEFAULT]" in text
+    assert text.endswith("hbmgr sync db --fetch-from n2")
     for accepted in (line, f"accept_differences = {nodes.top}/conf", "accept_differences = *.conf"):
         nodes.configure(accepted)
         assert nodes.compare() == {}

@@ -71,6 +71,18 @@ def test_named_files_of_the_node_are_not_compared_and_those_of_packages_only_hav
     assert f"{files[-1]} is missing" in nodes.compare()["warnings"]
 
 
+def test_path_that_only_the_process_of_another_user_shows_is_a_guess(nodes, monkeypatch):
+    program = str(nodes.write("bin/shop"))
+    patch_comparison(monkeypatch, "service_pids", lambda *_: [7])
+    patch_comparison(monkeypatch, "command_line", lambda _pid: [program])
+    for uid, advice in ((os.geteuid(), "hbmgr sync db"), (54321, "only if config_paths names it")):
+        patch_comparison(monkeypatch, "text_of", lambda _path, uid=uid: f"\nUid:\t{uid}")
+        nodes.write("bin/shop")
+        nodes.describe()
+        (nodes.top / "bin/shop").unlink()
+        assert nodes.compare()["errors"].endswith(advice)
+
+
 def test_mapped_library_counts_by_its_lasting_name_and_a_written_map_does_not(nodes):
     library = nodes.write("libshop.so.1.2.3", "code")
     (nodes.top / "libshop.so.1").symlink_to(library)

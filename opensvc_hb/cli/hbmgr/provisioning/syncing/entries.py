@@ -13,7 +13,9 @@ from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters.comparison.sources import IGNORED_FILE
 from opensvc_hb.agent.service.exclusions import is_accepted, is_node_identity
+from opensvc_hb.agent.support.last_equal import file_name
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Entry, FileType
+from opensvc_hb.linux.safe_paths import owner_name, pinned_entry
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import sanitize
@@ -39,7 +41,7 @@ class Scope:
 
     def portable(self, path: Path) -> str:
         """Return the name by which another node finds its own version of a path."""
-        return str(path.relative_to(self.etc) if self.etc in path.parents else path)
+        return file_name(self.etc, path)
 
     def walk(self, folder: Path) -> Iterator[Path]:
         """Yield all that lies below a directory, without following a link."""
@@ -66,26 +68,49 @@ def digest_of(path: Path) -> str:
     return digest.hexdigest()
 
 
-def read_entry(path: Path, name: str, remedy: str = "") -> Optional[Entry]:
-    """Return None if the path does not exist. A file with a remedy is not sent, so it is not read."""
+@contextlib.contextmanager
+def opened(path: Path, flags: int) -> Iterator[int]:
+    """Yield a descriptor of the last name of a pinned path; a link there is never followed."""
+    descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
-        status = path.lstat()
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def name_of(descriptor: int) -> Path:
+    """Return a name that stays with an open file, even if a user puts a link in the file's place."""
+    return Path(f"/proc/self/fd/{descriptor}")
+
+
+def read_entry(path: Path, name: str, remedy: str = "") -> Optional[Entry]:
+    """Return None if the path does not exist; raises UnsafeLink. A file with a remedy is not read."""
+    try:
+        with pinned_entry(path) as pinned_path, opened(pinned_path, os.O_PATH) as descriptor:
+            return entry_of(descriptor, name, remedy)
     except (FileNotFoundError, NotADirectoryError):
         return None
+
+
+def entry_of(descriptor: int, name: str, remedy: str = "") -> Entry:
+    """Take the owner and the content from one descriptor, so that both are of the same file."""
+    status = os.fstat(descriptor)
     file_type = _TYPES.get(stat.S_IFMT(status.st_mode), FileType.OTHER)
     content = ""
     if file_type is FileType.LINK:
-        content = str(path.readlink())
+        content = os.readlink("", dir_fd=descriptor)
     elif file_type is FileType.FILE and not remedy:
-        content = digest_of(path)
-    user = str(status.st_uid)
-    with contextlib.suppress(KeyError):
-        user = pwd.getpwuid(status.st_uid).pw_name
-    group = str(status.st_gid)
-    with contextlib.suppress(KeyError):
-        group = grp.getgrgid(status.st_gid).gr_name
+        content = digest_of(name_of(descriptor))
     return Entry(
-        name, file_type, content, user, group, stat.S_IMODE(status.st_mode), status.st_mtime_ns, remedy
+        path=name,
+        type=file_type,
+        content=content,
+        user=owner_name(status.st_uid, is_group=False),
+        group=owner_name(status.st_gid, is_group=True),
+        mode=stat.S_IMODE(status.st_mode),
+        mtime_ns=status.st_mtime_ns,
+        remedy=remedy,
+        size_bytes=status.st_size,
     )
 
 

@@ -13,23 +13,54 @@ import shutil
 import stat
 import tempfile
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.support.remote import BACKUP_FOLDER
 from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed
-from opensvc_hb.cli.hbmgr.provisioning.syncing.entries import digest_of, owner_ids
+from opensvc_hb.cli.hbmgr.provisioning.syncing.entries import digest_of, entry_of, name_of, opened, owner_ids
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Action, Change, Entry, FileType
+from opensvc_hb.linux.safe_paths import made_directory, other_writer, pinned_entry
 from opensvc_hb.node.atomic_file import sync_directory
 from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import size_text
 
 # Programs that read a whole directory skip this name, and so does the comparison. A later sync reuses it.
 _UNFINISHED = ".hbmgr-sync~"
 _KEPT_ATTRIBUTES = ("security.selinux", "system.posix_acl_access")
+_BLOCK_BYTES = 4096  # a file takes up to this much more than its size
 
 
 def incoming_folder(root: Root, svcname: str) -> Path:
     return root.var / "hb/incoming" / svcname
+
+
+def require_room(root: Root, svcname: str, changes: Sequence[Change]) -> None:
+    """Refuse changes for whose old or new files a file system has no room."""
+    incoming = incoming_folder(root, svcname)
+    needs: list[tuple[Path, int]] = []
+    for change in changes:
+        if _replaces_content(change):
+            with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                needs.append((root.top / BACKUP_FOLDER, Path(change.name).lstat().st_size))
+    for change in changes:
+        if change.needs_content and change.entry is not None:
+            needs.append((Path(change.name).parent, change.entry.size_bytes))
+            if not (incoming / change.entry.content).exists():
+                needs.append((incoming, change.entry.size_bytes))
+    needed_by_device: Counter[int] = Counter()
+    folder_by_device: dict[int, Path] = {}
+    for folder, size_bytes in needs:
+        present = next(path for path in (folder, *folder.parents) if path.exists())
+        device = present.stat().st_dev
+        needed_by_device[device] += size_bytes + _BLOCK_BYTES
+        folder_by_device.setdefault(device, present)
+    for device, folder in folder_by_device.items():
+        free_bytes = shutil.disk_usage(folder).free
+        if free_bytes < needed_by_device[device]:
+            need = f"the old and the new ones need {size_text(needed_by_device[device])} in {folder}"
+            raise StepFailed(f"no file is changed: {need}, which has {size_text(free_bytes)} free; make room")
 
 
 def install(root: Root, svcname: str, changes: Sequence[Change]) -> Optional[Path]:
@@ -38,12 +69,18 @@ def install(root: Root, svcname: str, changes: Sequence[Change]) -> Optional[Pat
     for change in changes:
         if change.needs_content and change.entry is not None:
             _require_arrival(incoming, change.entry)
+    require_room(root, svcname, changes)
     backup = _keep_old_files(root, svcname, changes)
     for change in sorted(changes, key=_rank):
         with _pinned(Path(change.name)) as path:
             _apply(change, path, incoming)
             sync_directory(path.parent)
     return backup
+
+
+def _replaces_content(change: Change) -> bool:
+    is_directory = change.entry is not None and change.entry.type is FileType.DIRECTORY
+    return change.action is not Action.PERMIT and not is_directory
 
 
 def _require_arrival(incoming: Path, entry: Entry) -> None:
@@ -60,29 +97,11 @@ def _rank(change: Change) -> int:
 
 @contextlib.contextmanager
 def _pinned(path: Path) -> Iterator[Path]:
-    """Yield a name for the path by its open directory. Only root's links are followed on the way there."""
-    with contextlib.ExitStack() as stack:
-        folder = Path("/")
-        try:
-            for part in path.parent.parts:
-                flags = os.O_RDONLY | os.O_DIRECTORY
-                status = (folder / part).lstat()
-                if not (stat.S_ISLNK(status.st_mode) and status.st_uid in (0, os.geteuid())):
-                    flags |= os.O_NOFOLLOW
-                folder = stack.enter_context(_opened(folder / part, flags))
-            yield folder / path.name
-        except OSError as error:
-            raise StepFailed(f"{path}: {error.strerror or error}") from None
-
-
-@contextlib.contextmanager
-def _opened(path: Path, flags: int) -> Iterator[Path]:
-    """Yield a name that stays with this file, even if its directory's owner puts a link in its place."""
-    descriptor = os.open(path, flags, 0o600)
     try:
-        yield Path(f"/proc/self/fd/{descriptor}")
-    finally:
-        os.close(descriptor)
+        with pinned_entry(path) as pinned_path:
+            yield pinned_path
+    except OSError as error:
+        raise StepFailed(f"{path}: {error.strerror or error}") from None
 
 
 def _flush(path: Path) -> None:
@@ -91,23 +110,36 @@ def _flush(path: Path) -> None:
 
 
 def _keep_old_files(root: Root, svcname: str, changes: Sequence[Change]) -> Optional[Path]:
-    paths = [Path(change.name) for change in changes if change.action is not Action.PERMIT]
-    paths = [path for path in paths if path.is_symlink() or path.is_file()]
-    if not paths:
+    replacing = [change for change in changes if _replaces_content(change) and os.path.lexists(change.name)]
+    if not replacing:
         return None
     parent = root.top / BACKUP_FOLDER
     parent.mkdir(parents=True, exist_ok=True)
     backup = Path(tempfile.mkdtemp(prefix=f"{svcname}.{time.strftime('%Y%m%d-%H%M%S')}.", dir=parent))
-    for path in paths:
-        copy = backup / path.relative_to("/")
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        status = path.lstat()
-        shutil.copy2(path, copy, follow_symlinks=False)
-        os.lchown(copy, status.st_uid, status.st_gid)
-        if not copy.is_symlink():
-            _flush(copy)
-        sync_directory(copy.parent)
+    try:
+        for change in replacing:
+            with _pinned(Path(change.name)) as path, opened(path, os.O_PATH) as descriptor:
+                _keep_old_file(change, descriptor, backup / Path(change.name).relative_to("/"))
+    except StepFailed:
+        shutil.rmtree(backup)  # nothing has been replaced
+        raise
     return backup
+
+
+def _keep_old_file(change: Change, descriptor: int, copy: Path) -> None:
+    old = entry_of(descriptor, change.name)
+    versions = (change.found_version, change.entry and change.entry.version)
+    is_as_planned = change.found_version is None or old.version in versions
+    if not is_as_planned or old.type not in (FileType.FILE, FileType.LINK):
+        raise StepFailed(f"{change.name} has changed here since the plan: repeat the command")
+    with made_directory(copy.parent) as folder:
+        if old.type is FileType.LINK:
+            (folder / copy.name).symlink_to(old.content)
+        else:
+            shutil.copy2(name_of(descriptor), folder / copy.name)
+            _flush(folder / copy.name)
+        os.lchown(folder / copy.name, *_owner(old))
+        sync_directory(folder)
 
 
 def _apply(change: Change, path: Path, incoming: Path) -> None:
@@ -117,8 +149,9 @@ def _apply(change: Change, path: Path, incoming: Path) -> None:
     elif entry.type is FileType.DIRECTORY or change.action is Action.PERMIT:
         if change.action is Action.CREATE:
             path.mkdir(0o700, exist_ok=True)
-        with _opened(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK) as opened:
-            _set_permissions(opened, entry)
+        with opened(path, os.O_PATH) as descriptor:
+            _require_same_kind(descriptor, change.name, entry)
+            _set_permissions(name_of(descriptor), entry)
     else:
         unfinished = path.with_name(_UNFINISHED)
         unfinished.unlink(missing_ok=True)
@@ -129,6 +162,18 @@ def _apply(change: Change, path: Path, incoming: Path) -> None:
             unfinished.unlink(missing_ok=True)
 
 
+def _require_same_kind(descriptor: int, name: str, entry: Entry) -> None:
+    """A user may have put a link there; also a hard link, which would get that user a file of root."""
+    status = os.fstat(descriptor)
+    is_expected = stat.S_ISDIR if entry.type is FileType.DIRECTORY else stat.S_ISREG
+    if not is_expected(status.st_mode):
+        raise StepFailed(f"{name} has changed here since the plan: repeat the command")
+    if entry.type is FileType.FILE and status.st_nlink > 1 and other_writer(Path(name).parent) is not None:
+        raise StepFailed(
+            f"{name} has a further name, which a user may have made: set its permissions yourself"
+        )
+
+
 def _write(path: Path, entry: Entry, incoming: Path, old_path: Path) -> None:
     times = (entry.mtime_ns, entry.mtime_ns)
     if entry.type is FileType.LINK:
@@ -136,14 +181,15 @@ def _write(path: Path, entry: Entry, incoming: Path, old_path: Path) -> None:
         os.lchown(path, *_owner(entry))
         os.utime(path, ns=times, follow_symlinks=False)
         return
-    with _opened(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as opened:
-        shutil.copyfile(incoming / entry.content, opened)
+    with opened(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
+        file = name_of(descriptor)
+        shutil.copyfile(incoming / entry.content, file)
         for name in _KEPT_ATTRIBUTES:
             with contextlib.suppress(OSError):  # most files have neither
-                os.setxattr(opened, name, os.getxattr(old_path, name))
-        _set_permissions(opened, entry)
-        os.utime(opened, ns=times)
-        _flush(opened)
+                os.setxattr(file, name, os.getxattr(old_path, name, follow_symlinks=False))
+        _set_permissions(file, entry)
+        os.utime(file, ns=times)
+        _flush(file)
 
 
 def _set_permissions(path: Path, entry: Entry) -> None:

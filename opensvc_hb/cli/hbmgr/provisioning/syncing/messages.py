@@ -6,11 +6,15 @@ A relative path lies in `etc/opensvc` of whichever node reads it. A new field ne
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, field
+import hashlib
+from dataclasses import dataclass, field, replace
 from typing import Mapping, NamedTuple, Optional
 
+from opensvc_hb.agent.support.last_equal import LastEqual, Newer, link_version
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.node.comparison_records import DescribedFact
+
+_EMPTY_DIGEST = hashlib.sha256().hexdigest()
 
 
 class FileType(enum.Enum):
@@ -35,6 +39,16 @@ class Entry:
     mtime_ns: int
     remedy: str = ""  # what a person does if the other node lacks it; if set, only its permissions are sent
     is_partial: bool = False  # True for a directory with further files, which are not offered
+    size_bytes: int = 0
+
+    @property
+    def version(self) -> str:
+        """The content of a file or a link, as a record of `last_equal` has it."""
+        return link_version(self.content) if self.type is FileType.LINK else self.content
+
+    @property
+    def is_empty_file(self) -> bool:
+        return self.type is FileType.FILE and self.content == _EMPTY_DIGEST
 
     @property
     def permissions(self) -> str:
@@ -65,6 +79,10 @@ class Offer:
     skipped: tuple[str, ...] = ()  # mount points, `node_paths` and their like
     accepted: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    # The directories that may hold data, or that are empty or missing on the source. 0.5.0 would empty them.
+    guarded_trees: tuple[str, ...] = ()
+    images_created_ns: Mapping[str, Optional[int]] = field(default_factory=dict)  # by name
+    last_equal: Optional[LastEqual] = None  # the source's record; None from 0.5.0, which has none
 
 
 class Action(enum.Enum):
@@ -76,6 +94,19 @@ class Action(enum.Enum):
     PERMIT = "set permissions of"
 
 
+class Doubt(enum.Enum):
+    """Why a change may destroy the version that counts; the value is the text for a person."""
+
+    NEWER = "it is newer on {node}"
+    UNKNOWN = "it may be newer on {node}"
+    ONLY_THERE = "only {node} has it"
+    EMPTY_SOURCE = "it is empty on {source}"
+
+
+def doubt_of(newer: Newer) -> Optional[Doubt]:
+    return {Newer.RECEIVER: Doubt.NEWER, Newer.UNKNOWN: Doubt.UNKNOWN}.get(newer)
+
+
 @dataclass(frozen=True)
 class Change:
     """One thing that a sync would do on the receiving node."""
@@ -85,10 +116,16 @@ class Change:
     entry: Optional[Entry] = None  # None for a removal and for an image
     image: Optional[Image] = None
     former: str = ""  # the permissions or the image's ID that it replaces
-    is_newer: bool = False  # True if the receiving node's version may be the later one
+    is_newer: bool = False  # True if it has a doubt; 0.5.0 knows only this field
     services: tuple[str, ...] = ()  # the other services that use it there
     programs: tuple[str, ...] = ()  # the programs that use it there now
     image_content: str = ""  # the digest of the image's content; "" if only its ID is known
+    doubt: Optional[Doubt] = None
+    record_name: str = ""  # its name in the records of `last_equal`, which is the same on all nodes
+    found_version: Optional[str] = None  # the receiving node's version at the time of the plan
+
+    def with_doubt(self, doubt: Optional[Doubt]) -> Change:
+        return replace(self, doubt=doubt, is_newer=doubt is not None)
 
     @property
     def needs_content(self) -> bool:
@@ -105,6 +142,8 @@ class Comparison:
     manual: tuple[str, ...] = ()  # the differences that a person must end, each with its remedy
     missing_system_files: tuple[str, ...] = ()
     is_unfinished: bool = False  # True if an earlier sync was interrupted on this node
+    kept: tuple[str, ...] = ()  # the files that only this node has, and that no consent removes
+    equal: Optional[LastEqual] = None  # what is equal now; None from 0.5.0, which judges only by times
 
 
 class Placement(NamedTuple):
@@ -140,11 +179,15 @@ class SyncRequest:
     services: tuple[str, ...] = ()
     addressee: str = ""  # the node that is meant; a wrong address could lead to another one
     text: str = ""  # the file of a service that `add` has not written yet
-    node: str = ""  # the receiving node
+    node: str = ""  # the receiving node; for `remember`, the other node
     folder: str = ""  # its directory for files that have arrived
     further_files: tuple[str, ...] = ()  # the system files that are to be offered like any other file
     offer: Offer = field(default_factory=Offer)
     changes: tuple[Change, ...] = ()
     image: Optional[Image] = None
     image_content: str = ""
+    is_fetch: bool = False  # True if the node that runs the service receives
+    further_paths: tuple[str, ...] = ()  # to be offered, although a spare node may not know their use
+    further_images: tuple[Image, ...] = ()
+    equal: LastEqual = field(default_factory=LastEqual)  # what is to be remembered of `node`
     limit_s: float = COMMAND_LIMIT_S

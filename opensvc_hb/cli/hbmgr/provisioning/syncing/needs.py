@@ -19,6 +19,7 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.service.prerequisites import named_by_resource, provided_by
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.comparison_records import DescribedFact
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import HoldingKind
@@ -56,6 +57,19 @@ class Services:
         config = self.loader.for_node(node).read_config(svcname)
         return read_paths(config, self.loader.settings_section, "accept_differences")
 
+    def config_paths(self, svcname: str) -> tuple[str, ...]:
+        return read_paths(self.loader.read_config(svcname), self.loader.settings_section, "config_paths")
+
+    def read_only_mounts(self, svcname: str) -> list[str]:
+        """Return the paths that containers read, unless `config_paths` has them: they may hold any data."""
+        paths = []
+        for member in self.loader.service(svcname).enabled:
+            stack = member.resource.stack()
+            if stack is not None:
+                paths += [mount.path for mount in stack.mounts() if mount.is_read_only]
+        config_paths = self.config_paths(svcname)
+        return [path for path in paths if not is_below(path, config_paths)]
+
     def skipped(self, svcname: str, node: str) -> list[str]:
         """Return a node's own paths and the service's data."""
         loader = self.loader.for_node(node)
@@ -68,8 +82,11 @@ class Services:
                 paths += _mount_points(self._file_loader.service(svcname))
         return paths
 
-    def facts(self, svcname: str, node: str) -> list[DescribedFact]:
-        """Return what the service uses here, as far as its file says the same for `node`."""
+    def facts(self, svcname: str, node: str, with_guesses: bool = False) -> list[DescribedFact]:
+        """Return what the service uses here, as far as its file says the same for `node`.
+
+        A guess is a path that a user of the service may have chosen.
+        """
         here = self.loader.service(svcname)
         there = self.loader.for_node(node).service(svcname)
         holdings = service_holdings(here)
@@ -78,7 +95,9 @@ class Services:
         only_here = _names(here, named_here) - _names(there, named_there)
         accepted = self.accepted(svcname, node)
         left_out = only_here | {fact.name for fact in named_here if is_accepted(fact.origin, accepted)}
-        described = ServiceFacts(self.loader, svcname, holdings, b"").describe().facts
+        description = ServiceFacts(self.loader, svcname, holdings, b"").describe()
+        guesses = frozenset() if with_guesses else description.guesses
+        described = [fact for fact in description.facts if (fact.kind, fact.name) not in guesses]
         return [
             fact
             for fact in (*described, *sorted(named_here))

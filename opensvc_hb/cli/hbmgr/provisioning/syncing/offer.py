@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import os
 import pwd
 from dataclasses import replace
 from pathlib import Path
+from typing import Optional, Sequence
 
-from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN
-from opensvc_hb.agent.adapters.comparison.probes import image_id, package_version
+from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN, TREE_KINDS
+from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND, REQUIREMENT_KINDS, package_command
 from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.support.last_equal import read_last_equal
 from opensvc_hb.agent.sync.apply_changes import has_unapplied_changes
-from opensvc_hb.cli.hbmgr.provisioning.syncing.entries import Scope, is_real_directory, read_entry
+from opensvc_hb.cli.hbmgr.provisioning.syncing.entries import Scope, is_real_directory, owner_ids, read_entry
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Entry, FileType, Image, Offer, SyncRequest
 from opensvc_hb.cli.hbmgr.provisioning.syncing.needs import Services
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.safe_paths import other_writer, real_path
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.comparison_records import DescribedFact
 from opensvc_hb.node.paths import Root
 
-TREE_KINDS = ("settings in", "too many files in")
 _LINKS_MAX = 40  # as in the kernel
 _PACKAGE_FOLDERS = ("/usr", "/opt", "/bin", "/sbin", "/lib", "/lib64")
 
@@ -33,9 +36,10 @@ def make_offer(root: Root, node: str, request: SyncRequest) -> Offer:
     skipped = (*services.skipped(svcname, node), *services.skipped(svcname, request.node))
     skipped += tuple(services.all_mount_points())
     accepted = services.accepted(svcname, request.node)
-    collector = _Collector(root, Scope(root, skipped, accepted))
+    collector = _Collector(root, Scope(root, skipped, accepted), services.read_only_mounts(svcname))
     for fact in services.facts(svcname, request.node):
         collector.add_fact(fact._replace(kind="file") if fact.name in request.further_files else fact)
+    collector.add_further(request.further_paths, request.further_images)
     notes = []
     if not request.text:
         collector.add_service_files(Path(services.loader.file(svcname).path))
@@ -44,17 +48,28 @@ def make_offer(root: Root, node: str, request: SyncRequest) -> Offer:
             notes.append(
                 f"{svcname} still runs with its former resources; to change them, on {node}: {apply}"
             )
-    return replace(collector.offer(), source=node, skipped=skipped, accepted=accepted, notes=tuple(notes))
+    offer = collector.offer()
+    return replace(
+        offer,
+        source=node,
+        skipped=skipped,
+        accepted=accepted,
+        notes=(*offer.notes, *notes),
+        last_equal=read_last_equal(root, request.node),
+    )
 
 
 class _Collector:
     """The growing lists of one offer."""
 
-    def __init__(self, root: Root, scope: Scope) -> None:
+    def __init__(self, root: Root, scope: Scope, read_only_mounts: Sequence[str]) -> None:
         self._etc = root.etc
+        self._read_only_mounts = read_only_mounts
         self._scope = scope
         self._entries: dict[Path, Entry] = {}
         self._trees: list[str] = []
+        self._guarded_trees: list[str] = []
+        self._notes: list[str] = []
         self._needed_folders: set[Path] = set()
         self._units: list[str] = []
         self._system_files: list[str] = []
@@ -64,13 +79,17 @@ class _Collector:
         self._requirements: list[DescribedFact] = []
 
     def offer(self) -> Offer:
+        images = tuple(image for image in self._images.values() if image.id)
         return Offer(
             entries=tuple(map(self._offered_entry, self._entries)),
-            trees=tuple(self._trees),
+            trees=tuple(tree for tree in self._trees if tree not in self._guarded_trees),
+            guarded_trees=tuple(self._guarded_trees),
             units=tuple(self._units),
             system_files=tuple(self._system_files),
             absent=tuple(self._absent),
-            images=tuple(image for image in self._images.values() if image.id),
+            images=images,
+            images_created_ns={image.name: image_created_ns(image.engine, image.name) for image in images},
+            notes=tuple(self._notes),
             image_contents=self._image_contents,
             requirements=(*self._requirements, *self._owner_facts()),
         )
@@ -90,8 +109,7 @@ class _Collector:
         if fact.origin == CONTENT_ORIGIN:
             self._image_contents[fact.name] = fact.value
         elif fact.kind in ENGINE_BY_KIND:
-            engine = ENGINE_BY_KIND[fact.kind]
-            self._images[engine, fact.name] = Image(engine, fact.name, image_id(engine, fact.name))
+            self._add_image(ENGINE_BY_KIND[fact.kind], fact.name)
         elif fact.kind in REQUIREMENT_KINDS:
             self._requirements.append(fact)
         elif fact.kind == "system file":
@@ -100,6 +118,15 @@ class _Collector:
             self._add_unit(fact.name)
         elif fact.name.startswith("/") and self._scope.has(Path(fact.name)):
             self._add_path_fact(fact, Path(fact.name))
+
+    def add_further(self, paths: Sequence[str], images: Sequence[Image]) -> None:
+        for path in paths:
+            self._add(self._scope.etc / path)
+        for image in images:
+            self._add_image(image.engine, image.name)
+
+    def _add_image(self, engine: str, name: str) -> None:
+        self._images[engine, name] = Image(engine, name, image_id(engine, name))
 
     def add_service_files(self, file: Path) -> None:
         """Add its scripts and then its file, so that a daemon which reads the file finds the scripts."""
@@ -132,17 +159,31 @@ class _Collector:
             self._units.append(unit)
 
     def _add_tree(self, path: Path) -> None:
-        self._add(path)
-        folder = Path(os.path.realpath(path))
-        if folder in self._entries and folder.is_dir():
-            self._trees.append(self._scope.portable(folder))
-            for entry in self._scope.walk(folder):
-                self._add(entry)
+        folder = self._add(path)
+        if folder is None and not os.path.lexists(path):
+            self._guarded_trees.append(self._scope.portable(path))
+        if (
+            folder is None
+            or folder not in self._entries
+            or self._entries[folder].type is not FileType.DIRECTORY
+        ):
+            return
+        tree = self._scope.portable(folder)
+        self._trees.append(tree)
+        paths = list(self._scope.walk(folder))
+        for below in paths:
+            self._add(below)
+        if str(path) in self._read_only_mounts or all(map(is_real_directory, paths)):
+            self._guarded_trees.append(tree)
 
-    def _add(self, path: Path) -> None:
-        """Add a path with each directory and link on the way to it, as far as they are in the scope."""
+    def _add(self, path: Path) -> Optional[Path]:
+        """Add a path with each directory and link on the way to it; return where the way ends.
+
+        Return None if the way leaves the scope, or leads to nothing or through a link of another user.
+        """
         if not is_below(str(path), ["/usr/local", "/opt", *self._trees]) and _package_remedy(path):
-            path = path.resolve()  # its package makes the links
+            with contextlib.suppress(OSError):
+                path = real_path(path)  # its package makes the links
         position = Path("/")
         if self._etc in path.parents:
             position = self._scope.etc
@@ -152,14 +193,27 @@ class _Collector:
         while parts and links_left:
             step = Path(os.path.normpath(position / parts.pop(0)))
             if step.name and not (self._scope.has(step) and self._record(step)):
-                return
-            if step.is_symlink():
-                parts[:0] = step.readlink().parts
+                return None
+            if not step.name or self._entries[step].type is not FileType.LINK:
+                position = step
+            elif self._may_follow(step):
+                parts[:0] = Path(self._entries[step].content).parts
                 links_left -= 1
             else:
-                position = step
+                return None
         if position.is_dir():
             self._needed_folders.add(position)
+        return position
+
+    def _may_follow(self, link: Path) -> bool:
+        """Judge the link as it was recorded: its user may have put something else there since."""
+        owner = owner_ids(self._entries[link])
+        if owner is not None and owner[0] in (0, os.geteuid()) and other_writer(link.parent) is None:
+            return True
+        if not is_below(str(link), self._trees):  # in a tree, the comparison reports a target that differs
+            problem = f"{link} is a link that a user other than root can set, so its target is not sent"
+            self._notes.append(f"warning: {problem}; add the target to config_paths")
+        return False
 
     def _record(self, path: Path) -> bool:
         """Note one path, and tell whether it exists."""

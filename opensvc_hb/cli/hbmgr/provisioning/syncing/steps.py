@@ -13,6 +13,7 @@ from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.support.last_equal import remember
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.agent.sync.debts import note_unsent
 from opensvc_hb.cli.hbmgr import drop_in
@@ -21,7 +22,7 @@ from opensvc_hb.cli.hbmgr.provisioning.directories import StepFailed, run_ok
 from opensvc_hb.cli.hbmgr.provisioning.service_files import make_command_links
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import encoded
 from opensvc_hb.cli.hbmgr.provisioning.syncing.changes import compare_offer
-from opensvc_hb.cli.hbmgr.provisioning.syncing.install import incoming_folder, install
+from opensvc_hb.cli.hbmgr.provisioning.syncing.install import incoming_folder, install, require_room
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Outcome, Placement, Placements, SyncRequest
 from opensvc_hb.cli.hbmgr.provisioning.syncing.needs import Services
 from opensvc_hb.cli.hbmgr.provisioning.syncing.offer import make_offer
@@ -30,11 +31,13 @@ from opensvc_hb.core.model.states import TRANSITIONAL
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.managers.package_manager import install_command
+from opensvc_hb.linux.safe_paths import pinned
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on, states_of
 
 _MOVING = {state.name for state in TRANSITIONAL}
+_OPEN_FILES_MAX = 500  # a process may have 1024 descriptors
 _RELOAD_MARK = "reload"  # in the incoming directory; it outlasts a sync that is killed before its reloads
 
 
@@ -62,10 +65,15 @@ def _placements(root: Root, node: str, _request: SyncRequest) -> Placements:
 
 
 def _require_spare(root: Root, node: str, request: SyncRequest) -> None:
+    """Refuse to write to a node that runs the service; for a fetch, only while it starts or stops there."""
     placement = _placements(root, node, request).by_svcname.get(request.service)
     is_active = is_started(root, request.service)
     if placement is not None:
         is_active = node in (*placement.running, *placement.moving)
+    if request.is_fetch:
+        if placement is not None and node in placement.moving:
+            raise StepFailed(f"{request.service} starts or stops on this node: wait, and repeat the command")
+        return
     if is_active:
         raise StepFailed(f"{request.service} has come to this node, so nothing is written here")
 
@@ -77,6 +85,7 @@ def _require_rsync() -> None:
 
 def _prepare(root: Root, _node: str, request: SyncRequest) -> Outcome:
     _require_rsync()
+    require_room(root, request.service, request.changes)
     return Outcome(str(_made_incoming_folder(root, request.service)))
 
 
@@ -90,16 +99,26 @@ def _send(root: Root, _node: str, request: SyncRequest) -> Outcome:
     """Copy the files into the other node's incoming directory, where each is named by its digest."""
     _require_rsync()
     paths = {change.entry.content: root.etc / change.entry.path for change in request.changes if change.entry}
-    with tempfile.TemporaryDirectory(prefix="hbmgr-sync-") as links:
-        for digest, path in paths.items():
-            Path(links, digest).symlink_to(path)
+    digests = list(paths)
+    for start in range(0, len(digests), _OPEN_FILES_MAX):
+        _send_files({digest: paths[digest] for digest in digests[start : start + _OPEN_FILES_MAX]}, request)
+    return Outcome()
+
+
+def _send_files(path_by_digest: Mapping[str, Path], request: SyncRequest) -> None:
+    """Rsync gets pinned names, because a user may have put a link in a file's place since the plan."""
+    with tempfile.TemporaryDirectory(prefix="hbmgr-sync-") as links, contextlib.ExitStack() as stack:
+        for digest, path in path_by_digest.items():
+            file = stack.enter_context(pinned(path))
+            if not file.is_file():
+                raise StepFailed(f"{path} has changed since the plan: repeat the command")
+            Path(links, digest).symlink_to(file)
         options = ("--recursive", "--copy-links", "--checksum", "--chmod=F600", "--protect-args")
         result = run(
             remote.rsync_argv(options, [f"{links}/"], f"{request.node}:{request.folder}/"), request.limit_s
         )
     if result.status != 0:
         raise StepFailed(f"rsync to {request.node}: {remote.reason_of(result.stderr, '', result.status)}")
-    return Outcome()
 
 
 def _install(root: Root, node: str, request: SyncRequest) -> Outcome:
@@ -112,7 +131,10 @@ def _install(root: Root, node: str, request: SyncRequest) -> Outcome:
         if any(etc in path.parents or "systemd" in path.parts for path in paths):
             (folder / _RELOAD_MARK).touch()
         _require_spare(root, node, request)
-        with service_lock(root, svcname, action="syncnodes"):
+        # A service that lacks the fetched files may be restarted all the time, and so hold its lock.
+        with (
+            contextlib.nullcontext() if request.is_fetch else service_lock(root, svcname, action="syncnodes")
+        ):
             _require_spare(root, node, request)  # a start may have held the lock
             backup = install(root, svcname, request.changes)
         if (folder / _RELOAD_MARK).exists():
@@ -138,6 +160,11 @@ def _spare_image_id(root: Root, node: str, request: SyncRequest) -> Outcome:
         return Outcome()
     is_equal = has_image_content(image.engine, image.name, request.image_content)
     return Outcome(image.id if is_equal else image_id(image.engine, image.name))
+
+
+def _remember(root: Root, _node: str, request: SyncRequest) -> Outcome:
+    remember(root, request.node, request.equal)
+    return Outcome()
 
 
 def _recheck(root: Root, _node: str, request: SyncRequest) -> Outcome:
@@ -167,6 +194,7 @@ _HANDLERS: Mapping[str, Callable[[Root, str, SyncRequest], object]] = {
     "service sync send": _send,
     "service sync install": _install,
     "service sync image": _spare_image_id,
+    "service sync remember": _remember,
     "service sync recheck": _recheck,
     "service sync later": _leave_to_daemon,
 }

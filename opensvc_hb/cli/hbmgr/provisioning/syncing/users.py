@@ -8,12 +8,12 @@ import re
 from dataclasses import replace
 from typing import Iterable, Iterator, NamedTuple, Sequence
 
+from opensvc_hb.agent.adapters.comparison.facts import TREE_KINDS
 from opensvc_hb.agent.adapters.repairs import ENGINE_BY_KIND
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.hbmgr.provisioning.inventory import other_units
 from opensvc_hb.cli.hbmgr.provisioning.syncing.messages import Action, Change
 from opensvc_hb.cli.hbmgr.provisioning.syncing.needs import Services
-from opensvc_hb.cli.hbmgr.provisioning.syncing.offer import TREE_KINDS
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import command_line, open_files, text_of
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
@@ -62,7 +62,7 @@ def _uses_of_services(services: Services, own_svcname: str) -> Iterator[_Use]:
         if svcname == own_svcname:
             continue
         with contextlib.suppress(HbError):  # if a service with an invalid file runs, its processes count
-            facts = services.facts(svcname, services.loader.node)
+            facts = services.facts(svcname, services.loader.node, with_guesses=True)
             names = [fact.name for fact in facts if fact.kind in ("file", "program", *ENGINE_BY_KIND)]
             for fact in facts:
                 if fact.kind == "unit":

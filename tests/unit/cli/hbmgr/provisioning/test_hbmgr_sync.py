@@ -1,5 +1,6 @@
 """`hbmgr sync` between two nodes on this machine. During a node's step, its own files are at `disk`."""
 
+import contextlib
 import io
 import json
 import os
@@ -10,8 +11,10 @@ from dataclasses import replace
 
 import pytest
 
+from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
 from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.service.exclusions import is_node_identity
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr.add.first_sync import FirstSync
 from opensvc_hb.cli.hbmgr.add.sync import SyncCommand
 from opensvc_hb.cli.hbmgr.arguments import make_parser
@@ -42,7 +45,8 @@ export NODE=$1; shift; eval "$*"
 PODMAN = """#!/bin/sh
 image=$(dirname "$0")/$NODE.image
 case $1 in
-image|save) cat "$image" ;;
+image) case $3 in *Created*) date -ur "$image" +%FT%T.%NZ ;; *) cat "$image" ;; esac ;;
+save) cat "$image" ;;
 pull) cp "$(dirname "$0")/registry.image" "$image" ;;
 load) if [ -e "$image.full" ]; then echo no space left >&2; else cat >"$image"; fi ;;
 esac
@@ -61,6 +65,7 @@ class Cluster:
         self.running = {"web": "n1"}
         self.before = {}  # a function to call before a step
         self.processes = {}
+        self.other_releases = {}  # by node, what answers its steps
         self._monkeypatch = monkeypatch
         for node in NODES:
             self.roots[node].hb.mkdir(parents=True)
@@ -101,18 +106,37 @@ class Cluster:
         top = self.top / folder
         return {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
 
+    @contextlib.contextmanager
+    def on(self, node):
+        (self.top / node).rename(self.disk)
+        try:
+            with self._monkeypatch.context() as patch:
+                patch.setenv("NODE", node)
+                yield
+        finally:
+            self.disk.rename(self.top / node)
+
     def client(self, node):
         def ask(request):
             self.before.get((node, request["do"].split()[-1]), bool)()
-            (self.top / node).rename(self.disk)
-            try:
-                with self._monkeypatch.context() as patch:
-                    patch.setenv("NODE", node)
-                    return json.loads(json.dumps(node_steps.local_client(self.roots[node], node)(request)))
-            finally:
-                self.disk.rename(self.top / node)
+            answer = self.other_releases.get(node) or node_steps.local_client(self.roots[node], node)
+            with self.on(node):
+                return json.loads(json.dumps(answer(request)))
 
         return ask
+
+    def compare(self):
+        """Do a round of the daemons; return the spare node's findings."""
+        running = self.running["web"]
+        (spare,) = set(NODES) - {running}
+        with self.on(running):
+            description = NodeComparison(Loader(self.roots[running], running), "web", (), b"").describe()
+        sent = encode_document(NodeDocument("1", key=1, descriptions={"web": description}))
+        description = decode_document(json.loads(json.dumps(sent))).descriptions["web"]
+        with self.on(spare):
+            return NodeComparison(Loader(self.roots[spare], spare), "web", (), b"").compare(
+                running, description
+            )
 
     def procedure(self, answers):
         procedure = Procedure(make_parser(["sync"]).parse_args(["sync"]))
@@ -193,7 +217,9 @@ def test_node_without_the_service_gets_its_file_and_scripts_but_no_disk_image(cl
 def test_renewed_certificate_behind_a_link_arrives_without_a_terminal(cluster):
     for node, name in (("n2", "1.pem"), ("n1", "2.pem")):
         cluster.write(node, f"archive/{name}", name)
-        (cluster.top / node / "conf/live.pem").symlink_to(f"../archive/{name}")
+        link = cluster.top / node / "conf/live.pem"
+        link.symlink_to(f"../archive/{name}")
+        os.utime(link, (int(name[0]), int(name[0])), follow_symlinks=False)
     assert cluster.sync() is ExitCode.DONE
     assert cluster.files("n2") == {
         "archive/1.pem": "1.pem",
@@ -271,7 +297,7 @@ def test_file_that_a_program_has_open_needs_consent(cluster):
 @pytest.mark.parametrize(
     ("running", "line", "code", "text"),
     [
-        ("n1", "web --from n2", ExitCode.REFUSED, "web runs on n1, and a sync never writes there"),
+        ("n1", "web --from n2", ExitCode.REFUSED, "web runs on n1, and --from never writes there"),
         ("n1", "web --from n3", ExitCode.USAGE, "write n1 or n2"),
         ("n1", "wbe", ExitCode.NOT_RUNNING, "no service wbe"),
         ("", "web", ExitCode.REFUSED, "hbmgr sync web --from NODE"),
@@ -350,8 +376,9 @@ def test_system_file_of_no_package_is_sent_only_if_it_is_missing(cluster, monkey
 
 def test_image_counts_as_sent_only_when_its_id_is_there(cluster):
     cluster.configure("[container#1]\ntype = podman\nimage = localhost/shop:1")
-    cluster.write("bin", "n1.image", "bbbb")
+    cluster.write("bin", "n1.image", "bbbb", is_newest=True)
     image = cluster.write("bin", "n2.image", "aaaa")
+    image.touch()
     full = cluster.write("bin", "n2.image.full", "")
     assert cluster.sync() is ExitCode.FAILED
     assert "no space left" in cluster.printed
@@ -403,16 +430,18 @@ def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishe
         assert files["conf/a"] in ("old", "new")
         assert files.get("conf/new/b", "new") == "new"
         shutil.rmtree(cluster.top / "n2")
+        for root in cluster.roots.values():  # the killed sync has recorded nothing
+            shutil.rmtree(root.var / "hb/last-equal")
         (cluster.top / f"state{number}").rename(cluster.top / "n2")
         assert cluster.sync() is ExitCode.DONE
         assert cluster.files("n2") == cluster.files("n1")
 
 
-@pytest.mark.parametrize(("answers", "text"), [("\n", "new"), ("no\n", "default"), (None, "default")])
-def test_add_replaces_the_newer_defaults_of_a_package_only_with_consent(cluster, answers, text):
+@pytest.mark.parametrize(("answers", "text"), [("\ny\n", "new"), ("\n\n", "default"), (None, "default")])
+def test_add_replaces_a_newer_file_only_after_a_yes_for_that_file(cluster, answers, text):
     cluster.write("n1", "conf/a", "new")
     cluster.write("n2", "conf/a", "default", is_newest=True)
-    for step in cluster.first_sync(answers).steps():
+    for step in cluster.first_sync(answers, has_consent=answers is None).steps():
         step.do()
     assert cluster.files("n2") == {"conf/a": text}
 
