@@ -230,10 +230,8 @@ def _result_text(delivery: Delivery) -> str:
         return f"{node} {verb} the files and images of {delivery.source}"
     if not delivery.changes:
         return f"{delivery.source} has nothing newer than {node}"
-    restart = f"svcmgr -s {delivery.service} restart"
-    return (
-        f"{node} now has the newer files and images of {delivery.source}; to use them, on {node}: {restart}"
-    )
+    restart = f"hbmgr off {delivery.service} && hbmgr on {delivery.service}"
+    return f"{node} now has the newer files and images of {delivery.source}; to restart with them: {restart}"
 
 
 def _add_options(parser: argparse.ArgumentParser) -> None:
