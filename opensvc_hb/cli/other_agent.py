@@ -12,7 +12,7 @@ from typing import Callable, Sequence
 
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.installed_agent import Driver, choose_agent
-from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, stop_grace_s
 from opensvc_hb.node.paths import Root
 
 
@@ -45,6 +45,7 @@ def forward_action(root: Root, node: str, action: str, svcnames: Sequence[str]) 
     from opensvc_hb.agent.adapters.node import NodeAdapter
 
     adapter = NodeAdapter(root, node)
-    stop_service = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_VARIABLE)))
+    at_once = bool(os.environ.get(AT_ONCE_VARIABLE))
+    stop_service = functools.partial(adapter.stop, at_once=at_once, grace_s=stop_grace_s(os.environ))
     run_action: Callable[[str], int] = adapter.start if action == "start" else stop_service
     return sum(min(run_action(name), int(ExitCode.FAILED)) for name in svcnames)

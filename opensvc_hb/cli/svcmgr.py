@@ -24,7 +24,7 @@ from opensvc_hb.cli.command_end import os_error_text, run_and_exit_fast
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError, read_command_line, run_command
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.node import paths
-from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, stop_grace_s
 from opensvc_hb.parsing.printable import sanitize
 from opensvc_hb.parsing.text_file import read
 
@@ -247,6 +247,8 @@ class _SvcmgrCommand:
     def _action_options(self) -> Options:
         from opensvc_hb.agent.actions.sequences import Options
 
+        grace_s = stop_grace_s(os.environ)
+        is_by_guardian = AT_ONCE_VARIABLE in os.environ or grace_s is not None
         return Options(
             cluster=self.cluster,
             force=self.line.has("force"),
@@ -256,8 +258,9 @@ class _SvcmgrCommand:
             tags=self.line.items("tags"),
             wait_lock_s=svcmgr_options.parse_seconds(self.line.options.get("waitlock"), Options.wait_lock_s),
             at_once=AT_ONCE_VARIABLE in os.environ,
-            ignore_frozen=AT_ONCE_VARIABLE in os.environ,
-            by_hand=AT_ONCE_VARIABLE not in os.environ,
+            grace_s=grace_s,
+            ignore_frozen=is_by_guardian,
+            by_hand=not is_by_guardian,
         )
 
     def _run_resource_monitor(self, svcname: str) -> int:

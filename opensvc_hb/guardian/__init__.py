@@ -4,6 +4,7 @@
 |---|---|
 | the daemon | `client` (what the event loop calls), `supervisor` (finds, starts and replaces the guardian) |
 | the guardian process | `process`, `loop`, `server`, `stops`, `queries`, `service_remains`, `reset` |
+| a child of the guardian | `release`, `unmounting` |
 
 What they say to each other: `wire`; whether both run from the same files: `installation`.
 When an instance must end is decided by `core/model/guardian_schedule.py`.

@@ -20,7 +20,7 @@ import time
 from collections import deque
 from dataclasses import dataclass
 from functools import partial
-from typing import Callable, Optional, Sequence
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.config import ResetKind
@@ -30,6 +30,7 @@ from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device_uses
+from opensvc_hb.guardian.release import Release, worth_releasing
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
@@ -37,6 +38,7 @@ from opensvc_hb.guardian.service_remains import Leftovers, LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 UNSENT_REPORTS_MAX = 200  # reports of the guardian's actions that are kept until a daemon has read them
@@ -62,6 +64,7 @@ class GuardianDependencies:
     record_stopped: Callable[[str, bool], None]
     was_proven_stopped: Callable[[str], bool]  # tells whether an earlier guardian recorded a clean stop
     runtime: str  # the directory of the files that do not outlive a boot
+    release_holdings: Callable[[Release], bool]  # runs in a child; returns True if nothing is left
 
 
 class GuardianLoop:
@@ -79,10 +82,11 @@ class GuardianLoop:
         self._processes = dependencies.processes
         containers = ChildQuery(selector, clock, find_containers)
         device_query = ChildQuery(
-            selector, clock, partial(find_device_uses, dependencies.runtime), interval_s=0.0
+            selector, clock, partial(find_device_uses, dependencies.runtime), interval_s=0.0, is_urgent=True
         )
         devices = DeviceProofs(device_query, clock)
         self._awaiting_answers: set[str] = set()  # services whose last scan lacked only a device's answer
+        self._fading: set[str] = set()  # services whose last scan found only harmless remains
         self._scanner = LeftoverScanner(
             dependencies.processes, dependencies.holdings, containers, devices, dependencies.is_started, clock
         )
@@ -90,6 +94,10 @@ class GuardianLoop:
         self._hang_reset_timer = HungGuardianReset(dependencies.resetter, clock)
         self._log = dependencies.log
         self._stop_actions = dependencies.make_stops(self._on_stop_finished)
+        self._releases = dependencies.make_stops(self._on_release_finished)
+        self._release_holdings = dependencies.release_holdings
+        self._released: set[str] = set()  # services whose release has succeeded
+        self._late_releases: set[str] = set()  # services whose last release may only remove addresses
         self._server = GuardianServer(listener, selector, self._on_line, self._on_connection_closed, clock)
         self._install_id = dependencies.release
         self._record_stopped = dependencies.record_stopped
@@ -105,6 +113,7 @@ class GuardianLoop:
         # The services of the first order, until that is renewed. They may already be stopped, because a new
         # daemon guards all stored services before it probes them.
         self._adopted: dict[str, str] = {}
+        self._proven_earlier: set[str] = set()  # those of them whose end an earlier guardian has proven
         self._kill_queue: dict[str, schedule.KillInstance] = {}
         self._kill_deadline = 0.0
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
@@ -155,13 +164,14 @@ class GuardianLoop:
             if len(proven_stopped(self._memory, self._observe_services(order, now))) < len(order.services):
                 return False
             self._report_gone(_services_among(order, self._unstopped))
+        self._hang_reset_timer.schedule(None)  # on a busy node, the exit may take longer than the timer
         self._resetter.guard(None, now)
         self._notice.cancel("nothing is held here any more")
         return True
 
     @property
     def _is_stopping(self) -> bool:
-        return self._stop_actions.busy or bool(self._kill_queue)
+        return self._stop_actions.busy or self._releases.busy or bool(self._kill_queue)
 
     # -- deadlines ----------------------------------------------------------------------------------
 
@@ -178,28 +188,35 @@ class GuardianLoop:
             timeout_s = order.timeout_s
             if self._unstopped:
                 takeover_at = order.at(1.0)
-        if self._kill_queue:
-            self._kill_services(now)
+        if self._kill_queue and order is not None:
+            self._kill_services(order, now)
         if self._kill_queue:  # some processes have survived
             due_times.append(now + _KILL_RETRY_S)
         if self._config is not None:
+            self._releases.advance(self._config)
             self._stop_actions.advance(self._config)
         self._serve_watchdog(timeout_s, takeover_at, now)
         self._server.resume_accepting(now)
-        due_times += [self._stop_actions.next_at(), self._resetter.next_feed_at, self._server.next_at]
+        due_times += [self._stop_actions.next_at(), self._releases.next_at()]
+        due_times += [self._resetter.next_feed_at, self._server.next_at]
         if not self._server.has_connections and now < self._await_daemon_until:
             due_times.append(self._await_daemon_until)
         return _earliest(due_times)
 
     def _prepare_scans(self, order: GuardOrder, now: float) -> Optional[float]:
         """Look up what belongs to the services; if it is too early for that, return when it is due."""
-        if now < order.at(schedule.SCAN_SHARE) and not order.ending:
+        scan_at = order.at(schedule.SCAN_SHARE)
+        clean_stop_at = self._memory.clean_stop_at
+        if clean_stop_at is not None and (self._memory.levels or self._daemon_connection is None):
+            scan_at = min(scan_at, clean_stop_at)
+        if now < scan_at and not order.ending:
             self._scanner.forget_others(frozenset())  # programs may be restarted until the next scan
-            return order.at(schedule.SCAN_SHARE)
+            return scan_at
         svcnames = frozenset(svcname for _, svcname in order.services)
         holdings = self._config.held if self._config is not None else {}
         is_before_kill = now < order.at(KILL_SHARE)
         query_engines = bool(self._unstopped) or is_before_kill or not self._memory.levels
+        self._scanner.containers.is_urgent = now >= order.at(STOP_SHARE)
         self._scanner.select(svcnames, holdings, query_engines)
         if is_before_kill:  # from the kill deadline on, the kill does its own search
             self._scanner.record_new_services(svcnames)
@@ -210,10 +227,12 @@ class GuardianLoop:
         observations: dict[str, schedule.Observation] = {}
         if now >= order.at(STOP_SHARE):
             self._accept_earlier_stops()
-            observations = self._observe_services(order, now)
+            observations = self._observe_patiently(order, now)
+            self._kill_newcomers(order, observations)
         stopped_names = proven_stopped(self._memory, observations)
 
-        self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now)
+        has_daemon = self._daemon_connection is not None
+        self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now, has_daemon)
         self._begin_actions(order, actions, now)
         are_all_stopped = len(stopped_names) == len(order.services)
         self._notice.update(order, self._active_leftovers, are_all_stopped, now)
@@ -239,6 +258,7 @@ class GuardianLoop:
         for service, svcname in self._adopted.items():
             if self._was_proven_stopped(svcname):
                 self._clean_stops.add(service)
+                self._proven_earlier.add(service)
         self._adopted = {}
 
     def _level_of(self, service: str) -> Level:
@@ -274,9 +294,13 @@ class GuardianLoop:
         if stop_actions:
             services = tuple(action.service for action in stop_actions)
             text = f"not renewed for {age_s:.1f} s of {order.timeout_s:g} s: the guardian stops "
+            if now < order.at(STOP_SHARE):
+                left_s = order.at(KILL_SHARE) - now
+                text = f"the daemon has not come back: within {left_s:.0f} s the guardian stops "
             self._report(services, f"{text}{describe(services)}", alarm=True)
             for action in stop_actions:
-                self._stop_actions.add(action.service, action.svcname, _STOP_RETRY_S)
+                limit_s = _STOP_RETRY_S + max(0.0, order.at(STOP_SHARE) - now)
+                self._stop_actions.add(action.service, action.svcname, limit_s, action.grace_s)
         if to_kill:
             text = f"not ended {age_s:.1f} s of {order.timeout_s:g} s after the last renewal: the guardian "
             self._report(tuple(to_kill), f"{text}kills the processes of {describe(to_kill)}", alarm=True)
@@ -284,8 +308,8 @@ class GuardianLoop:
             self._kill_queue.update(to_kill)
             self._kill_deadline = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
 
-    def _kill_services(self, now: float) -> None:
-        """Kill the services' processes until none is left, then stop their other resources."""
+    def _kill_services(self, order: GuardOrder, now: float) -> None:
+        """Kill the services' processes until none is left, then end their other resources."""
         survivors = self._scanner.kill(frozenset(action.svcname for action in self._kill_queue.values()))
         for service, action in list(self._kill_queue.items()):
             left = survivors.get(action.svcname, ())
@@ -294,8 +318,51 @@ class GuardianLoop:
             if left:
                 self._report((service,), f"{describe(left)} of {service} survived SIGKILL so far", alarm=True)
             del self._kill_queue[service]
-            if action.then_stops:
+            is_visible = not self._scanner.invisible_parts(action.svcname)
+            remains = schedule.Observation(was_stopped=service in self._clean_stops, is_tracked=is_visible)
+            if schedule.can_release(remains):
+                self._begin_release(service, action.svcname, order.at(schedule.RESET_SHARE))
+            elif action.then_stops:
                 self._stop_actions.add(service, action.svcname, _STOP_RETRY_S)
+
+    def _kill_newcomers(self, order: GuardOrder, observations: Mapping[str, schedule.Observation]) -> None:
+        """Kill what has appeared since the kill, such as the ExecStop= that systemd runs for a dead unit."""
+        svcnames = set()
+        for service, svcname in order.services:
+            remains = observations.get(service)
+            if remains is None or not remains.has_processes or self._level_of(service) < Level.KILLED:
+                continue
+            if schedule.can_release(remains) and not self._stop_actions.is_stopping(service):
+                svcnames.add(svcname)
+        if svcnames:
+            self._scanner.kill(frozenset(svcnames), with_stops=False)
+
+    def _begin_release(self, service: str, svcname: str, deadline: float) -> None:
+        if service in self._released or self._releases.is_stopping(service):
+            return
+        left_s = deadline - self._clock()
+        holdings = worth_releasing(self._scanner.holdings_of(svcname), may_write=left_s > 0)
+        self._late_releases.discard(service)
+        if left_s <= 0:
+            self._late_releases.add(service)
+            holdings = self._scanner.holdings.still_held(holdings)
+        if holdings:
+            release = partial(self._release_holdings, Release(svcname, holdings, deadline))
+            self._releases.add_release(service, svcname, _STOP_RETRY_S + max(0.0, left_s), release)
+
+    def _on_release_finished(self, job: StopResult) -> None:
+        """After a failed release, the service's own stop gets the remaining time: its drivers know more."""
+        details = f": {job.last_line}" if job.last_line else ""
+        if job.status == 0:
+            self._released.add(job.service)
+            text = f"the guardian has released the resources of {job.service} in {job.took_s:.2f} s"
+            self._report((job.service,), f"{text}{details}")
+            return
+        text = f"the guardian could not release the resources of {job.service} in {job.took_s:.1f} s"
+        self._report((job.service,), f"{text}{details}", alarm=True)
+        order = self._memory.order
+        if order is not None and self._clock() < order.at(schedule.ABORT_SHARE):
+            self._stop_actions.add(job.service, job.svcname, _STOP_RETRY_S)
 
     def _retry_stops(self, still_running: Sequence[tuple[str, str]], now: float) -> None:
         """Keep stopping services after a reset has failed to happen."""
@@ -309,8 +376,9 @@ class GuardianLoop:
     def _on_stop_finished(self, job: StopResult) -> None:
         order = self._memory.order
         if job.status == 0:
-            if order is not None and self._clock() >= order.at(STOP_SHARE):
-                self._clean_stops.add(job.service)  # if earlier, the daemon may have restarted it
+            is_due = order is not None and self._clock() >= order.at(STOP_SHARE)
+            if is_due or self._level_of(job.service) >= Level.STOPPED:
+                self._clean_stops.add(job.service)  # otherwise the daemon may have restarted it
             self._report((job.service,), f"the guardian has stopped {job.service} in {job.took_s:.1f} s")
             return
         cause = f"was killed by signal {-job.status}" if job.status < 0 else f"ended with status {job.status}"
@@ -357,14 +425,53 @@ class GuardianLoop:
             service: left for service, left in self._active_leftovers.items() if service in self._kill_queue
         }
         self._awaiting_answers.clear()
+        self._fading.clear()
         observations = {}
         for service, svcname in to_scan.items():
             observations[service] = self._note_scan(service, scans[svcname], order, now)
         return observations
 
+    def _observe_patiently(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
+        """Scan the services, and wait a moment for those of which only harmless remains are left."""
+        give_up_at = now + schedule.POLL_MAX_S
+        if now < order.at(schedule.DEVICE_ANSWER_SHARE):  # otherwise the node was paused past all deadlines
+            give_up_at = min(give_up_at, order.at(schedule.DEVICE_ANSWER_SHARE))
+        observations = self._observe_services(order, now)
+        # The wait must not delay the reset for another service.
+        while (
+            self._fading
+            and self._fading == self._unproven(order, observations)
+            and self._clock() < give_up_at
+        ):
+            self._scanner.kill(
+                frozenset(svcname for _, svcname in _services_among(order, frozenset(self._fading)))
+            )
+            self._sleep(_KILL_RETRY_S)
+            observations = self._observe_services(order, now)
+        return observations
+
+    def _unproven(self, order: GuardOrder, observations: Mapping[str, schedule.Observation]) -> set[str]:
+        return {service for service, _ in order.services} - proven_stopped(self._memory, observations)
+
+    def _is_fading(self, service: str, scan: Leftovers) -> bool:
+        """Tell whether all that is left is a resumed daemon's late stop, or addresses that are going."""
+        if self._level_of(service) is not Level.ABORTED or self._has_job(service):
+            return False
+        if not scan.active:
+            return scan.has_stop_action
+        are_addresses = all(
+            isinstance(item, Holding) and item.kind is HoldingKind.ADDRESS for item in scan.active
+        )
+        return are_addresses and self._releases.is_stopping(service)
+
+    def _has_job(self, service: str) -> bool:
+        """Tell whether a child of the guardian may still change what the nodes share."""
+        is_releasing = self._releases.is_stopping(service) and service not in self._late_releases
+        return is_releasing or self._stop_actions.is_stopping(service)
+
     def _is_scan_due(self, service: str, order: GuardOrder, now: float) -> bool:
         if service in self._kill_queue:
-            return False
+            return now >= order.at(schedule.RESET_SHARE)
         if self._level_of(service) >= Level.KILLED or service in self._clean_stops:
             return True
         return self._stop_actions.is_stopping(service) and now >= order.at(KILL_SHARE)
@@ -374,14 +481,23 @@ class GuardianLoop:
     ) -> schedule.Observation:
         """Note what is left of one service, and return that in the terms of the schedule."""
         was_stopped = service in self._clean_stops
-        is_busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
-        is_active = bool(scan.active or scan.unanswered)
+        if service in self._proven_earlier:  # that proof covered the devices, so only a "yes" counts now
+            scan = scan._replace(unanswered=())
+        is_busy = scan.has_stop_action or self._has_job(service)
+        unlisted = () if was_stopped else scan.unlisted
+        is_active = bool(scan.active or scan.unanswered or unlisted)
         is_visible = not scan.unknown
-        if scan.unanswered and not (scan.active or is_busy) and (was_stopped or is_visible):
+        if scan.unanswered and not (scan.active or unlisted or is_busy) and (was_stopped or is_visible):
             self._awaiting_answers.add(service)
+        if self._is_fading(service, scan):
+            self._fading.add(service)
         leftovers = list(scan.active)
         if now >= order.at(schedule.ABORT_SHARE):
-            leftovers += scan.unanswered
+            leftovers += scan.unanswered + unlisted
+            if self._releases.is_stopping(service) and service not in self._late_releases:
+                leftovers.append("an unfinished release")
+            elif is_busy and not leftovers:
+                leftovers.append("an unfinished stop")
             if not was_stopped:
                 leftovers += scan.unknown
         if leftovers:
@@ -445,8 +561,9 @@ class GuardianLoop:
     def _apply_order(self, order: GuardOrder) -> None:
         previous = self._memory.order
         was_stopping = bool(self._memory.levels)
-        self._memory = schedule.apply_order(self._memory, order)
-        has_new_deadline = previous is None or order.until > previous.until
+        now = self._clock()
+        self._memory = schedule.apply_order(self._memory, order, now)
+        has_new_deadline = previous is None or order.until > max(previous.until, now)
         is_renewal = has_new_deadline and previous is not None and previous.services is order.services
         if is_renewal and not (was_stopping or self._clean_stops or self._adopted or self._is_stopping):
             return  # the common case: a plain renewal, sent with each heartbeat
@@ -466,6 +583,12 @@ class GuardianLoop:
         elif not still_due:
             self._adopted = {}
         self._forget_stops_except(still_due)
+        if now < order.until:  # the daemon may start what the guardian has stopped ahead of the deadline
+            self._clean_stops.clear()
+        # A release knows its deadline, and the report of a takeover moves that deadline into the past.
+        self._releases.keep_only(
+            still_due if previous is not None and previous.until <= order.until else set()
+        )
         if previous is not None and not self._owes_idle_message:  # a new daemon has not stopped anything yet
             self._stop_actions.cancel(_services_stopped_by_daemon(previous, order))
 
@@ -477,6 +600,8 @@ class GuardianLoop:
     def _forget_stops_except(self, services: set[str]) -> None:
         """Forget the clean stops, the kills and the queued stops of all other services."""
         self._clean_stops &= services
+        self._released &= services
+        self._proven_earlier &= services
         for service in self._kill_queue.keys() - services:
             del self._kill_queue[service]
         self._stop_actions.drop_queued_stops(services)

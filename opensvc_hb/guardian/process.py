@@ -24,6 +24,7 @@ from opensvc_hb.client import with_address
 from opensvc_hb.guardian.installation import installation_id
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
+from opensvc_hb.guardian.release import release_holdings
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.guardian.wire import READY_MESSAGE
@@ -96,6 +97,7 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
         record_stopped=lambda svcname, was_stopped: set_terminated(root, svcname, was_stopped),
         was_proven_stopped=lambda svcname: was_proven_stopped(root, svcname),
         runtime=run_dir,
+        release_holdings=lambda release: release_holdings(release, run_dir),
     )
 
 

@@ -12,17 +12,18 @@ import pickle
 import select
 import selectors
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
+from typing import Callable, Generic, Mapping, NamedTuple, Optional, Sequence, TypeVar
 
 from opensvc_hb.guardian.stops import close_inherited_fds, fork
+from opensvc_hb.linux.containers.declared import Containers, includes
+from opensvc_hb.linux.containers.direct_stop import containers_in_files
+from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.process.bounded_io import CommandResult, TooLongError
+from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock
 from opensvc_hb.node.ownership import Holding, HoldingKind
-
-if TYPE_CHECKING:
-    from opensvc_hb.linux.containers.docker_engine import Container
 
 QUERY_INTERVAL_S = 0.1  # the shortest time between the starts of two queries
 _LOCK_WAIT_S = 0.02  # short, because the devices of other services wait meanwhile
@@ -45,8 +46,6 @@ class ServiceDevice(NamedTuple):
 
 
 def _run_command(argv: Sequence[str], timeout_s: float) -> CommandResult:
-    from opensvc_hb.linux.process.programs import Program  # only the child needs it
-
     try:
         return Program(argv, decode_errors="strict").run(timeout_s)
     except TooLongError as error:  # as an OSError, it could be taken for a tool or device that is absent
@@ -56,15 +55,11 @@ def _run_command(argv: Sequence[str], timeout_s: float) -> CommandResult:
 @functools.lru_cache(maxsize=1)
 def _containers_in_files() -> Optional[Sequence[Container]]:
     """Read docker's files once for each child; the guardian itself never calls this."""
-    from opensvc_hb.linux.containers.direct_stop import containers_in_files
-
     return containers_in_files()
 
 
 def find_containers(holding: Holding) -> Sequence[Found]:
     """For a compose project, docker's files answer first: the daemon is slow after many containers end."""
-    from opensvc_hb.linux.containers.declared import Containers, includes  # only the child needs them
-
     stored = _containers_in_files() if holding.kind is HoldingKind.PROJECT else None
     if stored is None:
         containers = Containers([holding], _run_command).existing()
@@ -77,7 +72,6 @@ def find_containers(holding: Holding) -> Sequence[Found]:
 
 
 def find_device_uses(runtime: str, device: ServiceDevice) -> Sequence[str]:
-    realtime.make_thread_realtime(1)  # on a busy node, a late answer would cause a reset
     lock = MountLock(runtime, device.svcname, wait_s=_LOCK_WAIT_S)
     return DeviceProbe(lock.is_claimed).uses_by_name(device.dev, _run_command)
 
@@ -90,6 +84,7 @@ class ChildQuery(Generic[Subject, Reply]):
     clock: Callable[[], float]
     find: Callable[[Subject], Reply]  # runs in the child
     interval_s: float = QUERY_INTERVAL_S
+    is_urgent: bool = False  # on a busy node, a late answer would cause a reset
 
     def __post_init__(self) -> None:
         self.answer: Mapping[Subject, Reply] = {}
@@ -123,13 +118,16 @@ class ChildQuery(Generic[Subject, Reply]):
                 os.close(write_fd)
                 if not self._child_pid:
                     os.close(read_fd)
+            if self.is_urgent:
+                realtime.make_thread_realtime(1, self._child_pid)  # its tools keep the ordinary priority
             self._read_fd = read_fd
             self.selector.register(read_fd, selectors.EVENT_READ, lambda: self._receive(read_fd, buffer))
 
     def _write_answer(self, subjects: Sequence[Subject], write_fd: int) -> None:
         os.dup2(write_fd, 1)
         close_inherited_fds()
-        realtime.drop_priority()
+        if not self.is_urgent:
+            realtime.drop_priority()
         os.environ["PATH"] = SYSTEM_PATH
         answer = {}
         for subject in subjects:

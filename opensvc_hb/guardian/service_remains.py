@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import chain
-from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
@@ -36,6 +36,7 @@ class Leftovers(NamedTuple):
     alive: bool = False
     has_stop_action: bool = False
     unanswered: tuple[str, ...] = ()  # devices without an answer yet; they count even after a successful stop
+    unlisted: tuple[str, ...] = ()  # containers without their engine's answer yet; a successful stop suffices
 
 
 @dataclass(eq=False)
@@ -116,21 +117,23 @@ class LeftoverScanner:
         processes_by_name = self.processes.find(svcnames)
         risky_items = []
         for name in svcnames:
-            for item in self._holdings_of(name):
+            for item in self.holdings_of(name):
                 if item.kind.endangers:
                     risky_items.append(item)
         still_held = frozenset(self.holdings.still_held(dict.fromkeys(risky_items)))
-        units = {name: units_of(self._holdings_of(name)) for name in svcnames}
+        units = {name: units_of(self.holdings_of(name)) for name in svcnames}
         escaped = escaped_from(set(chain.from_iterable(units.values())))
         leftovers_by_name = {}
         for name in svcnames:
             processes = processes_by_name.get(name, ())
             living = [proc for proc in processes if not proc.is_stop]
-            held = [holding for holding in self._holdings_of(name) if holding in still_held]
+            held = [holding for holding in self.holdings_of(name) if holding in still_held]
             active = (*held, *living, *(process for process in escaped if process.unit in units[name]))
-            unverifiable = tuple(self._unverifiable_texts(name, max(since, self._killed_at.get(name, since))))
+            unlisted = self._unlisted_texts(name, max(since, self._killed_at.get(name, since)))
             has_stop_action = len(living) < len(processes)
-            leftovers_by_name[name] = Leftovers(active, unverifiable, bool(living), has_stop_action)
+            leftovers_by_name[name] = Leftovers(
+                active, self.invisible_parts(name), bool(living), has_stop_action, unlisted=unlisted
+            )
         return self._with_devices(leftovers_by_name)
 
     def _with_devices(self, leftovers_by_name: Mapping[str, Leftovers]) -> dict[str, Leftovers]:
@@ -139,7 +142,7 @@ class LeftoverScanner:
         for name, leftovers in leftovers_by_name.items():
             if not leftovers.active:
                 devices += [
-                    ServiceDevice(name, dev) for dev in names_of(self._holdings_of(name), HoldingKind.DEVICE)
+                    ServiceDevice(name, dev) for dev in names_of(self.holdings_of(name), HoldingKind.DEVICE)
                 ]
         completed = dict(leftovers_by_name)
         for device, uses in self.devices.uses(devices).items():
@@ -152,22 +155,30 @@ class LeftoverScanner:
                 completed[device.svcname] = leftovers._replace(active=active)
         return completed
 
-    def _holdings_of(self, svcname: str) -> tuple[Holding, ...]:
+    def holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._holdings.get(svcname, _UNKNOWN)
 
-    def _unverifiable_texts(self, svcname: str, since_s: float) -> Iterator[str]:
+    def invisible_parts(self, svcname: str) -> tuple[str, ...]:
+        """Return the parts of a service that only its own stop ends for certain."""
         rids = self._started_rids.get(svcname, frozenset())
         undeclared = observed.read(self.processes.runtime, svcname)
-        for holding in dict.fromkeys((*self._holdings_of(svcname), *undeclared)):
+        texts = []
+        for holding in dict.fromkeys((*self.holdings_of(svcname), *undeclared)):
             if holding.kind is HoldingKind.UNSEEN:
-                yield f"perhaps what was started through {holding.name}"
+                texts.append(f"perhaps what was started through {holding.name}")
             elif holding.kind is HoldingKind.LAUNCHER:
                 started_by_us = rids & {holding.name, ""} if holding.name else rids
                 if not started_by_us:
-                    yield f"perhaps what others began for {holding.name or 'its script'}"
-            elif holding.kind in CONTAINER_KINDS:
-                found = self.containers.answer.get(holding)
-                if found is None or self.containers.queried_at < since_s:  # the answer is missing or outdated
-                    yield f"perhaps {holding}, whose engine has not answered"
-                elif any(container.restarts for container in found):
-                    yield f"{holding}, which its engine restarts"
+                    texts.append(f"perhaps what others began for {holding.name or 'its script'}")
+            elif any(container.restarts for container in self.containers.answer.get(holding, ())):
+                texts.append(f"{holding}, which its engine restarts")
+        return tuple(texts)
+
+    def _unlisted_texts(self, svcname: str, since: float) -> tuple[str, ...]:
+        """Return the containers for which the engine's answer is missing, or older than `since`."""
+        is_outdated = self.containers.queried_at < since
+        return tuple(
+            f"perhaps {holding}, whose engine has not answered"
+            for holding in self.holdings_of(svcname)
+            if holding.kind in CONTAINER_KINDS and (is_outdated or holding not in self.containers.answer)
+        )

@@ -1,8 +1,8 @@
-"""The guardian's stop actions, and how it forks its other children. No child is ever waited for.
+"""The guardian's stop actions and releases, and how it forks its other children. No child is ever waited for.
 
 A stop action is the command that the daemon named, run as an ordinary process in its own session. The child
-reads the program from disk, so a hung disk hangs only the child. Many services are stopped a few at a time,
-in the order of their deadlines.
+reads the program from disk, so a hung disk hangs only the child. A release is a function that the child has
+inherited. Many services are stopped a few at a time, in the order of their deadlines.
 
 Runs in: the guardian process.
 """
@@ -20,7 +20,7 @@ from typing import AbstractSet, Callable, Optional, Sequence
 
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
 from opensvc_hb.linux.process import priority as realtime
-from opensvc_hb.node.ownership import STOP_ACTION, action_tags
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, GRACE_VARIABLE, STOP_ACTION, action_tags
 
 PARALLEL_STOPS_MAX = 32  # the most stop actions at a time; most just wait for a script
 OUTPUT_BYTES_MAX = 8192
@@ -45,6 +45,8 @@ class _StopJob:
     service: str
     svcname: str
     limit_s: float
+    grace_s: Optional[float] = None
+    release: Optional[Callable[[], bool]] = None  # runs instead of the stop action; returns True for success
     pid: int = 0
     pidfd: int = -1
     output: int = -1
@@ -79,8 +81,11 @@ class Stops:
         """Return when the first running stop action times out; None if none is running."""
         return min((stop_job.kill_at for stop_job in self._running_stops.values()), default=None)
 
-    def add(self, service: str, svcname: str, timeout_s: float) -> None:
-        self._queue.append(_StopJob(service, svcname, timeout_s))
+    def add(self, service: str, svcname: str, timeout_s: float, grace_s: Optional[float] = None) -> None:
+        self._queue.append(_StopJob(service, svcname, timeout_s, grace_s))
+
+    def add_release(self, service: str, svcname: str, timeout_s: float, release: Callable[[], bool]) -> None:
+        self._queue.append(_StopJob(service, svcname, timeout_s, release=release))
 
     def drop_queued_stops(self, kept_services: AbstractSet[str] = frozenset()) -> None:
         if self._queue:
@@ -92,6 +97,11 @@ class Stops:
             if stop_job.service in services and not stop_job.is_cancelled:
                 stop_job.is_cancelled = True
                 _kill_process(stop_job.pid)
+
+    def keep_only(self, services: AbstractSet[str]) -> None:
+        """Cancel the queued and the running jobs of all other services."""
+        self.drop_queued_stops(services)
+        self.cancel({stop_job.service for stop_job in self._running_stops.values()} - set(services))
 
     def advance(self, config: Know) -> None:
         """Kill stop actions that have timed out, and start queued ones up to `PARALLEL_STOPS_MAX`."""
@@ -107,13 +117,13 @@ class Stops:
             self._start_stop_job(self._queue.popleft(), config)
 
     def _start_stop_job(self, job: _StopJob, config: Know) -> None:
-        argv = [job.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
-        environment = {**config.environment, **action_tags(self.top, job.svcname, STOP_ACTION)}
         child_output_fd = -1
         try:
             job.output, child_output_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
             os.set_blocking(child_output_fd, True)
-            job.pid = fork(lambda: _exec_stop(argv, config.directory, environment, child_output_fd))
+            job.pid = fork(lambda: self._run_in_child(job, config, child_output_fd))
+            if job.release is not None:  # on a busy node, the child would wait long for its first turn
+                realtime.make_urgent(job.pid)
             job.pidfd = os.pidfd_open(job.pid)
             self.selector.register(job.pidfd, selectors.EVENT_READ, lambda: self._on_exit(job))
             self.selector.register(job.output, selectors.EVENT_READ, lambda: self._on_output(job))
@@ -127,6 +137,20 @@ class Stops:
         job.began_at = self.clock()
         job.kill_at = job.began_at + job.limit_s
         self._running_stops[job.pid] = job
+
+    def _run_in_child(self, job: _StopJob, config: Know, output_fd: int) -> None:
+        os.dup2(output_fd, 1)
+        os.dup2(output_fd, 2)
+        close_inherited_fds()
+        if job.release is not None:
+            os.setpgid(0, 0)  # so that a kill also reaches its tools
+            os._exit(0 if job.release() else 1)
+        argv = [job.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
+        environment = {**config.environment, **action_tags(self.top, job.svcname, STOP_ACTION)}
+        if job.grace_s is not None:
+            environment.pop(AT_ONCE_VARIABLE, None)
+            environment[GRACE_VARIABLE] = f"{job.grace_s:.2f}"
+        _exec_stop(argv, config.directory, environment)
 
     def _undo_failed_start(self, stop_job: _StopJob) -> None:
         """Clean up after a stop action that could not be started."""
@@ -191,14 +215,11 @@ def fork(child_main: Callable[[], None]) -> int:
     return pid
 
 
-def _exec_stop(argv: Sequence[str], work_dir: str, environment: dict[str, str], output_fd: int) -> None:
+def _exec_stop(argv: Sequence[str], work_dir: str, environment: dict[str, str]) -> None:
     os.setsid()
     realtime.drop_priority()
     for signum in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
         signal.signal(signum, signal.SIG_DFL)
-    os.dup2(output_fd, 1)
-    os.dup2(output_fd, 2)
-    close_inherited_fds()
     try:
         os.chdir(work_dir)
         os.execve(argv[0], list(argv), environment)  # noqa: S606  # never through a shell

@@ -13,7 +13,7 @@ from __future__ import annotations
 import enum
 import zlib
 from pathlib import Path
-from typing import Iterable, Mapping, NamedTuple
+from typing import Iterable, Mapping, NamedTuple, Optional
 
 SERVICE_TAG = "OPENSVC_HB_SERVICE"  # environment variable that holds the service's name
 ROOT_TAG = "OPENSVC_HB_ROOT"  # environment variable that holds the node's root directory
@@ -33,6 +33,8 @@ UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 
 # This variable is set for an emergency stop: programs get a few seconds instead of their `stop_timeout`.
 AT_ONCE_VARIABLE = "OPENSVC_HB_AT_ONCE"
+# For a clean stop, the guardian sets this variable instead: the seconds after which programs are killed.
+GRACE_VARIABLE = "OPENSVC_HB_GRACE"
 
 _UNIT_SLACKS_NS = range(50_001, 100_000)  # just above the kernel's default
 
@@ -117,6 +119,14 @@ def comparable_names(holdings: Iterable[Holding]) -> list[str]:
 def action_tags(root_dir: Path, svcname: str, verb: str) -> dict[str, str]:
     """Return the environment variables that tag the processes of an action."""
     return {SERVICE_TAG: svcname, ROOT_TAG: str(root_dir), ACTION_TAG: verb}
+
+
+def stop_grace_s(environment: Mapping[str, str]) -> Optional[float]:
+    """Return the time that programs have in a clean stop by the guardian; None for any other action."""
+    try:
+        return float(environment[GRACE_VARIABLE])
+    except (KeyError, ValueError):
+        return None
 
 
 def timer_slack_of(unit: str) -> int:

@@ -13,6 +13,12 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
+from opensvc_hb.linux.storage.mount_namespaces import (
+    Namespace,
+    ids_with_copies,
+    namespace_of,
+    other_namespaces,
+)
 from opensvc_hb.linux.storage.mount_users import (
     HolderTest,
     device_user_test,
@@ -26,7 +32,7 @@ from opensvc_hb.linux.tracking.busy import stop_obstacles
 
 from .._commands import run_logged
 from ..share._exports import ETAB
-from ._namespaces import Namespace, namespace_of, other_namespaces, read_ns_mounts, unmount_in
+from ._namespaces import read_ns_mounts, unmount_in
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
@@ -105,7 +111,7 @@ class Unmounter:
             for release in (self._sync, self._server.release, self._server.expire_clients):
                 if release(mount) and self._try_unmount(mount, namespace):
                     return
-        holder_tests = [mount_user_test(self._mount_ids(mount), mount.device)]
+        holder_tests = [mount_user_test(ids_with_copies(mount, self._proc_path), mount.device)]
         if namespace is not None:
             # As a last resort, end all processes of the namespace: a user's namespace may lock the mount.
             holder_tests.append(lambda pid_dir: namespace_of(pid_dir) == namespace.inode)
@@ -153,16 +159,6 @@ class Unmounter:
             grace_s = self._term_grace_s if signum is signal.SIGTERM else self._grace_s
             signal_holders(holders, signum, grace_s, is_holder, self._proc_path)
         return bool(killable_holders)
-
-    def _mount_ids(self, mount: Mount) -> frozenset[int]:
-        """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
-        mount_key = (mount.device, mount.root, mount.mount_point)
-        ids = set()
-        for namespace in other_namespaces(self._proc_path):
-            for other in namespace.mounts:
-                if (other.device, other.root, other.mount_point) == mount_key:
-                    ids.add(other.mount_id)
-        return frozenset(ids | {mount.mount_id})
 
     def _try_unmount(self, mount: Mount, namespace: Optional[Namespace]) -> bool:
         """Try to unmount; return False if the mount is busy, raise ActionError for other failures."""

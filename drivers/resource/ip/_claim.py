@@ -14,8 +14,7 @@ from opensvc_hb.agent.resource import ActionError, ResourceContext
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network import addresses
 from opensvc_hb.linux.network.addresses import Address, InterfaceAddress, IpRecord, NetState
-
-from ._node_address import node_address_reason, parse_ip
+from opensvc_hb.linux.network.node_address import node_address_reason, parse_ip
 
 RESOLVE_TIMEOUT_S = 5.0
 RESOLVE_RETRY_S = 30.0  # a name that did not resolve is not retried this soon by the same action

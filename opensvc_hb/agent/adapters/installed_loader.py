@@ -11,7 +11,7 @@ import re
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE, QUERY_TIMEOUT_S, eval_argv
+from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE, QUERY_TIMEOUT_S, eval_argv, is_1_8
 from opensvc_hb.agent.adapters.installed_config import (
     AgentConfig,
     file_errors,
@@ -85,8 +85,12 @@ _OWN_READINGS: Mapping[str, type[Resource]] = {
 }
 READY_TIMEOUT_S = 30.0  # without `ready_timeout`: how long a resource may take to be up after its start
 IP_PROBE_S = 4.0  # how long agents probe an address before they take it (measured: 3.1 s)
-# An installed agent's service counts as active until the agent has stopped it successfully.
+# With these holdings, a service counts as active until the agent has stopped it successfully.
 _AGENT_HOLDINGS = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
+# The sections that start nothing, and those whose resources `_hidden_work` gets.
+_KNOWN_FAMILIES = frozenset(
+    ("DEFAULT", "env", "hb", "sync", "stonith", "check", "subset", "task", "app", "container", "ip", "share")
+) | frozenset(("fs", "volume", "disk", "loop", "vg", "pool", "drbd"))
 # The keywords that say what a service holds. Only a thorough loader asks the agent for others.
 _HOLDING_KEYWORDS = ("nodes", "mnt", "dev", "ipname", "name", "vgname", "poolname", "uuid", "res")
 
@@ -370,9 +374,20 @@ class InstalledLoader(Loader):
         ]
         context = builder.make_context("", builder.nodes, builder.drpnodes, builder.default)
         earlier = EarlierSections("an earlier section", {}, context)
-        earlier.holdings = (*_AGENT_HOLDINGS, *further, *former)
+        is_edited = self._was_edited_since_start(svcname)  # a section that is gone may have started anything
+        hidden = _AGENT_HOLDINGS if is_edited else _hidden_work(builder.config, members, self._agent)
+        earlier.holdings = (*hidden, *further, *former)
         earlier.known_rids = frozenset(member.rid for member in service.enabled)
         return service._replace(members=(ServiceResource(earlier, earlier.type_name), *members))
+
+    def _was_edited_since_start(self, svcname: str) -> bool:
+        saved_path = saved_config.find(self.root, svcname)
+        if saved_path is None:
+            return False
+        try:
+            return not saved_config.has_same_content(saved_path, self.path_of(svcname))
+        except HbError:  # the file is gone
+            return True
 
     def _builder(self, svcname: str, file: Configuration, path: str, asks: bool) -> _InspectionBuilder:
         builder = self._make_builder(svcname, file, self.node, cluster=False, force=False)
@@ -414,3 +429,60 @@ class InstalledLoader(Loader):
                 )
             )
         return members
+
+
+def _hidden_work(
+    config: ResolvedConfig, members: Sequence[ServiceResource], agent: InstalledAgent
+) -> tuple[Holding, ...]:
+    """Return the holdings that stand for the start scripts, and for the work that only the agent knows.
+
+    A section counts as visible to the guardian only if it is known to be: the agents have many more drivers.
+    """
+    if agent.family is Family.V1 and not is_1_8(agent):
+        return _AGENT_HOLDINGS  # such an agent also starts scripts and containers that have no section
+    moving = [member for member in members if not member.disable and not member.standby]
+    if (
+        not moving
+        or _has_unknown_parts(config)
+        or not all(_is_visible(member, agent.family) for member in moving)
+    ):
+        return _AGENT_HOLDINGS
+    scripts = []
+    for member in moving:
+        resource = member.resource
+        if isinstance(resource, AgentApplication) and resource.application and not resource.application.units:
+            scripts.append(Holding(HoldingKind.LAUNCHER, member.rid))
+    return tuple(scripts)
+
+
+def _has_unknown_parts(config: ResolvedConfig) -> bool:
+    """Tell whether the file has a trigger, which may start anything, or a section that we do not read."""
+    if value_of(config, DEFAULT, "mode") not in ("", "hosted"):
+        return True
+    for section in config.file.sections:
+        family = section.partition("#")[0]
+        if family not in _KNOWN_FAMILIES:
+            return True
+        if family == "ip" and value_of(config, section, "type").lower() not in ("", "host"):
+            return True
+        if any(value_of(config, section, trigger.name) for trigger in TRIGGER_KEYWORDS):
+            return True
+    return False
+
+
+def _is_visible(member: ServiceResource, family: Family) -> bool:
+    resource = member.resource
+    if member.triggers or isinstance(resource, OwnEngineContainer):
+        return False
+    if isinstance(resource, AgentVolume):  # the sections of its own file are among the members
+        return not resource.problem
+    if isinstance(resource, AgentApplication):  # without a start that we can read, the agent may find one
+        return resource.application is not None
+    if isinstance(resource, AgentContainer):  # the older agents name their containers in other ways
+        return family is Family.V2 and "--name" not in (resource.options["run_args"] or "")
+    if isinstance(resource, UncheckedStorage) or member.group == "ip":
+        is_unreadable = isinstance(resource, Unchecked) and bool(resource.keyword)
+        return bool(resource.holds()) and not is_unreadable  # a host name may not have been resolved
+    if isinstance(resource, Unchecked):  # the next node preempts a reservation
+        return resource.keyword == RESERVATION_KEYWORDS[0].name
+    return True

@@ -1,10 +1,13 @@
 """When does the guardian act? The deadlines of a lease, for the process that outlives the daemon.
 
 The daemon stops its services when the lease is `END_SHARE` of T old. Whatever became of the daemon, the
-guardian then runs the missing stop actions, kills what is left, ends the last stop action, and at
-`RESET_SHARE` resets the node unless it can show that every instance has gone: from T on the peer may start.
-An instance that is not seen has not necessarily gone (`proven_stopped`): a start script may have had other
-programs start something.
+guardian then runs the missing stop actions, kills and releases what is left, ends the last stop action, and
+at `RESET_SHARE` resets the node unless it can show that every instance has gone: from T on the peer may
+start. An instance that is not seen has not necessarily gone (`proven_stopped`): a start script may have had
+other programs start something. Only such an instance needs its stop action after the kill (`can_release`).
+
+A daemon that announces its restart leaves a far deadline. If it stays away, the guardian uses the last part
+of that time for a clean stop.
 
 Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
 """
@@ -20,7 +23,7 @@ from opensvc_hb.core.model.replace import replace
 END_SHARE = 0.6  # the daemon stops its services when the lease is this fraction of the timeout old
 SCAN_SHARE = 0.5  # the guardian records what the services use, while their processes still run
 STOP_SHARE = 0.65  # the guardian runs the stop action of services that the daemon is not stopping
-KILL_SHARE = 0.75  # the guardian kills what is left, and runs the stop action once more
+KILL_SHARE = 0.75  # the guardian kills what is left, and releases the mounts, addresses and disks
 # The guardian logs which resources are still active and will cause a reset; later there is no time to log.
 NOTICE_SHARE = 0.85
 ABORT_SHARE = 0.87  # the guardian kills stop actions that still run, so they cannot disturb the peer
@@ -28,6 +31,10 @@ RESET_SHARE = 0.9  # the guardian resets the node unless all services are proven
 DEVICE_ANSWER_SHARE = 0.94  # until then the reset waits, if only the answer about a device is missing
 # In case the guardian hangs: the node is reset unless the guardian has reported by then that all is stopped.
 HUNG_RESET_SHARE = 0.95
+
+# Of the time by which an announced restart extends the lease, this last part is for a clean stop.
+CLEAN_STOP_SHARE = 0.2
+CLEAN_GRACE_SHARE = 0.7  # the part of a clean stop's time after which its programs are killed
 
 POLLS_PER_TIMEOUT = 50
 POLL_MAX_S = 0.2
@@ -79,11 +86,15 @@ class StopInstance:
 
     service: str
     svcname: str
+    grace_s: Optional[float] = None  # the time that the programs have in a clean stop; None: stop at once
 
 
 @dataclass(frozen=True)
 class KillInstance:
-    """Kill every process of this service now, those of its actions too; `then_stops`: run the stop action."""
+    """Kill every process of this service now, those of its actions too.
+
+    Then release the rest, if `can_release`. Otherwise, with `then_stops`, run the stop action.
+    """
 
     service: str
     svcname: str
@@ -107,16 +118,30 @@ class GuardianMemory:
     order: Optional[GuardOrder] = None
     levels: Mapping[str, Level] = field(default_factory=dict)
     killed_at: Mapping[str, float] = field(default_factory=dict)
+    clean_stop_at: Optional[float] = None  # None if the order leaves no time for a clean stop
 
 
-def apply_order(memory: GuardianMemory, order: GuardOrder) -> GuardianMemory:
-    """Record the daemon's order; if the deadline is extended, forget the measures taken so far."""
-    if memory.order is None or order.until > memory.order.until:
-        return GuardianMemory(order)
+def apply_order(memory: GuardianMemory, order: GuardOrder, now: float) -> GuardianMemory:
+    """Record the daemon's order; if the services may run again, forget the measures taken so far."""
+    # Nothing starts under an expired order, even if its deadline is a little later than the last one.
+    if memory.order is None or now < order.until:
+        return GuardianMemory(order, clean_stop_at=_clean_stop_at(order, now))
     names = {name for name, _ in order.services}
     return replace(
         memory, order=order, levels={name: level for name, level in memory.levels.items() if name in names}
     )
+
+
+def _clean_stop_at(order: GuardOrder, now: float) -> Optional[float]:
+    extension_s = order.at(0.0) - now  # an ordinary lease counts from a moment in the past
+    if extension_s <= order.timeout_s:
+        return None
+    return order.at(STOP_SHARE) - CLEAN_STOP_SHARE * extension_s
+
+
+def can_release(remains: Observation) -> bool:
+    """Tell whether the instance needs no stop action: it ends if the guardian removes all that it sees."""
+    return remains.is_tracked or remains.was_stopped
 
 
 def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observation]) -> frozenset[str]:
@@ -146,7 +171,7 @@ def hung_reset_at(memory: GuardianMemory, stopped_names: frozenset[str], now: fl
 
 
 def next_actions(
-    memory: GuardianMemory, seen: Mapping[str, Observation], now: float
+    memory: GuardianMemory, seen: Mapping[str, Observation], now: float, has_daemon: bool = True
 ) -> tuple[GuardianMemory, tuple[GuardianAction, ...], Optional[float]]:
     """Return the new memory, the actions due now, and the time of the next check (None: no timer)."""
     # `seen` holds what is still active of each service; a service that was not scanned counts as running. The
@@ -155,13 +180,18 @@ def next_actions(
     if order is None or not order.services:
         return memory, (), None
     if now < order.at(STOP_SHARE):
-        return memory, (), order.at(STOP_SHARE)
+        return _stop_cleanly(memory, order, now, has_daemon)
     actions: list[GuardianAction] = []
     levels = dict(memory.levels)
     killed_at = dict(memory.killed_at)
     poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
     stopped_names = proven_stopped(memory, seen)
     live_svcs = [(service, svcname) for service, svcname in order.services if service not in stopped_names]
+    for service in stopped_names:
+        # A daemon that resumes may still begin a stop. That stop is killed, and gets time to exit.
+        killed_at.pop(service, None)
+        if levels.get(service) is Level.ABORTED:
+            levels[service] = Level.KILLED
     for service, svcname in live_svcs:
         level = levels.get(service, Level.NOTHING)
         if now >= order.at(ABORT_SHARE) and level < Level.ABORTED:
@@ -191,6 +221,28 @@ def next_actions(
     return new_memory, tuple(actions), abort_at if now < abort_at else None
 
 
+def _stop_cleanly(
+    memory: GuardianMemory, order: GuardOrder, now: float, has_daemon: bool
+) -> tuple[GuardianMemory, tuple[GuardianAction, ...], Optional[float]]:
+    """Like `next_actions`, before the deadline."""
+    deadline = order.at(STOP_SHARE)
+    if memory.clean_stop_at is None or memory.levels:
+        return memory, (), deadline
+    if now < memory.clean_stop_at:
+        return memory, (), memory.clean_stop_at
+    if has_daemon:  # the new daemon is starting, and may still renew the order in time
+        return memory, (), deadline
+    grace_s = CLEAN_GRACE_SHARE * (deadline - now)
+    stops = tuple(
+        StopInstance(service, svcname, grace_s)
+        for service, svcname in order.services
+        if service not in order.ending
+    )
+    return replace(memory, levels={stop.service: Level.STOPPED for stop in stops}), stops, deadline
+
+
 def _in_stop(escalation: Level, seen: Optional[Observation]) -> bool:
-    """Tell whether the guardian's stop action runs, and no process of the service is left."""
-    return escalation is Level.STOPPED and seen is not None and seen.is_stopping and not seen.has_processes
+    """Tell whether the instance needs the guardian's running stop action, and has no process left."""
+    if escalation is not Level.STOPPED or seen is None or can_release(seen):
+        return False
+    return seen.is_stopping and not seen.has_processes

@@ -95,6 +95,19 @@ class NetState:
         return next((entry for entry in self.entries_of(address) if entry.interface == interface), None)
 
 
+def has_secondaries(network: NetState, ip_entry: InterfaceAddress) -> bool:
+    """Tell whether the kernel would delete other addresses of the subnet with this one."""
+    if ip_entry.address.version != 4 or ip_entry.is_secondary:
+        return False
+    return any(
+        entry.is_secondary
+        and entry.interface == ip_entry.interface
+        and entry.prefix_length == ip_entry.prefix_length
+        and in_subnet(entry.address, ip_entry)
+        for entry in network.addresses
+    )
+
+
 MAC_ADDRESSES_MAX = 16
 MAC_BYTES = 6
 

@@ -129,7 +129,7 @@ class DeviceProbe:
     def uses(self, path: str) -> tuple[str, ...]:
         """Return a message with the holders for each device that is in use; () is the proof of release."""
         messages = []
-        for number, device in self._devices_of(path).items():
+        for number, device in self.devices_of(path).items():
             reason = self._claim_text(number, is_certain=device == path) if self.is_claimed(device) else ""
             reason = reason or self._writers_text(number)
             if reason:
@@ -138,10 +138,10 @@ class DeviceProbe:
 
     def claimed(self, path: str) -> dict[str, str]:
         """Return the devices that are in exclusive use, by their numbers."""
-        devices = self._devices_of(path)
+        devices = self.devices_of(path)
         return {number: device for number, device in devices.items() if self.is_claimed(device)}
 
-    def _devices_of(self, path: str) -> dict[str, str]:
+    def devices_of(self, path: str) -> dict[str, str]:
         """Return a device and the loop devices that are bound to it, by their numbers."""
         if device_number(path) is None:
             return {}
@@ -156,9 +156,7 @@ class DeviceProbe:
         """Tell whether a device has the node's root, or is part of another device and cannot be mounted."""
         if names_in(self.sys_path / "dev/block" / number / "holders"):
             return True
-        return any(
-            mount.mount_point == "/" and _is_on(mount, number) for mount in read_mounts(self.proc_path)
-        )
+        return any(mount.mount_point == "/" and is_on(mount, number) for mount in read_mounts(self.proc_path))
 
     def _claim_text(self, number: str, is_certain: bool) -> str:
         """Name who has claimed a device.
@@ -166,7 +164,7 @@ class DeviceProbe:
         Without `is_certain` only a holder that is found counts: nodes that share a kernel see each other's
         loop devices.
         """
-        mount_points = [mount.mount_point for mount in read_mounts(self.proc_path) if _is_on(mount, number)]
+        mount_points = [mount.mount_point for mount in read_mounts(self.proc_path) if is_on(mount, number)]
         if mount_points:
             return f"mounted on {', '.join(mount_points)}"
         users = find_holders(device_user_test(number), self.proc_path)
@@ -174,7 +172,7 @@ class DeviceProbe:
             return f"held by {holders_text(users)}"
 
         def has_mount(pid_dir: Path) -> bool:
-            return any(_is_on(mount, number) for mount in parse_mountinfo(text_of(pid_dir / "mountinfo")))
+            return any(is_on(mount, number) for mount in parse_mountinfo(text_of(pid_dir / "mountinfo")))
 
         members = find_holders(has_mount, self.proc_path)
         if members:
@@ -188,6 +186,6 @@ class DeviceProbe:
         return f"open for writing by {holders_text(writers)}" if writers else ""
 
 
-def _is_on(mount: Mount, number: str) -> bool:
+def is_on(mount: Mount, number: str) -> bool:
     """Tell whether a mount is of the device with this number; btrfs shows a number of its own."""
     return number == (device_number(mount.source) if mount.fs_type == "btrfs" else mount.device)

@@ -28,6 +28,7 @@ from typing import Callable, Iterable, Iterator, Mapping, Optional, Sequence
 from opensvc_hb.linux.kernel_files import bytes_of, names_in, open_files
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.managers.unit_groups import owner_of, units_of, withdraw
+from opensvc_hb.linux.process.priority import make_urgent
 from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid, signal_process
 from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
 from opensvc_hb.node import ownership
@@ -60,6 +61,15 @@ _Ownership = tuple[str, bool, Optional[str]]  # the fields of `ServiceProcess` a
 ServiceProcs = Mapping[str, tuple[ServiceProcess, ...]]  # by svcname; services without a process are left out
 
 
+def send_urgently(process: Process, signum: int) -> None:
+    """Send a signal. A killed process needs a processor to exit, so it gets one at once on a busy node."""
+    current = read_pid(process.pid) if signum == signal.SIGKILL else None
+    if current is not None and current.started_ticks == process.started_ticks:
+        for thread_id in names_in(f"/proc/{process.pid}/task"):
+            make_urgent(int(thread_id))
+    signal_process(process, signum)
+
+
 @dataclass(eq=False)
 class ServiceProcesses:
     """Finds and ends the processes of the services of one root."""
@@ -68,7 +78,7 @@ class ServiceProcesses:
     lock_directory: str
     has_scopes: bool  # systemd runs this node, and there is no OSVC_ROOT
     get_processes: Callable[[], Processes] = list_processes
-    send: Callable[[Process, int], None] = signal_process
+    send: Callable[[Process, int], None] = send_urgently
     runtime: str = ""  # where the agent records the containers that it started; "" for nowhere
     legacy_lock_dir: str = ""  # where an agent of release 0.1.0 has its locks, "" for nowhere
 

@@ -1,8 +1,8 @@
 """The guardian of one machine: the process that outlives the daemon, around the pure deadlines.
 
-Carries out `guardian_schedule.next_actions`: runs stop actions, kills, resets the machine. Like the real
-guardian, it reports each of these, the end of each stop action, and a service that has gone without one. It
-has the machine's clock, is paused only with the whole machine, and is new after a boot.
+Carries out `guardian_schedule.next_actions`: runs stop actions, kills, releases, resets the machine. Like
+the real guardian, it reports each of these, the end of each stop action, and a service that has gone without
+one. It has the machine's clock, is paused only with the whole machine, and is new after a boot.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ class Guardian:
     true_time: Callable[[float], float]  # converts a reading to true time
     acted: Callable[[str, str], None]  # called with a service's name and a text whenever the guardian acts
     report: Callable[[GuardianActed], bool]  # sends a report to the daemon; returns False if there is none
+    has_daemon: Callable[[], bool]
     reset: Callable[[], None]  # resets the machine
     kill_s: float  # true seconds from a kill to the death of the processes
     holds_more: bool  # whether a killed service keeps resources, such as mounts, until it is stopped
@@ -58,7 +59,7 @@ class Guardian:
             return False
         self._missed_order = None
         order = schedule.GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
-        self.memory = schedule.apply_order(self.memory, order)
+        self.memory = schedule.apply_order(self.memory, order, self.clock())
         self._check_deadlines()
         return True
 
@@ -146,8 +147,11 @@ class Guardian:
         if self._is_suspended or self._is_off or self.memory.order is None:
             return
         self._timer_number += 1
+        until = self.memory.order.until
         observations = {name: self.runner.observe_service(name) for name, _ in self.memory.order.services}
-        self.memory, actions, next_check_at = schedule.next_actions(self.memory, observations, self.clock())
+        self.memory, actions, next_check_at = schedule.next_actions(
+            self.memory, observations, self.clock(), self.has_daemon()
+        )
         for action in actions:
             if isinstance(action, schedule.StopInstance):
                 self._act(action.service, f"the guardian stops {action.service}")
@@ -155,7 +159,9 @@ class Guardian:
             elif isinstance(action, schedule.KillInstance):
                 self._act(action.service, f"the guardian kills {action.service}")
                 self.timeline.after(self.kill_s, self._kill_service, action.service)
-                if action.then_stops:
+                if schedule.can_release(observations[action.service]):
+                    self.timeline.after(2 * self.kill_s, self._release_service, action, until)
+                elif action.then_stops:
                     self._launch_stop(action.service, action.svcname)
             else:
                 self._act("", f"the guardian resets the node: {', '.join(action.services)} held")
@@ -178,6 +184,24 @@ class Guardian:
             self._launching_stops.remove(service)
             self.runner.awaited_stops.intersection_update(self._launching_stops)
             self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
+
+    def _release_service(self, kill: schedule.KillInstance, until: float) -> None:
+        """Release what a kill has left, unless the order has changed or the peer may soon have the disks."""
+        order = self.memory.order
+        if self._is_suspended:
+            self._deferred_calls.append(lambda: self._release_service(kill, until))
+            return
+        if self._is_off or order is None or order.until != until or kill.service not in self.memory.levels:
+            return
+        if self.clock() >= order.at(schedule.RESET_SHARE):
+            return
+        faults = self.runner.faults
+        stop_key = (self.runner.node, kill.service, ActionVerb.STOP)
+        is_slow = stop_key in faults.hanging or stop_key in faults.action_s
+        has_mounts = kill.service in self.runner.killed
+        self.runner.kill_service(kill.service, frees_resources=True)
+        if has_mounts and is_slow:  # an unmount first hides the mount, and then writes to its slow disk
+            self._launch_stop(kill.service, kill.svcname)
 
     def _kill_service(self, service: str) -> None:
         if self._is_suspended:

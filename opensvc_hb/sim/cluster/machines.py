@@ -78,6 +78,7 @@ def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
         to_true_s,
         on_act,
         report,
+        lambda: sim.hosts[node].core is not None,
         reset,
         conf.kill_s,
         conf.holds_more,

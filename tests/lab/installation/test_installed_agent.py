@@ -4,6 +4,7 @@ On stand-ins for agents 1.8 and 2.1; on a real agent by `make test-agents AGENT=
 """
 
 import json
+import signal
 from pathlib import Path
 from uuid import UUID
 
@@ -14,6 +15,7 @@ from opensvc_hb.node.installed_agent import Family
 from tests.lab.agent_lab import AgentLab
 from tests.lab.agents.trees import REAL, make_tree
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import guardian_log
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]
@@ -207,6 +209,22 @@ def test_isolated_node_stops_its_services_through_installed_opensvc_agent(lab):
     assert lab.overlaps("web") == []
     # these nodes cannot reset themselves: a machine too busy for the agent's stop lets go of it later
     lab.wait(lambda: lab.node("n1").shown("web", "ip#1") == "down", "n1 has let go of the address")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("timeout_s", [5.0])
+def test_guardian_ends_the_declared_resources_without_the_agent_if_the_daemon_hangs(lab):
+    n1, n2 = lab.nodes
+    command = f"/{lab.kind.command.relative_to(lab.agent)}"
+    n1.run(["sh", "-c", "cp $0 $0.kept; printf '#!/bin/sh\\nsleep 600' > $0", command]).check()
+    n1.daemon.signal(signal.SIGSTOP)
+    lab.wait_state("n2", "web", "STARTED")
+    assert lab.overlaps("web") == []
+    assert "10.99.99.1" not in n1.run(["ip", "address"]).check().out
+    lab.wait(lambda: "finds nothing left of web" in guardian_log(n1), "the guardian's proof")
+    n1.run(["sh", "-c", "cat $0.kept > $0", command]).check()
+    n1.daemon.signal(signal.SIGCONT)
+    lab.wait_states(n2, "web", {"n1": "STOPPED", "n2": "STARTED"})
 
 
 @pytest.mark.nightly

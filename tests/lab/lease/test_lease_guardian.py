@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
+from dataclasses import replace
 
 import pytest
 
@@ -16,6 +17,7 @@ from tests.lab.lease_scene import (
     guardian_log,
     guardian_pid,
     now,
+    one_after_the_other,
     places,
     ready,
     the_decision,
@@ -30,6 +32,7 @@ TIMEOUT_S = 4.0
 LONG_TIMEOUT_S = 8.0
 """Here 0.1 T is long enough that a reset is seen before the other node starts, on a loaded machine, too."""
 SHORT_TIMEOUT_S = 2.0
+DEFAULT_TIMEOUT_S = 5.0
 PAUSE_S = 1.0
 """A silence of an instance longer than this was a pause."""
 LIVE = """
@@ -70,6 +73,42 @@ def test_guardian_process_stops_services_when_daemon_stays_dead(lab, number, lea
         n1.daemon.signal(signal.SIGCONT)
     wait_until_both_agree(lab)
     assert len(lab.spans("web")) == 2
+
+
+@pytest.mark.nightly
+@pytest.mark.any_agent
+def test_hung_daemon_costs_a_move_and_no_reset_although_the_services_stop_is_too_slow(lab):
+    web = replace(busy_file_system(lab), address="10.99.99.1", stubborn=True)
+    ready(lab, DEFAULT_TIMEOUT_S, web, more="reset = process1\n")
+    n1 = lab.node("n1")
+    hung_at = now()
+    n1.daemon.signal(signal.SIGSTOP)
+    wait_for_takeover(lab, DEFAULT_TIMEOUT_S)
+    assert_handed_over(lab, DEFAULT_TIMEOUT_S, hung_at, hung_at)
+    print(guardian_log(n1))
+    assert "has released the resources of web" in guardian_log(n1)
+    assert "10.99.99.1" not in n1.run(["ip", "address"]).check().out
+    n1.daemon.signal(signal.SIGCONT)
+    lab.wait_states(n1, "web", {"n1": "STOPPED", "n2": "STARTED"})
+    lab.node("n2").kill()
+    wait_for_takeover(lab, DEFAULT_TIMEOUT_S, by="n1")
+
+
+@pytest.mark.nightly
+@pytest.mark.any_agent
+def test_stopped_daemon_costs_a_clean_stop_and_a_move(lab):
+    """The stop takes longer than the whole timeout."""
+    web = replace(busy_file_system(lab), address="10.99.99.1", stop_takes_s=1.5 * SHORT_TIMEOUT_S)
+    ready(lab, SHORT_TIMEOUT_S, web, more="reset = process1\n")
+    n1 = lab.node("n1")
+    assert n1.stop_daemon(signal.SIGTERM) == 0
+    wait_for_takeover(lab, SHORT_TIMEOUT_S)
+    print(guardian_log(n1))
+    assert one_after_the_other(lab)[0].stopped
+    assert "the guardian has stopped web" in guardian_log(n1)
+    assert "kills" not in guardian_log(n1)
+    n1.start_daemon()
+    lab.wait_states(n1, "web", {"n1": "STOPPED", "n2": "STARTED"})
 
 
 def test_killed_guardian_process_is_replaced_without_moving_services(lab):

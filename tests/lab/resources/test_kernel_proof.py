@@ -20,6 +20,14 @@ from tests.unit.guardian_site import Site
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 PRIVATE_NAMESPACE = ["unshare", "--mount", "--propagation", "private", "sh", "-c", "echo ready; exec cat"]
+# A descriptor that waits in a socket has no holder that could be found and killed.
+IN_FLIGHT = """
+import socket
+ours, unread = socket.socketpair()
+folder = os.open('{}', os.O_RDONLY)
+socket.send_fds(ours, [b'x'], [folder])
+os.close(folder)
+"""
 MAPS_A_FILE = """
 import ctypes
 file = os.open('{}/mapped', os.O_RDWR | os.O_CREAT)
@@ -85,14 +93,14 @@ def scenario_guardian(work):
     """Both stops succeed. The reset is for the service whose file system is still open."""
     with file_system(work, "data") as data, file_system(work, "other") as other:
         data.start()
-        with child(PRIVATE_NAMESPACE) as holder, contextlib.closing(Site(work / "node")) as site:
-            sh("umount", data.mnt)
+        with idle(IN_FLIGHT.format(data.mnt)) as holder, contextlib.closing(Site(work / "node")) as site:
+            sh("umount", "--lazy", data.mnt)
             site.held = {"svc1": data.holds(), "svc2": other.holds()}
             daemon = site.daemon()
             daemon.order(boottime(), services=("svc1", "svc2"), timeout_s=20.0)
             report = daemon.event("something is still held here")
             assert report.services == ("svc1",)
-            assert f"mounted in the namespace of {holder.pid} (cat)" in report.text
+            assert f"{data.dev} is still in use" in report.text
             assert holder.poll() is None
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shutil
+import socket
 import subprocess
 import sys
 import threading
@@ -147,6 +148,82 @@ def test_service_of_installed_agent_is_loaded_from_its_config_file_alone(tmp_pat
         Holding(HoldingKind.VOLUME_GROUP, "data"),
     }
     assert declared.monitoring.resources == (), "the agent watches them itself"
+
+
+APP = "[app#1]\nscript = /bin/true\nstart = 10\n"
+VISIBLE = "[ip#1]\nipname = 192.0.2.10\nipdev = eth0\n[fs#1]\ntype = ext4\ndev = /dev/sdz\nmnt = /srv/web\n"
+
+
+def unseen_work(site, sections):
+    """Return the holdings by which the guardian knows that it may not see everything."""
+    suffix = "env" if site.agent.tree.parts[-2] == "opt" else "conf"
+    (site.root.etc / f"web.{suffix}").write_text(
+        f"[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = OpenHA\n{sections}"
+    )
+    site.link()
+    (declared,) = site.adapter.declare().services
+    kinds = (HoldingKind.LAUNCHER, HoldingKind.UNSEEN)
+    return {holding.name for holding in declared.holds if holding.kind in kinds}
+
+
+@pytest.mark.parametrize(
+    ("version", "sections", "expected"),
+    [
+        ("1.8", VISIBLE, set()),
+        ("1.8", VISIBLE + APP, {"app#1"}),
+        ("2.1", VISIBLE + "scsireserv = true\n[disk#1]\ntype = drbd\nres = web\n", set()),
+        ("2.1", "[container#1]\ntype = docker\nimage = web\n", set()),
+    ],
+)
+def test_guardian_needs_no_stop_of_the_agent_for_declared_resources(tmp_path, version, sections, expected):
+    assert unseen_work(Site(tmp_path, version), sections) == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "sections"),
+    [
+        pytest.param("1.5", VISIBLE, id="scripts without a section"),
+        pytest.param("1.8", "[container#1]\ntype = docker\nrun_image = web\n", id="unknown container name"),
+        pytest.param("2.1", VISIBLE + "post_start = /bin/true\n", id="trigger"),
+        pytest.param("2.1", "[ip#1]\ntype = amazon\nipname = 192.0.2.10\nipdev = eth0\n", id="cloud address"),
+        pytest.param("2.1", "[ip#1]\nipname = nowhere.invalid\nipdev = eth0\n", id="unresolved address"),
+        pytest.param("2.1", VISIBLE + "[container#1]\ntype = lxc\n", id="unknown container"),
+        pytest.param("2.1", VISIBLE + "[disk#1]\ntype = rados\n", id="unknown disk"),
+        pytest.param("2.1", VISIBLE + "[volume#1]\n", id="volume without a file"),
+        pytest.param("2.1", VISIBLE + "[vhost#1]\n", id="unknown section"),
+    ],
+)
+def test_only_the_agent_ends_what_the_guardian_cannot_see(tmp_path, monkeypatch, version, sections):
+    monkeypatch.setattr("socket.getaddrinfo", numeric_getaddrinfo)
+    assert "the installed agent" in unseen_work(Site(tmp_path, version), sections)
+
+
+def numeric_getaddrinfo(host, port, flags=0, real=socket.getaddrinfo):
+    return real(host, port, flags=flags | socket.AI_NUMERICHOST)
+
+
+def test_section_that_was_removed_from_a_running_service_needs_the_agents_stop(tmp_path):
+    site = Site(tmp_path, "2.1")
+    unseen_work(site, VISIBLE + "[container#1]\ntype = lxc\n")
+    assert site.adapter.start("web") == 0
+    assert "the installed agent" in unseen_work(site, VISIBLE)
+
+
+def test_guardians_proof_replaces_a_stop_of_the_agent_that_was_killed(tmp_path):
+    site = Site(tmp_path, "1.8")
+    site.write()
+    site.exit_status = -9
+    assert site.adapter.stop("web", at_once=True) != 0
+    started_flag.set_terminated(site.root, "web")
+    site.status["app#1"] = "up"  # by a stale lock file
+    assert site.adapter.held("web").avail is Avail.DOWN
+    site.exit_status = 0
+    site.calls.clear()
+    assert site.adapter.start("web") == 0
+    assert [next(word for word in call if word in ("stop", "start")) for call in site.calls] == [
+        "stop",
+        "start",
+    ]
 
 
 def test_agent_2_1_service_with_orchestrate_set_to_ha_is_an_error(tmp_path):

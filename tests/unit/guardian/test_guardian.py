@@ -111,11 +111,12 @@ def test_lease_renewal_cancels_pending_kill_of_service_processes(site):
 
 
 def test_unstoppable_process_is_killed_and_stop_action_is_run_again(site):
-    """The kill ends processes; mounts and addresses need the stop action behind it."""
+    """The guardian does not know what this service holds, so only a successful stop ends it."""
     process = site.stubborn()
+    site.stop("exit 1")
     daemon = site.daemon()
     daemon.order(due(STOP_SHARE))
-    daemon.event("the guardian has stopped svc1")
+    daemon.event("stop action of svc1 ended with status 1")
     assert process.poll() is None
     daemon.order(due(KILL_SHARE))
     daemon.event("kills the processes of svc1")

@@ -84,7 +84,7 @@ def test_no_fallback_reset_process_runs_when_node_reset_is_disabled(tmp_path):
 
 def test_fallback_reset_timer_is_armed_from_first_check_until_guardian_is_done():
     order = GuardOrder(until=100.0, timeout_s=10.0, services=(("web", "web"), ("db", "db")))
-    watch, last = apply_order(GuardianMemory(), order), order.at(HUNG_RESET_SHARE)
+    watch, last = apply_order(GuardianMemory(), order, order.until), order.at(HUNG_RESET_SHARE)
     assert hung_reset_at(GuardianMemory(), frozenset(), last) is None
     assert hung_reset_at(watch, frozenset(), order.at(STOP_SHARE) - 0.1) is None
     assert hung_reset_at(watch, frozenset(), order.at(STOP_SHARE)) == last

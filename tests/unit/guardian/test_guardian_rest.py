@@ -15,7 +15,8 @@ from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
-from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.node.ownership import GRACE_VARIABLE, WHOLE_SCRIPT, Holding, HoldingKind
+from tests.waiting import wait_for
 
 T, LONG_T = 10.0, 60.0
 WEB = (("web", "web"),)
@@ -93,13 +94,22 @@ class Messages(list):
         return None
 
 
-def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop=("/bin/true",)):
+def guard(
+    folder,
+    processor,
+    order,
+    happens,
+    held=(),
+    was_shown_gone=False,
+    stop=("/bin/true",),
+    messages=None,
+):
     """Have a guardian obey an order until its daemon is gone, and nothing is left; return its messages.
 
     `happens` is a generator function of what sends a line of the daemon, None for its end: it goes on
     whenever the guardian waits.
     """
-    messages = Messages()
+    messages = Messages() if messages is None else messages
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as daemon:
         address = str(folder / "sock")
         listener.bind(address)
@@ -120,6 +130,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
             lambda _svcname, _was_stopped: None,
             lambda _svcname: was_shown_gone,
             str(folder),
+            lambda _release: False,  # the tests name mounts of this machine
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
         daemon.connect(address)
@@ -161,7 +172,7 @@ def test_guardian_leaves_processor_to_its_own_stop_action(tmp_path, begin_share,
         yield send(wire.Ordered(3, GuardOrder(processor.now, LONG_T)))
         yield send(None)
 
-    held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
+    held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"), Holding(HoldingKind.UNSEEN, "su"))}
     messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, held, stop=("/bin/sleep", "600"))
     scans = [at for at in processor.looked_at if begin_at < at < end_at]
     assert len(scans) * LOOK_S <= scan_share * (end_at - begin_at)
@@ -237,3 +248,68 @@ def test_service_proven_stopped_by_previous_guardian_causes_no_node_reset(
     assert any("the node is not reset" in line for line in messages) is (is_renewed or not was_shown_gone), (
         messages
     )
+
+
+@pytest.mark.parametrize("has_new_daemon", [False, True])
+def test_clean_stop_is_proof_unless_a_daemon_may_have_started_the_service_since(tmp_path, has_new_daemon):
+    processor = OneProcessor()
+    processor.others_s = DIES_AFTER_S  # no process is left
+    order = GuardOrder(processor.now + 6 * T, T, WEB)
+    grace_file = tmp_path / "grace_file"
+    messages = Messages()
+
+    def count(words):
+        return sum(words in line for line in messages)
+
+    def happens(send):
+        yield send(None)
+        while not count("the daemon has not come back"):
+            yield
+        while not count("the guardian has stopped web"):
+            processor.now = order.until - T / 2  # the stop action needs real time
+            wait_for(grace_file.exists, "the stop action")
+            yield
+        processor.now = order.until - T / 2
+        with socket.socket(socket.AF_UNIX) as daemon:
+            daemon.connect(str(tmp_path / "sock"))
+            again = [wire.Ordered(3, order)] if has_new_daemon else []
+            daemon.sendall(b"".join(map(wire.encode, [wire.Hello(), *again])))
+            while processor.now < order.at(1.0):
+                yield
+            daemon.sendall(wire.encode(wire.Ordered(4, GuardOrder(processor.now, T))))
+            yield
+
+    only_once = f"[ ! -e {grace_file} ] && echo ${GRACE_VARIABLE} > {grace_file}"
+    held = {"web": (Holding(HoldingKind.UNSEEN, "su"),)}
+    stop = ("/bin/sh", "-c", only_once)
+    guard(tmp_path, processor, wire.Ordered(2, order), happens, held, stop=stop, messages=messages)
+    assert float(grace_file.read_text()) == pytest.approx(7.5, abs=0.2)
+    assert bool(count("is still held here")) is has_new_daemon, messages
+
+
+class StopsAgain(OneProcessor):
+    """The daemon has resumed. It begins its stop again right after each of the first kills."""
+
+    stops_left = 3
+
+    def find(self, svcnames):
+        self.now += 0.02
+        stop = (ServiceProcess(read_pid(1), "web", is_stop=True),)
+        return {"web": stop} if self.stops_left else {}
+
+    def kill(self, svcnames, with_stops=True):
+        found = self.find(svcnames)
+        self.stops_left = max(0, self.stops_left - 1)
+        return found
+
+
+def test_late_stop_of_a_resumed_daemon_is_killed_and_causes_no_reset(tmp_path):
+    processor = StopsAgain()
+    order = GuardOrder(processor.now - 10.0, 2.0, WEB)
+
+    def happens(send):
+        yield send(None)
+
+    held = {"web": (Holding(HoldingKind.GROUP, "of its docker daemon"),)}
+    messages = guard(tmp_path, processor, wire.Ordered(2, order), happens, held)
+    assert (processor.stops_left, [line for line in messages if "is still held here" in line]) == (0, [])

@@ -76,7 +76,7 @@ def test_resources_that_cannot_be_checked_do_not_count_as_released():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
     assert after_kill(Processes("app#1")).unknown
     assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
-    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, ())
+    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, (), ())
     assert after_kill(Processes(), ROOT).active == (ROOT,)
 
 
@@ -92,7 +92,9 @@ def test_resources_that_cannot_be_checked_do_not_count_as_released():
 def test_containers_count_as_stopped_only_if_engine_was_queried_after_kill(answer, asked_at, unseen):
     """Until the kill a client may have made another container."""
     processes = Processes(None)
-    found = "".join(after_kill(processes, SHOP, answer=answer, asked_at=asked_at).unknown)
+    left = after_kill(processes, SHOP, answer=answer, asked_at=asked_at)
+    assert bool(left.unknown) is ("restarts" in unseen), "only a restart policy needs the service's own stop"
+    found = "".join(left.unknown + left.unlisted)
     assert unseen in found if unseen else found == ""
     assert processes.ids == {thing: ["a"] for thing in answer}
 

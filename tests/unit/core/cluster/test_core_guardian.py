@@ -4,6 +4,7 @@ import pytest
 
 from opensvc_hb.core.model.guardian_schedule import (
     ABORT_SHARE,
+    END_SHARE,
     KILL_SHARE,
     RESET_SHARE,
     STOP_SHARE,
@@ -24,7 +25,7 @@ RESET = ResetNode(("web",))
 
 def deeds_while(*seen):
     """Return what is done at each of the guardian's moments, where it sees this then."""
-    watch, done = apply_order(GuardianMemory(), ORDER), []
+    watch, done = apply_order(GuardianMemory(), ORDER, ORDER.at(0.0)), []
     for share, sight in zip((STOP_SHARE, KILL_SHARE, ABORT_SHARE, RESET_SHARE), seen):
         watch, deeds, _ = next_actions(watch, {} if sight is None else {"web": sight}, ORDER.at(share))
         done.extend(deeds)
@@ -52,8 +53,11 @@ DEAD = Observation(is_tracked=True)
             id="others have begun it",
         ),
         pytest.param(
-            (None, STOPS, Observation(was_stopped=True)), [STOP], id="a stop that only takes long goes on"
+            (None, Observation(is_stopping=True), Observation(was_stopped=True)),
+            [STOP],
+            id="a slow stop goes on if nothing else ends the service",
         ),
+        pytest.param((None, STOPS, DEAD), [STOP, KILL], id="a slow stop must not delay the release"),
         pytest.param((None, None, None, None), [STOP, KILL, CUT, RESET], id="nobody has looked"),
     ],
 )
@@ -64,7 +68,57 @@ def test_self_fencing_resets_node_unless_all_resources_are_provably_stopped(seen
 
 def test_guardian_past_its_deadline_only_kills_processes_and_runs_no_stop_script():
     """The peer may have started the service: a stop would touch what both share."""
-    watch, deeds, _ = next_actions(apply_order(GuardianMemory(), ORDER), {"web": RUNS}, ORDER.at(1.5))
+    watch, deeds, _ = next_actions(
+        apply_order(GuardianMemory(), ORDER, ORDER.at(0.0)), {"web": RUNS}, ORDER.at(1.5)
+    )
     assert deeds == (CUT,)
     assert next_actions(watch, {"web": DEAD}, ORDER.at(1.55))[1] == ()
     assert next_actions(watch, {"web": HOLDS}, ORDER.at(1.55))[1] == (RESET,)
+
+
+def test_daemon_that_resumes_after_the_end_of_its_service_causes_no_reset():
+    """Its last renewal arrives only now, and it begins a stop of its own."""
+    memory, _, _ = next_actions(
+        apply_order(GuardianMemory(), ORDER, ORDER.at(0.0)), {}, ORDER.at(ABORT_SHARE)
+    )
+    memory, _, _ = next_actions(memory, {"web": DEAD}, ORDER.at(RESET_SHARE))
+    late_order = GuardOrder(ORDER.until + 0.1, ORDER.timeout_s, ORDER.services, ending=("web",))
+    memory = apply_order(memory, late_order, ORDER.at(2.0))
+    assert next_actions(memory, {"web": DEAD}, ORDER.at(2.0))[1] == ()
+    memory, deeds, _ = next_actions(memory, {"web": STOPS}, ORDER.at(2.0))
+    assert deeds == (CUT,)
+    assert next_actions(memory, {"web": DEAD}, ORDER.at(2.1))[1] == ()
+    assert next_actions(memory, {"web": STOPS}, ORDER.at(2.1))[1] == (RESET,)
+
+
+# -- a daemon that has announced its restart, and stays away ---------------------------------------
+
+ANNOUNCED_AT = ORDER.at(0.0) - 50.0
+CLEAN_STOP_AT = ORDER.at(STOP_SHARE) - 10.0
+
+
+def test_last_part_of_an_announced_restart_is_for_one_clean_stop():
+    memory = apply_order(GuardianMemory(), ORDER, ANNOUNCED_AT)
+    assert next_actions(memory, {}, ANNOUNCED_AT, has_daemon=False)[1:] == ((), CLEAN_STOP_AT)
+    memory, deeds, next_at = next_actions(memory, {}, CLEAN_STOP_AT, has_daemon=False)
+    assert (deeds, next_at) == ((StopInstance("web", "web", grace_s=7.0),), ORDER.at(STOP_SHARE))
+    for now in (CLEAN_STOP_AT + 1.0, ORDER.at(STOP_SHARE)):
+        assert next_actions(memory, {"web": RUNS}, now, has_daemon=False)[1] == ()
+    assert next_actions(memory, {"web": RUNS}, ORDER.at(KILL_SHARE), has_daemon=False)[1] == (KILL,)
+
+
+def test_new_daemon_that_is_still_starting_prevents_the_clean_stop():
+    memory = apply_order(GuardianMemory(), ORDER, ANNOUNCED_AT)
+    assert next_actions(memory, {}, CLEAN_STOP_AT, has_daemon=True)[1:] == ((), ORDER.at(STOP_SHARE))
+
+
+def test_ordinary_lease_is_not_shortened_for_a_clean_stop():
+    memory = apply_order(GuardianMemory(), ORDER, ORDER.at(0.0))
+    assert next_actions(memory, {}, ORDER.at(END_SHARE), has_daemon=False)[1:] == ((), ORDER.at(STOP_SHARE))
+
+
+def test_clean_stop_is_forgotten_if_a_daemon_may_start_the_service_again():
+    memory = apply_order(GuardianMemory(), ORDER, ANNOUNCED_AT)
+    memory, _, _ = next_actions(memory, {}, CLEAN_STOP_AT, has_daemon=False)
+    memory = apply_order(memory, ORDER, CLEAN_STOP_AT + 5.0)
+    assert next_actions(memory, {}, ORDER.at(STOP_SHARE))[1] == (STOP,)

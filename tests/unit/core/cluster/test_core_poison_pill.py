@@ -222,7 +222,7 @@ def test_poison_pill_stops_services_at_once_despite_valid_lease():
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
     guard = only(effects, fx.ArmGuardian)[0]
     order = GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
-    _, deeds, _ = next_actions(apply_order(GuardianMemory(), order), {}, NOW)
+    _, deeds, _ = next_actions(apply_order(GuardianMemory(), order, order.until), {}, NOW)
     assert KillInstance("svc1", "svc1") in deeds
     assert not only(effects, fx.ResetNode)
 

@@ -1,0 +1,54 @@
+"""Which other mount namespaces exist on this node, and what have they mounted? Only /proc is read."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
+
+
+class Namespace(NamedTuple):
+    """A mount namespace other than ours."""
+
+    pid: int
+    inode: int
+    mounts: tuple[Mount, ...] = ()
+
+
+def other_namespaces(proc_path: Path) -> tuple[Namespace, ...]:
+    """Return the other mount namespaces in use; their tables lack mounts that a chroot hides."""
+    own_namespace = namespace_of(proc_path / "self")
+    pid_by_ns: dict[int, int] = {}
+    for pid in sorted(int(pid_dir.name) for pid_dir in proc_path.iterdir() if pid_dir.name.isdigit()):
+        pid_by_ns.setdefault(namespace_of(proc_path / str(pid)), pid)
+    namespaces = []
+    for inode, pid in pid_by_ns.items():
+        if inode in (0, own_namespace):
+            continue
+        try:
+            mountinfo = (proc_path / str(pid) / "mountinfo").read_text(errors="surrogateescape")
+        except OSError:
+            continue  # the process has exited
+        namespaces.append(Namespace(pid, inode, parse_mountinfo(mountinfo)))
+    return tuple(namespaces)
+
+
+def namespace_of(pid_dir: Path) -> int:
+    try:
+        link_text = os.readlink(pid_dir / "ns/mnt")  # noqa: PTH115 - the link is no path: mnt:[4026531841]
+    except OSError:
+        return 0
+    return int(link_text[link_text.find("[") + 1 : -1])
+
+
+def ids_with_copies(mount: Mount, proc_path: Path) -> frozenset[int]:
+    """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
+    mount_key = (mount.device, mount.root, mount.mount_point)
+    ids = {mount.mount_id}
+    for namespace in other_namespaces(proc_path):
+        for other in namespace.mounts:
+            if (other.device, other.root, other.mount_point) == mount_key:
+                ids.add(other.mount_id)
+    return frozenset(ids)
