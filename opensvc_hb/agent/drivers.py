@@ -19,6 +19,7 @@ from types import ModuleType
 from typing import Callable, Collection, Iterator, NamedTuple, Optional, TypeVar, Union
 
 import opensvc_hb
+from opensvc_hb.agent.kept_code import KEPT_CODE
 from opensvc_hb.agent.resource import Keyword, Resource
 from opensvc_hb.errors import plain_text
 
@@ -227,6 +228,9 @@ class DriverFinder:
 
     def _names_in(self, folder: Path) -> list[str]:
         """Return the names of the drivers in a folder, cached until the folder changes."""
+        kept_stems = KEPT_CODE.stems_in(folder)
+        if kept_stems is not None:  # an upgrade may have added or removed files since
+            return [stem for stem in kept_stems if not stem.startswith("_")]
         try:
             mtime_ns = folder.stat().st_mtime_ns
         except OSError:
@@ -243,7 +247,9 @@ class DriverFinder:
             folder = dict(self._roots)[package]
             path = folder / "resource" / group_name / f"{module_name}.py"
             name = f"{package}.resource.{group_name}.{module_name}"
-            self._driver_cache[cache_key] = _import_driver(name, path) if path.exists() else None
+            kept_stems = KEPT_CODE.stems_in(path.parent)
+            exists = path.exists() if kept_stems is None else module_name in kept_stems
+            self._driver_cache[cache_key] = _import_driver(name, path) if exists else None
         return self._driver_cache[cache_key]
 
 

@@ -1,8 +1,8 @@
 """The agent made ready for the daemon's runner: everything imported before the first fork.
 
 Commands import late and little; here no action is to pay for an import. Drivers that no service uses are
-left out: all of them take 2 MiB. A site's own drivers are left out too: they might break this process, which
-all services need.
+only read (`kept_code`). A site's own drivers are left out: they might break this process, which all services
+need.
 
 Runs in: the runner process, at its start.
 """
@@ -19,6 +19,7 @@ from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.drivers import NoDriver, group_of
+from opensvc_hb.agent.kept_code import KEPT_CODE
 from opensvc_hb.agent.service.declared_keywords import keywords_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.started_flag import boot_identity
@@ -38,6 +39,8 @@ _LAZY_MODULES = (
     "traceback",
     "unicodedata",
 )
+# The folders of our package from which the agent and its drivers import.
+KEPT_FOLDERS = ("agent", "drivers/resource", "drivers/inspection", "linux", "node", "parsing")
 _CODECS = ("ascii", "utf-8-sig")  # codecs are modules too, imported at first use
 _SECTION_HEADER = re.compile(r"^\s*\[\s*(\w+)#", re.MULTILINE)
 
@@ -54,6 +57,7 @@ def warm_agent(root: Root, node: str) -> NodeAdapter:
     for driver in loader.finder.all(_groups_in_use(root), builtin_only=True):
         if not isinstance(driver, NoDriver):
             keywords_of(driver)
+    KEPT_CODE.keep(KEPT_FOLDERS)
     with contextlib.suppress(OSError):
         boot_identity()
     find_script_service(root, "")  # fills the cache of the services file

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from tests.unit.agent_site import BASE, Site
 
@@ -88,3 +91,36 @@ print(*sorted({parts[0] for parts in drivers if len(parts) == 2 and not parts[0]
     groups = set(done.stdout.split())
     assert {"disk", "fs", "sync"} <= groups
     assert not {"app", "container", "ip"} & groups
+
+
+UPGRADED_PROGRAM = """
+import importlib, pathlib, shutil
+import opensvc_hb.runner.process
+from opensvc_hb.agent.drivers import DriverFinder
+from opensvc_hb.agent.preload import KEPT_FOLDERS, warm_agent
+from opensvc_hb.node import paths
+
+warm_agent(paths.root(), paths.node_name())
+files = [path for folder in KEPT_FOLDERS for path in pathlib.Path("opensvc_hb", folder).rglob("*.py")]
+for path in pathlib.Path("opensvc_hb").rglob("*.py"):
+    path.write_text("raise ImportError('a module of the next release')")
+pathlib.Path("opensvc_hb/drivers/resource/fs/newer.py").write_text("raise ImportError('a new driver')")
+pathlib.Path("opensvc_hb/drivers/resource/fs/xfs.py").unlink()
+importlib.invalidate_caches()
+
+print(*(getattr(driver, "reason", None) or driver.__module__ for driver in DriverFinder().all()), sep="\\n")
+for path in files:
+    importlib.import_module(".".join(path.with_suffix("").parts).removesuffix(".__init__"))
+"""
+
+
+@pytest.mark.slow
+def test_runner_keeps_its_release_when_an_upgrade_replaces_the_files(tmp_path):
+    """No service existed at its start, so it has imported next to no driver."""
+    shutil.copytree(REPOSITORY / "opensvc_hb", tmp_path / "opensvc_hb")
+    environment = {**os.environ, "OSVC_ROOT": str(tmp_path / "root"), "OSVC_NODENAME": "n1"}
+    argv = [sys.executable, "-c", UPGRADED_PROGRAM]
+    done = subprocess.run(argv, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=True)
+    drivers = done.stdout.splitlines()
+    assert {"opensvc_hb.drivers.resource.fs.xfs", "opensvc_hb.drivers.resource.ip.host"} <= set(drivers)
+    assert [line for line in drivers if not line.startswith("opensvc_hb.drivers.")] == []
