@@ -17,23 +17,29 @@ import pytest
 import opensvc_hb
 
 PRODUCT = str(Path(opensvc_hb.__file__).parent)
+TESTS = str(Path(__file__).parent)
 PAUSE_S = 0.03  # longer than a test needs for its next statements, and shorter than its time limits
-PAUSES_MAX = 40  # for each thread: a long loop must still end in time
-CHANCE = 0.15  # that a thread pauses at the call or the return of a function
+CHANCE = 0.5
+EARLY_POINTS = 20  # after these the chance falls, so that a long loop still ends in time
 
 
 class Pauses:
-    """The profile function of one thread."""
+    """The profile function of the threads that have one name.
+
+    The return from a callback of the test is the point at which most races show, because the test then
+    believes that the thread has finished. These returns are counted apart from the product's.
+    """
 
     def __init__(self, seed: str) -> None:
         self.random = random.Random(seed)
-        self.left = PAUSES_MAX
+        self.points = {PRODUCT: 0, TESTS: 0}
 
     def __call__(self, frame, event, _argument) -> None:
-        is_point = event in ("call", "return") and frame.f_code.co_filename.startswith(PRODUCT)
-        if is_point and self.left and self.random.random() < CHANCE:
-            self.left -= 1
-            time.sleep(PAUSE_S)
+        for folder in self.points:
+            if event == "return" and frame.f_code.co_filename.startswith(folder):
+                self.points[folder] += 1
+                if self.random.random() < CHANCE * min(1.0, EARLY_POINTS / self.points[folder]):
+                    time.sleep(PAUSE_S)
 
 
 class ThreadDelays:
@@ -47,8 +53,11 @@ class ThreadDelays:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_protocol(self, item):
+        pauses_by_name = {}
+
         def begin_thread(*_event):
-            sys.setprofile(Pauses(f"{self.seed} {item.nodeid} {threading.current_thread().name}"))
+            name = threading.current_thread().name
+            sys.setprofile(pauses_by_name.setdefault(name, Pauses(f"{self.seed} {item.nodeid} {name}")))
 
         threading.setprofile(begin_thread)
         yield
