@@ -8,7 +8,7 @@ import os
 import pwd
 from dataclasses import replace
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters.comparison.facts import CONTENT_ORIGIN, TREE_KINDS
 from opensvc_hb.agent.adapters.comparison.probes import image_created_ns, image_id, package_version
@@ -69,7 +69,7 @@ class _Collector:
         self._entries: dict[Path, Entry] = {}
         self._trees: list[str] = []
         self._guarded_trees: list[str] = []
-        self._notes: list[str] = []
+        self._unfollowed_links: set[Path] = set()
         self._needed_folders: set[Path] = set()
         self._units: list[str] = []
         self._system_files: list[str] = []
@@ -89,7 +89,7 @@ class _Collector:
             absent=tuple(self._absent),
             images=images,
             images_created_ns={image.name: image_created_ns(image.engine, image.name) for image in images},
-            notes=tuple(self._notes),
+            notes=tuple(self._link_warnings()),
             image_contents=self._image_contents,
             requirements=(*self._requirements, *self._owner_facts()),
         )
@@ -210,10 +210,15 @@ class _Collector:
         owner = owner_ids(self._entries[link])
         if owner is not None and owner[0] in (0, os.geteuid()) and other_writer(link.parent) is None:
             return True
-        if not is_below(str(link), self._trees):  # in a tree, the comparison reports a target that differs
-            problem = f"{link} is a link that a user other than root can set, so its target is not sent"
-            self._notes.append(f"warning: {problem}; add the target to config_paths")
+        self._unfollowed_links.add(link)
         return False
+
+    def _link_warnings(self) -> Iterator[str]:
+        """A link in a tree needs none, because the comparison reports a target that differs."""
+        for link in sorted(self._unfollowed_links):
+            if not is_below(self._scope.portable(link), self._trees):
+                problem = f"{link} is a link that a user other than root can set, so its target is not sent"
+                yield f"warning: {problem}; add the target to config_paths"
 
     def _record(self, path: Path) -> bool:
         """Note one path, and tell whether it exists."""

@@ -34,6 +34,7 @@ def test_link_of_a_user_is_sent_without_its_target(cluster, target):
     put_link(cluster, "n1", "conf/link", target)
     assert cluster.sync("web --yes") is ExitCode.DONE
     assert (cluster.top / "n2/conf/link").readlink() == cluster.disk / target
+    assert "warning" not in cluster.printed
     assert cluster.files("n2/private") == {"marker": "of n2"}
 
 
