@@ -291,6 +291,7 @@ def test_docker_action_is_allowed_on_cluster_managed_service_without_cluster_opt
     assert site.became == [(argv[0], argv)]
 
 
+@pytest.mark.slow
 def test_docker_action_reports_why_docker_daemon_cannot_start(site):
     path = site.root.etc / f"{SVC}.env"
     section = "\n[fs#2]\ntype = fake\nfile = /nowhere/up\n"

@@ -12,7 +12,8 @@ from opensvc_hb.agent.run_tool import TimedOutError, run, tool_environment
 from opensvc_hb.agent.support.log import ENTRY_CHARS_MAX, OLD_LOGS_MAX, ROTATE_BYTES, ServiceLog
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.linux.process.bounded_io import OUTPUT_BYTES_MAX
-from tests.waiting import growing_limits
+from tests.unit.runner_site import is_gone
+from tests.waiting import growing_limits, wait_for
 
 
 def test_running_a_command_returns_stdout_stderr_and_exit_status():
@@ -40,7 +41,7 @@ def test_command_timeout_applies_even_if_grandchild_keeps_pipe_open(tmp_path):
             run(["sh", "-c", f"sleep 600 & echo $! > {pid_file}; wait"], limit_s)
         if pid_file.exists() and pid_file.read_text():
             break
-    os.kill(int(pid_file.read_text()), signal.SIGKILL)  # it lives: nobody waited for its end
+    wait_for(lambda: is_gone(int(pid_file.read_text())), "the grandchild is killed with its parent")
 
 
 def test_command_returns_although_its_background_daemon_keeps_pipe_open():

@@ -452,6 +452,7 @@ def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox)
     assert finished(runner, inbox, ActionVerb.VERIFY, number + 1).avail is Avail.DOWN
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 def test_stop_kills_processes_left_running_by_start_script(site, adapter):
     """The script exits with 0 and stops nothing. `su -` would give its program a new environment."""
     begins = f"test $1 = stop || env -i setsid sleep 300 >/dev/null 2>&1 & echo $! >>{site.top}/pids"

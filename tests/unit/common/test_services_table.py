@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pytest
 
 from opensvc_hb.cli.openha import services_file as edit
@@ -199,7 +200,13 @@ def test_removing_service_keeps_other_lines_and_comments(root):
         ({"primary": "nohost"}, "Error: unknown host nohost", "stderr", False),
         ({"secondary": "nohost"}, "Error: unknown host nohost", "stderr", False),
         ({"secondary": "n1"}, "ERROR: primary and secondary node must differ.", "stderr", False),
-        ({"script": "{noexec}"}, "Startup script {noexec} mode not valid", "stdout", False),
+        pytest.param(
+            {"script": "{noexec}"},
+            "Startup script {noexec} mode not valid",
+            "stdout",
+            False,
+            marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root can open such a file"),
+        ),
     ],
 )
 def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, change, message, stream, alone):

@@ -332,6 +332,7 @@ def test_version_number_is_the_same_in_all_packaging_files():
         assert f'"opensvc-hb {__version__}"' in page.read_text(encoding="utf-8").partition("\n")[0], page.name
 
 
+@pytest.mark.slow
 def test_make_without_python_says_what_to_install(tmp_path):
     argv = ["make", "-C", str(TOP), "-o", "setup", "venv", f"VENV={tmp_path}", "PYTHON="]
     result = subprocess.run(argv, capture_output=True, text=True, check=False)
@@ -340,6 +341,7 @@ def test_make_without_python_says_what_to_install(tmp_path):
     assert "not found" not in result.stderr
 
 
+@pytest.mark.slow
 def test_make_help_lists_documented_targets():
     shown = subprocess.run(
         ["make", "-C", str(TOP), "--no-print-directory"], capture_output=True, text=True, check=True

@@ -102,7 +102,10 @@ def test_worker_process_is_reused_for_consecutive_actions(world, caplog):
         world.ask(pids.runner, "svc3")
         assert world.finished().avail is Avail.UP
         first = pids.logged("svc1", "pid")
-        return {pids.logged("svc3", "pid"), pids.logged("svc3", "after"), pids.stop("svc4")} == {first}
+        workers = {pids.logged("svc3", "pid"), pids.logged("svc3", "after")}
+        if os.geteuid() == 0:  # the probe after a start lowers the priority, and only root can raise it again
+            workers.add(pids.stop("svc4"))
+        return workers == {first}
 
     wait_for(one_does_all, "one process that does them all")
 
