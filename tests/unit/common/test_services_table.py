@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+
 import pytest
 
 from opensvc_hb.cli.openha import services_file as edit

@@ -109,7 +109,7 @@ def test_control_socket_answers_request_with_protocol_version(path):
         assert ask(path, "echo", text="caf\u00e9") == {"version": 1, "ok": True, "text": "caf\u00e9"}
         request, peer = server.seen[0]
     assert request == {"version": 1, "request": "echo", "text": "caf\u00e9"}
-    assert peer == PeerCredentials(os.getpid(), os.getuid(), os.getgid())
+    assert peer == PeerCredentials(os.getpid(), os.getuid(), os.getgid(), tuple(os.getgroups()))
 
 
 def test_requests_on_one_connection_are_answered_in_order(path):

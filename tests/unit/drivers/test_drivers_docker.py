@@ -438,6 +438,7 @@ def test_private_containerd_config_uses_only_service_directories(top):
     assert f'[grpc]\naddress = "{top}/run/opensvc/svc1.docker/containerd/containerd.sock"\n' in text
 
 
+@pytest.mark.slow
 def test_docker_data_outside_service_file_systems_give_warning(top):
     service = Service(top, count=2, private=True)
     service.defaults["docker_daemon_args"] = ()

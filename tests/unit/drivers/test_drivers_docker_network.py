@@ -141,6 +141,7 @@ def test_only_firewall_rules_of_private_docker_daemon_of_service_are_removed():
     assert network.removal_commands("", NAMES) == []
 
 
+@pytest.mark.slow
 def test_bridge_and_firewall_rules_are_removed_and_tool_errors_only_warn(tmp_path):
     recorder = Recorder([("iptables-save", (0, "*nat\n:DK-1a2b3c4 - [0:0]\nCOMMIT\n", ""))])
     recorder.transcript += [

@@ -224,6 +224,7 @@ def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top):
 # -- what a takeover would lack ----------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_missing_image_gives_warning_with_pull_command(top):
     service = Service(top, run_image="nosuch:1")
     for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
@@ -235,6 +236,7 @@ def test_missing_image_gives_warning_with_pull_command(top):
         assert checked(Service(top).first) == ()
 
 
+@pytest.mark.slow
 def test_published_port_used_by_other_process_gives_warning(top):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
@@ -262,6 +264,7 @@ def test_published_ports_are_parsed_as_docker_does():
     ]
 
 
+@pytest.mark.slow
 def test_daemon_options_that_dockerd_refuses_give_warning(top):
     service = Service(top, private=True)
     service.resources[0].context = service.first.context._replace(nodes=("deb1",))
@@ -279,12 +282,14 @@ def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blo
     assert expected in checked(service.first)
 
 
+@pytest.mark.slow
 def test_stopped_system_docker_daemon_gives_warning(top):
     assert checked(Service(top).first) == (
         "docker daemon of this node is not running: systemctl enable --now docker",
     )
 
 
+@pytest.mark.slow
 def test_image_configured_by_short_id_is_found(top):
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service):

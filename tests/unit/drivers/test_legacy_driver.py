@@ -331,13 +331,14 @@ def test_original_opensvc_driver_is_used_for_openha_before_migration_and_after_r
 OM = """
 import sys, opensvc_hb_hook, opensvc_hb_daemon
 opensvc_hb_daemon.ANSWER_S = 60
+import os
 import core.objects.svc as svc, core.node.node as node
 if sys.argv[1] == "node":
     sys.exit(node.Node().action(sys.argv[2]))
 if sys.argv[2] in ("create", "deploy"):
     node.Options.provision, node.Options.config = sys.argv[2] == "deploy", "config" in sys.argv
     sys.exit(node.Node().create_service(sys.argv[1:2], node.Options))
-svc.VAR = "."
+svc.VAR = os.getcwd()
 svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}, "app#1": {"script": "web"}}
 svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
 svc.engine.Launcher.is_up = lambda self: None
@@ -495,9 +496,10 @@ def test_application_start_or_stop_waits_for_running_status_check(python):
 
 
 NAMED = """
+import os
 import opensvc_hb_hook
 import core.objects.svc as svc
-svc.VAR = "."
+svc.VAR = os.getcwd()
 svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA", "name": "registry", "unheard-of": "x"}}
 print([each.hb_name for each in svc.Svc("registry.opensvc.com", {}).get_resources("hb")])
 """

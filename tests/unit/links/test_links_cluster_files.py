@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from opensvc_hb.core.model.config import Link, LinkType, Service
@@ -53,7 +55,9 @@ def test_comments_blank_lines_tabs_and_fractions_are_accepted(monitor):
     ]
 
 
-def test_port_may_be_decimal_hex_octal_or_udp_service_name(monitor):
+def test_port_may_be_decimal_hex_octal_or_udp_service_name(monitor, monkeypatch):
+    # A bare system has no /etc/services.
+    monkeypatch.setattr(socket, "getservbyname", lambda *name: {("ntp", "udp"): 123}[name])
     text = "".join(
         f"{node} unicast eth1 10.0.0.{n} {port} 10\n"
         for n, (node, port) in enumerate(zip(NODES * 2, ("5010", "0x1392", "011622", "ntp")), start=1)

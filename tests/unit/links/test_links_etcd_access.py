@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from opensvc_hb.core.model.config import LinkType
@@ -16,6 +18,8 @@ from tests.certificates import Authority
 from tests.etcd_bed import Etcd
 from tests.links_builders import KEYRING, make_link, make_slot
 from tests.waiting import growing_limits
+
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root checks the contents of certificates")
 
 
 def settings_of(folder, text, **words):
@@ -36,8 +40,12 @@ def settings_of(folder, text, **words):
         ("user = hb", "4: etcd.user: one of password_file and password_script is needed"),
         ("password_file = /x", "4: etcd.password_file: is of no use without user"),
         ("ca = /no/such/file", "4: etcd.ca: /no/such/file: No such file or directory"),
-        ("ca = {junk}", "4: etcd.ca: {junk}: holds no certificates in PEM format"),
-        ("certificate = {junk}", "4: etcd.certificate: {junk}: holds no certificate with its key, in PEM"),
+        pytest.param("ca = {junk}", "4: etcd.ca: {junk}: holds no certificates in PEM format", marks=as_root),
+        pytest.param(
+            "certificate = {junk}",
+            "4: etcd.certificate: {junk}: holds no certificate with its key, in PEM",
+            marks=as_root,
+        ),
         ("user = hb\npassword_file = {open}", "5: etcd.password_file: everybody can read {open}: chmod 600"),
         ("user = hb\npassword_script = {junk}", "5: etcd.password_script: {junk} cannot be executed: chmod"),
     ],
