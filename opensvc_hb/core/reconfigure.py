@@ -61,6 +61,8 @@ def _update_peers(turn: Turn, links_changed: bool) -> None:
             for link_id, link in peer.links.items():
                 links[link_id] = replace(old_peer.links.get(link_id, link), timeout_s=link.timeout_s)
             peer = replace(old_peer, links=links, silent_from=turn.now, drain=None)
+            if not peer.confirmed_dead:
+                peer = replace(peer, waiver_sequence=None)  # our slot may be in another place now
         peers[node] = peer
     for node in turn.peers.keys() - peers.keys():
         for command_id in turn.peers[node].confirmation.command_ids:

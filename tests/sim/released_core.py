@@ -35,13 +35,13 @@ class NameIsMissing(Exception):
     """A name of the release does not exist today, and `released_names` does not explain that."""
 
 
-def lay_out(source, folder):
+def lay_out(source, folder, package=PACKAGE):
     """Put the core of a release into a package of its own below a folder, which is then imported from."""
     for path in [*(source / "opensvc_hb/core").rglob("*.py"), source / "opensvc_hb/errors.py"]:
-        made = folder / PACKAGE / path.relative_to(source / "opensvc_hb")
+        made = folder / package / path.relative_to(source / "opensvc_hb")
         made.parent.mkdir(parents=True, exist_ok=True)
-        made.write_text(path.read_text(encoding="utf-8").replace("opensvc_hb", PACKAGE), encoding="utf-8")
-    (folder / PACKAGE / "__init__.py").touch()
+        made.write_text(path.read_text(encoding="utf-8").replace("opensvc_hb", package), encoding="utf-8")
+    (folder / package / "__init__.py").touch()
     sys.path.insert(0, str(folder))
 
 

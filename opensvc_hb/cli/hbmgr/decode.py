@@ -202,7 +202,7 @@ def _lease_line(lease: dict[str, Any]) -> str:
         return f"lease none: {lease['problem']}"
     line = f"lease of {lease['node']!a}, "
     line += f"claims that of {lease['claims']!a}, " if lease["claims"] else "claims nothing, "
-    line += f"confirmed dead: {lease['confirmed_dead']} of the nodes, " if lease["confirmed_dead"] else ""
+    line += f"dead or in standby: {lease['confirmed_dead']} of the nodes, " if lease["confirmed_dead"] else ""
     line += f"longest timeout {lease['longest_timeout_s']:g} s, incarnation {lease['incarnation']}, "
     line += f"sequence {lease['sequence']}, write {lease['writes']}"
     return line + (f" ({lease['problem']})" if lease["problem"] else "")

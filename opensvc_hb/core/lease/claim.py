@@ -194,7 +194,7 @@ def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
 def _claim_obstacle(state: NodeState, peer: Peer) -> str:
     """Return why the last read of a peer's slot permits no claim; "" if it does."""
     if waiver.is_waived(state, peer):
-        return f"it says that {state.config.node} was confirmed dead"
+        return f"it says that {state.config.node} was confirmed dead, or is away in standby"
     return slot_problem(peer)
 
 

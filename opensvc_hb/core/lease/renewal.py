@@ -23,6 +23,7 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Lease, NodeState, Phase, SlotWrite
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.queries.claimants import awaits_restart, can_claim, has_no_claimant
 from opensvc_hb.core.queries.snapshot import sent_at
 from opensvc_hb.core.queries.summarise import needs_lease, summary_of
 from opensvc_hb.core.rules.situation import LeaseLoss
@@ -38,20 +39,13 @@ def uses_lease(state: NodeState) -> bool:
     return bool(state.config.lease_links)
 
 
-def are_peers_dead(state: NodeState) -> bool:
-    """Tell whether every peer is confirmed dead, by an operator or by fencing."""
-    # If all peers are dead, services need no lease disk, since no peer can claim the lease. The guardian
-    # still watches this daemon: without the daemon, nobody would notice that a dead node is back.
-    return bool(state.peers) and all(peer.confirmed_dead for peer in state.peers.values())
-
-
 def loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     """Return why this instance has lost its permission to run; `LeaseLoss.NONE` if it has not."""
     if not needs_lease(state, instance):
         return LeaseLoss.NONE
     if state.lease.taken_over_by:
         return LeaseLoss.TAKEN_OVER
-    has_lease = uses_lease(state) and not are_peers_dead(state)
+    has_lease = uses_lease(state) and not has_no_claimant(state)
     expires_at = deadline(state)
     if state.lease.is_expired or (expires_at is not None and now >= expires_at):
         return LeaseLoss.LEASE if has_lease else LeaseLoss.STALLED
@@ -159,13 +153,13 @@ def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
 def renew_after_stop(turn: Turn) -> None:
     """Renew an expired lease from our recent beats, now that its services have stopped."""
     # Without this renewal, the old deadline would at once stop a service that starts before the next renewal.
-    state = replace(turn.state, peers=turn.peers)
-    if uses_lease(state) and not are_peers_dead(state):
+    state = turn.current()
+    if uses_lease(state) and not has_no_claimant(state):
         if state.last_write is not None:
             _renew_by_slot(turn, state.last_write)
         renew_on_ack(turn)
         return
-    # Without a lease disk, or if all peers are dead, sending a heartbeat is enough to renew the lease.
+    # Without a lease disk, or if no peer can claim, sending a heartbeat is enough to renew the lease.
     last_beat_at = sent_at(state, state.sequence)
     if last_beat_at is not None:
         timeout_s = state.config.longest_timeout_s
@@ -175,11 +169,11 @@ def renew_after_stop(turn: Turn) -> None:
 
 
 def renew_on_ack(turn: Turn) -> None:
-    """Renew the lease from the newest beat that every peer has acknowledged."""
-    state = turn.state
-    if not uses_lease(state):
+    """Renew the lease from the newest beat that every peer has acknowledged that could claim it."""
+    if not uses_lease(turn.state):
         return
-    peers = [peer for peer in turn.peers.values() if not peer.confirmed_dead]
+    state = turn.current()
+    peers = [peer for peer in turn.peers.values() if can_claim(state, peer)]
     times = [peer.ack.sent_at for peer in peers]
     ack_times = [at for at in times if at is not None]
     if ack_times and len(ack_times) == len(times):
@@ -191,42 +185,39 @@ def renew_on_ack(turn: Turn) -> None:
 
 
 def renew_on_beat(state: NodeState, now: float) -> Lease:
-    """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
+    """Return the lease after a beat; the beat renews it if there is no disk, or no peer can claim."""
     # This daemon's first heartbeat also ends the restart grace period, so the normal timeout applies again.
     expires_at = now + END_SHARE * state.config.longest_timeout_s
     lease = state.lease
     if not uses_lease(state):
         return lease if lease.is_expired else Lease(expires_at, now, "this daemon sends")
-    if are_peers_dead(state):
-        return renew_if_peers_dead(state, now)
     if state.sequence <= 1 and lease.until is not None and lease.until > expires_at:
         return replace(lease, until=expires_at)
-    return lease
+    return renew_without_claimant(state, now)
 
 
-def renew_if_peers_dead(state: NodeState, now: float) -> Lease:
-    """Return the lease, renewed if every peer is confirmed dead."""
-    if not are_peers_dead(state):
+def renew_without_claimant(state: NodeState, now: float) -> Lease:
+    """Return the lease, renewed if no peer can claim it."""
+    if not has_no_claimant(state):
         return state.lease
-    renewed_by = "every other node is known to be dead"
+    renewed_by = "every other node is known to be dead, or is away in standby"
     return _renew_lease(state, now, renewed_by, state.config.longest_timeout_s)
 
 
 def extend_for_restart(turn: Turn) -> None:
-    """If every peer has acknowledged our restart, extend the lease to most of the promised time."""
-    state = turn.state
-    final_beat_at = None if state.last_seq is None else sent_at(state, state.last_seq)
-    # All peers must acknowledge the restart, even dead ones: a dead peer may come back during the restart.
-    acked = all(
-        state.last_seq is not None and peer.ack.sequence >= state.last_seq for peer in turn.peers.values()
-    )
+    """If every peer will wait for our restart, extend the lease to most of the promised time."""
+    state = turn.current()
+    assert state.last_seq is not None, "a restart has a final beat"
+    final_beat_at = turn.now if state.last_seq > state.sequence else sent_at(state, state.last_seq)
+    # Dead peers count too, because a dead peer may come back during the restart.
+    is_awaited = all(awaits_restart(state, peer) for peer in turn.peers.values())
     lease = state.lease
-    if final_beat_at is None or not acked or lease.is_expired:
+    if final_beat_at is None or not is_awaited or lease.is_expired:
         return
     restart_grace_s = RESTART_GRACE_SHARE * state.config.policies.restart_within_s
     until = final_beat_at + restart_grace_s - STOP_MARGIN_SHARE * state.config.longest_timeout_s
     if lease.until is not None and until > lease.until:
-        renewed_by = "the restart that every peer acknowledged"
+        renewed_by = "the restart for which every peer waits"
         turn.state = replace(
             turn.state,
             lease=Lease(until, final_beat_at, renewed_by, timeout_s=state.config.longest_timeout_s),

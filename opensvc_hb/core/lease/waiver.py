@@ -1,4 +1,4 @@
-"""What does a node that was confirmed dead learn of that when it boots again?
+"""How does a node that boots learn that its peer runs services without a lease?
 
 After `confirm-dead n2`, n1 runs its services without a lease, and starts them without a claim. So an
 unchanged slot of n1 no longer proves to n2 that these services have stopped. n1 therefore names n2 in every
@@ -8,7 +8,10 @@ lease (row U22).
 The operator gets the answer when the waiver has been written. If it cannot reach n2, the confirmation holds
 all the same, because a failed disk is a usual reason for it. The answer and an alarm then state the risk.
 
-Called by `instance_commands` (the command), `step` (its answer), `claim` (the node that boots).
+If n2 is in standby and its daemon has exited, n1 writes the same waiver by itself. Nobody has seen that n2 is
+off. So this waiver counts only once it is written, and it permits no start (`queries.claimants`).
+
+Called by `instance_commands` (the command), `step` (every turn), `claim` (the node that boots).
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.messages import node_tag
 from opensvc_hb.core.model.node_state import Confirmation, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.queries.claimants import is_waiver_written, needs_waiver
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -31,11 +35,24 @@ WRITE_WAIT_SHARE = 0.3
 def begin(turn: Turn, peer: Peer, command_id: int) -> Peer:
     """Record an operator's confirmation; `answer_operators` answers it."""
     earlier = peer.confirmation
-    sequence = earlier.sequence if peer.confirmed_dead else turn.next_sequence
     due_at = turn.now + WRITE_WAIT_SHARE * turn.config.longest_timeout_s
     if turn.config.lease_links and not peer.heeds_waivers:
         turn.effects.append(fx.DrainLinks(turn.new_id()))  # the peer's slot may not have been read yet
-    return replace(peer, confirmation=Confirmation(sequence, due_at, (*earlier.command_ids, command_id)))
+    return replace(peer, confirmation=Confirmation(due_at, (*earlier.command_ids, command_id)))
+
+
+def update_waivers(turn: Turn) -> None:
+    """Record from which beat on our slot has each waiver; a waiver that begins or ends is written at once."""
+    for peer in list(turn.peers.values()):
+        is_needed = needs_waiver(turn.current(), peer)
+        if is_needed == (peer.waiver_sequence is not None):
+            continue
+        turn.put_peer(replace(peer, waiver_sequence=turn.next_sequence if is_needed else None))
+        if peer.confirmed_dead:
+            continue  # `declare_dead` has sent the beat
+        turn.send()
+        if is_needed and not peer.heeds_waivers:
+            turn.effects.append(fx.DrainLinks(turn.new_id()))  # the peer's slot may not have been read yet
 
 
 def answer_operators(turn: Turn) -> None:
@@ -70,7 +87,7 @@ def is_unwritten(state: NodeState, peer: Peer) -> bool:
     """Tell whether a peer needs a waiver that is not known to be in our slot."""
     if not _needs_warning(state, peer) or not state.config.lease_links:
         return False
-    return state.last_write is None or state.last_write.sequence < peer.confirmation.sequence
+    return not is_waiver_written(state, peer)
 
 
 def _needs_warning(state: NodeState, peer: Peer) -> bool:
@@ -112,6 +129,6 @@ def is_waived(state: NodeState, peer: Peer) -> bool:
         return False
     if peer.node in state.config.fenced:
         return False  # the peer is powered off before anything starts here
-    # A peer that has heard this daemon has dropped its confirmation, even if it could not write its slot.
+    # A peer that has heard this daemon has dropped its waiver, even if it could not write its slot.
     has_newer_beat = (peer.incarnation, peer.sequence) > (slot.incarnation, slot.sequence)
     return not (has_newer_beat and peer.ack.sequence > 0)

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.node_state import OVERDUE, Liveness, Peer, Phase, Shu
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import CANCELLABLE, RUNNING, RUNS_OR_CHANGES, UP, State
 from opensvc_hb.core.peers import restart_promises
+from opensvc_hb.core.queries.claimants import awaits_restart, has_leased_services
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.summarise import resources_up
 from opensvc_hb.core.queries.takeover_candidates import outage_reason
@@ -84,6 +85,31 @@ def _send_final_beat(turn: Turn, phase: Phase) -> None:
     enter_phase(turn, phase, turn.now + ack_wait_s)
     turn.state = replace(turn.state, last_seq=turn.next_sequence)
     turn.send()
+    if phase is Phase.RESTARTING:
+        needs_slots = has_leased_services(turn.current())
+        if needs_slots:
+            turn.effects.append(fx.DrainLinks(turn.new_id()))  # does a silent peer obey our promise?
+    else:
+        # The final beat takes back the waiver for a peer in standby, which would else need `confirm-dead`.
+        needs_slots = any(
+            turn.state.in_standby(node) for node in turn.config.lease_links if node in turn.peers
+        )
+    if needs_slots:
+        turn.state = replace(turn.state, shutdown=replace(turn.state.shutdown, awaits_slots_since=turn.now))
+
+
+def _awaits_slots(turn: Turn) -> bool:
+    """Tell whether the final beat is still being written, or a silent peer's slot is being read."""
+    state = turn.current()
+    since = state.shutdown.awaits_slots_since
+    if since is None or state.last_seq is None:
+        return False
+    if turn.now >= since + restart_promises.SLOT_WAIT_SHARE * turn.config.longest_timeout_s:
+        return False
+    if not restart_promises.is_promise_written(state, state.last_seq, turn.now):
+        return True
+    slots = [peer.slot for peer in turn.peers.values() if not awaits_restart(state, peer)]
+    return state.phase is Phase.RESTARTING and any(slot is None or slot.read_at < since for slot in slots)
 
 
 def advance_shutdown(turn: Turn) -> None:
@@ -91,6 +117,8 @@ def advance_shutdown(turn: Turn) -> None:
     if turn.state.phase is Phase.LEAVING:
         _stop_instances(turn)
     if turn.state.phase not in (Phase.RESTARTING, Phase.LEFT):
+        return
+    if _awaits_slots(turn):
         return
     listeners = []
     if turn.state.dup_check is None:  # during the duplicate name check no beat is sent
@@ -104,10 +132,20 @@ def advance_shutdown(turn: Turn) -> None:
         _exit_daemon(turn, "no peer hears this node")
     elif not awaited:
         _exit_daemon(turn, "the C program on another node answers nothing")
-    elif _is_last_beat_known(turn, awaited):
+    elif all(_reads_promise_later(turn, peer) for peer in awaited):
+        _exit_daemon(turn, "written to the slot for the peers, whose daemons restart too")
+    elif _is_last_beat_known(turn, [peer for peer in awaited if not _reads_promise_later(turn, peer)]):
         _exit_daemon(turn, "acknowledged by every live peer")
     elif deadline is not None and turn.now >= deadline:
         _exit_daemon(turn, "not acknowledged in time")
+
+
+def _reads_promise_later(turn: Turn, peer: Peer) -> bool:
+    """Tell whether a peer restarts its own daemon, so that the next one will find our promise in our slot."""
+    state = turn.current()
+    if state.phase is not Phase.RESTARTING or state.last_seq is None or peer.ack.sequence >= state.last_seq:
+        return False
+    return peer.promise.within_s > 0 and awaits_restart(state, peer)
 
 
 def _is_last_beat_known(turn: Turn, peers: list[Peer]) -> bool:

@@ -86,9 +86,10 @@ class SlotView:
     incarnation: int = 0  # the writer's incarnation; 0 if unknown
     sequence: int = 0  # the sequence of the slot's heartbeat, whose creation began the lease; 0 if unknown
     is_blank: bool = False  # the slot has never been written
-    dead_node_tags: frozenset[int] = frozenset()  # the nodes that the writer has confirmed dead
+    dead_node_tags: frozenset[int] = frozenset()  # the nodes that must not claim the writer's lease
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
     maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in maintenance mode
+    heeds_promises: bool = False  # whether the writer's release obeys each restart promise in our slot
 
 
 @dataclass(frozen=True)

@@ -139,7 +139,7 @@ class Beat:
     # the silent node whose lease the sender claims; "" for none. Written to the lease block of a slot only,
     # never sent over a network.
     claimed_node: str = ""
-    # the `node_tag` of each node that the sender has confirmed dead; written to the lease block only, too
+    # the `node_tag` of each node for which the sender has a waiver; written to the lease block only, too
     dead_node_tags: frozenset[int] = frozenset()
     # the `service_tag` of each service that the sender may run without a lease; in the lease block only, too
     maintenance_tags: frozenset[int] = frozenset()
@@ -182,12 +182,15 @@ class LeaseBlock:
     claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
     # whether the lease began before the heartbeat was sent on any link, and not only at this write
     counts_from_beat: bool = False
-    # the `node_tag` of each node that the writer has confirmed dead. The writer's services need no lease
-    # against such a node, so that node must not claim it.
+    # the `node_tag` of each node that is confirmed dead, or away in standby. The writer's services need no
+    # lease against such a node, so that node must not claim it.
     dead_node_tags: frozenset[int] = frozenset()
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
     # the `service_tag` of each service in maintenance mode. Such a service outlives the writer's lease.
     maintenance_tags: frozenset[int] = frozenset()
+    # whether the writer's release obeys each restart promise in a slot. 0.5.0 overlooks a promise if it still
+    # has an older one of that node.
+    heeds_promises: bool = False
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:

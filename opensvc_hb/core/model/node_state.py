@@ -195,13 +195,13 @@ class RestartPromise:
 
     within_s: float = 0.0  # the grace period that the peer announced for its restart; 0 for none
     until: Optional[float] = None  # the end of the grace period by our clock; None for none
+    found_beat: tuple[int, int] = (0, 0)  # the incarnation and the sequence, if it was found in the slot
 
 
 @dataclass(frozen=True)
 class Confirmation:
     """An operator's `confirm-dead` on its way into our slot. Only `waiver` fills it."""
 
-    sequence: int = 0  # our first beat that carries the confirmation; 0 if an earlier daemon stored it
     due_at: float = 0.0  # the time by which the slot should have been written
     command_ids: tuple[int, ...] = ()  # the commands that wait for their answer
 
@@ -258,11 +258,13 @@ class Peer:
     may_fence_us_until: float = 0.0  # until when an order from the last gap in the contact may be under way
     promise: RestartPromise = RestartPromise()  # the peer's restart grace period; stored before we ack it
     left_until: Optional[float] = None  # until when the peer's clean exit permits starts; None if not left
+    has_left: bool = False  # whether the newest beat is the final one of a clean exit, however old it is
     # the services that the peer runs in maintenance mode (FROZEN_START), or failed to stop when it left
     maintenance: frozenset[str] = frozenset()
     failed_to_stop: frozenset[str] = frozenset()  # the services that the peer failed to stop when it left
     confirmed_dead: bool = False  # whether an operator or fencing confirmed its death; a beat clears it
     confirmation: Confirmation = Confirmation()  # the operator's last `confirm-dead` for the peer
+    waiver_sequence: Optional[int] = None  # our first beat with the present waiver for it; None for no waiver
     last_writes_read: frozenset[str] = frozenset()  # the slots that gave a beat since its confirmed death
     heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
     liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
@@ -368,6 +370,7 @@ class Shutdown:
 
     command_id: Optional[int] = None  # the command that is answered at the exit; None for a signal
     deferred: Optional[StopKind] = None  # the kind of a stop that waits until all services are probed
+    awaits_slots_since: Optional[float] = None  # since when the exit waits for the slots; None if it need not
     phase_until: Optional[float] = None  # the time when the present phase ends at the latest
     may_stay: bool = False  # whether the shutdown is cancelled if a service does not stop
 

@@ -417,8 +417,7 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
     if state.unconfirmed_from is not None:
         turn.state = replace(turn.state, unconfirmed_from=turn.next_sequence)
     for peer in list(turn.peers.values()):
-        confirmation = replace(peer.confirmation, sequence=0)  # every beat of the new incarnation carries it
-        turn.put_peer(replace(_without_acks(peer), confirmation=confirmation))
+        turn.put_peer(replace(_without_acks(peer), waiver_sequence=None))
     turn.persist()
     turn.send()
 

@@ -240,7 +240,7 @@ def declare_dead(turn: Turn, peer: Peer) -> None:
     turn.put_peer(replace(peer, promise=RestartPromise(), left_until=None, claim=None, fence=None))
     reservations.on_owner_dead(turn, peer.node)
     # If all peers are now dead, renew the lease at once, so that services can start in this turn.
-    turn.state = replace(turn.state, lease=renewal.renew_if_peers_dead(turn.current(), turn.now))
+    turn.state = replace(turn.state, lease=renewal.renew_without_claimant(turn.current(), turn.now))
     turn.send()
     turn.persist()
     update_liveness(turn, peer.node)

@@ -185,6 +185,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         key_prints=beat.key_fingerprints,
         mac_addresses=beat.macs,
         fence_turn=beat.fence_turn,
+        has_left=beat.left,
     )
     if beat.sees_duplicate:
         duplicate_node.on_peer_warning(turn, peer)

@@ -11,6 +11,7 @@ from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_ta
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
 from opensvc_hb.core.model.states import PERMISSIVE, State
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
+from opensvc_hb.core.queries.claimants import needs_waiver
 from opensvc_hb.core.queries.fence_turns import announced_turn
 from opensvc_hb.core.queries.silence_times import claimable_at, may_hold_lease
 from opensvc_hb.core.queries.summarise import summary_of
@@ -48,7 +49,9 @@ def make_beat(state: NodeState) -> Beat:
         restarting_for_s=restarting,
         left=state.phase is Phase.LEFT,
         claimed_node=claimed_node(state),
-        dead_node_tags=frozenset(node_tag(peer.node) for peer in state.peers.values() if peer.confirmed_dead),
+        dead_node_tags=frozenset(
+            node_tag(peer.node) for peer in state.peers.values() if needs_waiver(state, peer)
+        ),
         maintenance_tags=_maintenance_tags(state),
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),

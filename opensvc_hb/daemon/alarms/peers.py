@@ -10,6 +10,7 @@ from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.peers.fencing import fence_proof, wait_reason
+from opensvc_hb.core.queries.claimants import can_claim
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
@@ -127,7 +128,7 @@ def _confirmation_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Finding]:
 def _single_device_alarms(state: NodeState, peer: Peer) -> Iterator[Finding]:
     """Report that services here depend only on this node's slot, because a peer has left cleanly."""
     runs_a_service = any(instance.state is State.STARTED for instance in state.instances.values())
-    if runs_a_service and uses_lease(state) and not peer.confirmed_dead:
+    if runs_a_service and uses_lease(state) and can_claim(state, peer):
         lease_device = state.config.lease_links[state.config.node].device
         fix = command("hbmgr", "confirm-dead", peer.node, "--reason", "planned work")
         yield Finding.of("lease-on-one-device", WARNING, fix, subject=peer.node, device=lease_device)

@@ -12,7 +12,7 @@ import textwrap
 from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb import __version__
-from opensvc_hb.core.lease.renewal import are_peers_dead, uses_lease
+from opensvc_hb.core.lease.renewal import uses_lease
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance, obstacle
@@ -24,6 +24,7 @@ from opensvc_hb.core.model.states import ACTIVE, State
 from opensvc_hb.core.model.target import TargetOrder
 from opensvc_hb.core.peers.fencing import fence_proof, is_pinned_to_peer
 from opensvc_hb.core.queries import relations
+from opensvc_hb.core.queries.claimants import has_no_claimant
 from opensvc_hb.core.queries.health import check_result_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
@@ -458,7 +459,7 @@ def _instance_notes(state: NodeState) -> list[str]:
     if not has_protection(state.config):
         return [UNGUARDED_TEXT]
     silent_nodes = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]
-    if silent_nodes and not are_peers_dead(state) and uses_lease(state):
+    if silent_nodes and not has_no_claimant(state) and uses_lease(state):
         node_names = ", ".join(silent_nodes)
         lease_device = state.config.lease_links[state.config.node].device
         return [f"without {node_names}, this node ends its services if {lease_device} fails"]

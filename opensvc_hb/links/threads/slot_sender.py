@@ -213,6 +213,7 @@ class SlotSender(Sender):
             dead_node_tags=beat.dead_node_tags,
             maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
+            heeds_promises=True,
         )
         return self._lease_seal.encode(lease_block, datagram)
 

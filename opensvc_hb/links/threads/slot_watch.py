@@ -105,6 +105,7 @@ class SlotWatch:
             dead_node_tags=lease.dead_node_tags,
             maintenance_tags=lease.maintenance_tags,
             heeds_waivers=lease.heeds_waivers,
+            heeds_promises=lease.heeds_promises,
         )
         return slot_view, Received(slot.datagram, is_baseline)
 

@@ -364,4 +364,5 @@ class SlotReader:
             dead_node_tags=beat.dead_node_tags,
             maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
+            heeds_promises=True,
         )

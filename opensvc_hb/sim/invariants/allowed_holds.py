@@ -120,7 +120,7 @@ WITHHELD_TAKEOVERS: Mapping[str, Fact] = {
     "U15": Excuses.could_not_listen,
     "U18": Excuses.has_fencing_failed,
     "U20": Excuses.may_be_unknown_to_peer,
-    "U22": Excuses.was_confirmed_dead,
+    "U22": Excuses.may_be_waived,
     "Y2": Excuses.was_sent_to_standby,
     "Y3": Excuses.was_sent_to_standby,
 }

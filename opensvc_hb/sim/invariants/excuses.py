@@ -271,13 +271,13 @@ class Excuses:
         return self.witness.has_seen(*_CLAIM_FAULTS) or self.is_slot_stale() or self.is_waived()
 
     def is_waived(self) -> bool:
-        """Tell whether an operator has confirmed this node dead, and a peer's slot still says so."""
+        """Tell whether a peer's slot has a waiver for this node, and an operator has given cause."""
         beats = [beat_in_slot(self._world, peer) for peer in self.host.config.peers]
         tag = node_tag(self.host.config.node)
-        return self.was_confirmed_dead() and any(beat and tag in beat.dead_node_tags for beat in beats)
+        return self.may_be_waived() and any(beat and tag in beat.dead_node_tags for beat in beats)
 
-    def was_confirmed_dead(self) -> bool:
-        return self.host.config.node in self.witness.confirmed_dead
+    def may_be_waived(self) -> bool:
+        return self.host.config.node in self.witness.confirmed_dead or self.was_sent_to_standby()
 
     def has_fencing_failed(self) -> bool:
         return any((self.host.name, peer) in self.witness.unfenced for peer in self.host.config.peers)

@@ -65,6 +65,58 @@ class LinkScenarios(NodeScenarios):
             script_lines += self._daemon_crash_lines(survivor, kill_at_s, self._rnd_s(0.0, 0.5))
         return script_lines
 
+    def away_in_standby(self, node: str) -> list[str]:
+        """A node in standby leaves or falls silent; it is set online while the survivor is isolated."""
+        survivor = self.other(node)
+        away_at_s = 2 * self.spec.start_s + self._rnd_s(0.3, 1.0)
+        fault_at_s = away_at_s + self._rnd_s(-0.2, 2.0)
+        back_at_s = away_at_s + self._rnd_s(0.1, 3.0)
+        recover_at_s = max(fault_at_s, back_at_s) + self._rnd_s(1.5, 5.0)
+        departures = [
+            [f"+{away_at_s:.4f} leave {node}", f"+{back_at_s:.4f} daemon-start {node}"],
+            [f"+{away_at_s:.4f} leave {node}", f"+{back_at_s:.4f} kill {node}"],
+            [f"+{away_at_s:.4f} kill {node}"],
+            [f"+{away_at_s:.4f} cut all {node}>{survivor}", f"+{recover_at_s:.4f} heal"],
+        ]
+        script_lines = [
+            f"standby {node} on {node} entering",
+            *self.random.choice(departures),
+            f"+{back_at_s + 0.001:.4f} boot {node}",
+            f"+{back_at_s + self._rnd_s(0.01, 1.5):.4f} standby {node} on {node} online",
+            f"+{recover_at_s:.4f} standby {node} on {survivor} online",
+            f"+{fault_at_s:.4f} disk {survivor} {self.random.choice(['hangs', 'fails', 'readonly'])}",
+            f"+{recover_at_s:.4f} disk {survivor} works",
+            *self._cut_networks(survivor, recover_at_s, fault_at_s + self._rnd_s(0.0, 0.4)),
+        ]
+        if self.random.random() < 0.4:
+            stop_at_s = self.random.uniform(away_at_s, fault_at_s + self.t)
+            script_lines.append(f"+{stop_at_s:.4f} daemon-{self.random.choice(['stop', 'kill'])} {survivor}")
+            script_lines.append(f"+{stop_at_s + self._rnd_s(0.0, 3.0):.4f} daemon-start {survivor}")
+        return script_lines
+
+    def restarts_unheard(self, node: str) -> list[str]:
+        """A daemon restarts twice while its peer is away, or can read neither the networks nor the disk."""
+        peer = self.other(node)
+        within_s = self.spec.restart_within_s
+        second_at_s = self.t + self.random.uniform(0.2, 0.8) * within_s
+        peer_back_s = second_at_s + self.random.uniform(0.0, 0.3) * within_s
+        recover_at_s = second_at_s + self.random.uniform(0.5, 1.1) * within_s
+        script_lines = [
+            f"daemon-stop {node}",
+            f"+{0.1 * self.t:.4f} {self.random.choice(['daemon-stop', 'daemon-kill', 'kill'])} {peer}",
+            *self._cut_networks(node, recover_at_s, 0.1 * self.t),
+            f"+{0.5 * self.t:.4f} daemon-start {node}",
+            f"+{second_at_s:.4f} daemon-stop {node}",
+            f"+{recover_at_s:.4f} daemon-start {node}",
+        ]
+        peer_starts_s = self.random.choice([0.4 * self.t, peer_back_s])
+        script_lines += [f"+{peer_starts_s:.4f} {verb} {peer}" for verb in ("boot", "daemon-start")]
+        failing, fails_at_s = self.random.choice([(peer, 0.3 * self.t), (node, second_at_s - 0.1 * self.t)])
+        fault = self.random.choice(["hangs", "fails"])
+        repair_at_s = peer_back_s if failing == peer else recover_at_s
+        script_lines.append(f"+{fails_at_s:.4f} disk {failing} {fault}")
+        return [*script_lines, f"+{repair_at_s:.4f} disk {failing} works"]
+
     def heal_all(self, node: str) -> list[str]:
         return ["heal"]
 

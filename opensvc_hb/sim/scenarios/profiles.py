@@ -62,7 +62,8 @@ class Profile(enum.Enum):
     SILENCES = "silences"
     PLACEMENT = "placement"  # checks, failback, standby and relations; plus cuts, crashes and pauses
     GROUPS = "groups"  # the same for services that move together; plus planned moves that meet a fault
-    # Nodes that were confirmed dead boot again, while the survivor is isolated, restarts or cannot store.
+    # Nodes that were confirmed dead, or away in standby, boot again, while the survivor is isolated, restarts
+    # or cannot store.
     CONFIRMED = "confirmed"
 
 
@@ -275,6 +276,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
     if profile is Profile.CONFIRMED:
         pool += [(cases.confirmed_and_back, 6.0), (cases.isolated, 1.0), (cases.crash, 1.0)]
         pool += [(cases.daemon_paused, 1.0), (cases.store, 0.7), (cases.slow_store, 1.0)]
+        pool += [(cases.away_in_standby, 4.0), (cases.restarts_unheard, 3.0)]
         return pool
     if profile is Profile.FENCES:
         pool += [(cases.both_networks_cut, 4.0), (cases.no_power_device, 2.0)]

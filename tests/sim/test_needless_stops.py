@@ -1,0 +1,199 @@
+"""The lease stops a service only if another node could start it, and no service runs twice for that."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from opensvc_hb.core.peers import restart_promises
+from opensvc_hb.core.queries import claimants
+from opensvc_hb.sim import trial
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
+from tests.conversation import parse_spec
+from tests.sim import last_core, released_core
+from tests.sim.mutants import Edit, Mutant, applied
+
+SCENE = "links=net:5,dio:5 restart_within_s=60 wait_for_peer_s=0"
+RELEASED_STEPS = 8_000
+
+# The schedules. deb1 runs svc1 from second 2 on. A line that names SPARE is done for each other node.
+AWAY = """
+    10  standby SPARE on SPARE entering
+    12  leave SPARE
+    13  kill SPARE
+    """
+CONFIRMED = """
+    10  kill SPARE
+    17  confirm-dead SPARE on deb1
+    """
+RESTART = """
+    30  daemon-stop deb1
+    70  daemon-start deb1
+    """
+DISK_FAILS = """
+    80  disk deb1 fails
+    """
+BOOTS_UNHEARD = """
+    35  cut net deb1<>SPARE
+    36  boot SPARE
+    """
+# svc1 stays up in each of these, with a peer of 0.5.0 too.
+WAIVED = {
+    "the disk fails just after the spare has left in standby": f"{AWAY} 13 disk deb1 fails",
+    "the daemon restarts while the spare is away in standby, and then the disk fails": (
+        AWAY + RESTART + DISK_FAILS
+    ),
+    "the daemon restarts while the spare is confirmed dead": CONFIRMED + RESTART + DISK_FAILS,
+    "a confirmed spare boots during the restart": CONFIRMED + RESTART + BOOTS_UNHEARD,
+    "the spare boots unheard, and is set online": (
+        f"{AWAY} 30 disk deb1 fails {BOOTS_UNHEARD} 45 standby SPARE on SPARE online"
+    ),
+}
+# The same, but only if the peer obeys each promise in a slot.
+PROMISED = {
+    "all daemons restart slowly": f"29.3 daemon-stop SPARE {RESTART} 40 daemon-start SPARE",
+    "a dead spare boots during the restart": f"10 kill SPARE {RESTART} {BOOTS_UNHEARD}",
+    "the spare has an old promise, and reads the new one late": """
+        10  daemon-stop deb1
+        11  daemon-kill SPARE
+        11  cut net deb1<>SPARE
+        11  disk SPARE fails
+        12  daemon-start SPARE
+        13  daemon-start deb1
+        50  daemon-stop deb1
+        55  disk SPARE works
+        95  daemon-start deb1
+        """,
+}
+# svc1 stops on deb1 in each of these, and a spare node starts it.
+TAKEN_OVER = {
+    "the waiver cannot be written": (
+        f"11 disk deb1 readonly {AWAY} 30 disk deb1 fails {BOOTS_UNHEARD} 45 standby SPARE on SPARE online"
+    ),
+    "the spare was back before the isolation": f"""{AWAY}
+        20  boot SPARE
+        30  cut net deb1<>SPARE
+        30  disk deb1 fails
+        45  standby SPARE on SPARE online
+        """,
+    "the owner has left after the spare": f"""{AWAY}
+        20  leave deb1
+        25  kill deb1
+        30  boot SPARE
+        45  standby SPARE on SPARE online
+        """,
+    "the promise cannot be written": f"10 kill SPARE \n 29 disk deb1 readonly {RESTART} {BOOTS_UNHEARD}",
+    "the daemon stays away": f"10 kill SPARE \n 30 daemon-stop deb1 {BOOTS_UNHEARD} 95 heal",
+}
+
+
+@pytest.fixture(scope="module")
+def laid_out(source_of, tmp_path_factory):
+    released_core.lay_out(source_of(last_core.COMMIT), tmp_path_factory.mktemp("core"), last_core.PACKAGE)
+
+
+def play(spec, schedule, released=(), rest_s=0.0):
+    """Return the world after a schedule, and for each start the nodes on which the service was then up."""
+    world, network = spec.world()
+    starts = []
+    world.on_occupied = lambda _node, service: starts.append(world.nodes_running(service))
+    script = ScriptRunner(world, network, spec.all_services(), is_honest=True)
+    with last_core.decides_on(released) if released else contextlib.nullcontext():
+        for script_line in schedule:
+            world.timeline.run_until(script_line.at)
+            script.do(script_line.line)
+        world.run(rest_s)
+    return world, starts
+
+
+def owners(text, nodes=2, released=(), scene=""):
+    """Return the nodes on which svc1 was up at each start, and at the end."""
+    spec = parse_spec(f"{SCENE} nodes={nodes} {scene}".split())
+    begin = "0 boot deb1 \n 0 boot SPARE \n 2 unfreeze svc1 on deb1 \n 4 unfreeze svc1 on SPARE \n"
+    schedule = []
+    for at, line in (row.split(maxsplit=1) for row in (begin + text).splitlines() if row.strip()):
+        lines = dict.fromkeys(line.strip().replace("SPARE", spare) for spare in spec.node_names[1:])
+        schedule += [ScriptLine(float(at), each) for each in lines]
+    schedule.sort(key=lambda script_line: script_line.at)
+    world, starts = play(spec, schedule, released, rest_s=20)
+    return [*starts, world.nodes_running("svc1")]
+
+
+def is_undisturbed(history):
+    return history == [["deb1"]] * 3  # the start begins and ends; then the schedule ends
+
+
+def is_taken_over(history):
+    return history[-1] in (["deb2"], ["deb3"]) and all(len(nodes) == 1 for nodes in history)
+
+
+NODE_COUNTS = [2, pytest.param(3, marks=pytest.mark.nightly)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", {**WAIVED, **PROMISED})
+def test_service_keeps_running_if_no_other_node_can_start_it(case, nodes):
+    assert is_undisturbed(owners({**WAIVED, **PROMISED}[case], nodes))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", TAKEN_OVER)
+def test_service_moves_if_another_node_can_start_it(case, nodes):
+    assert is_taken_over(owners(TAKEN_OVER[case], nodes))
+
+
+# For a schedule, a broken rule with which the service runs twice in it.
+BROKEN_RULES = {
+    "the waiver cannot be written": Edit(claimants.is_waiver_written, "is_in_slot(state, sequence) and ", ""),
+    "the promise cannot be written": Edit(
+        claimants.awaits_restart, " and is_in_slot(state, final_sequence)", ""
+    ),
+    "the spare has an old promise, and reads the new one late": Edit(
+        restart_promises.on_promise_found, "or not is_newer", "or peer.promise.within_s"
+    ),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("case", BROKEN_RULES)
+def test_service_runs_twice_if_a_rule_is_broken(case):
+    with applied(Mutant(case, "", Profile.CONFIRMED, (BROKEN_RULES[case],))):
+        assert ["deb1", "deb2"] in owners({**TAKEN_OVER, **PROMISED}[case])
+
+
+@pytest.mark.nightly
+def test_lease_is_needed_while_one_of_two_spares_can_claim():
+    isolated = "20 cut net deb1<>deb2 \n 20 disk deb1 fails"
+    assert is_taken_over(owners(AWAY.replace("SPARE", "deb3") + isolated, nodes=3))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("case", WAIVED)
+def test_spare_of_the_last_release_obeys_the_waiver(laid_out, case):
+    assert is_undisturbed(owners(WAIVED[case], released=("deb2",)))
+
+
+@pytest.mark.nightly
+def test_promise_needs_the_acknowledgement_of_the_last_release_which_may_overlook_it(laid_out):
+    text = PROMISED["the spare has an old promise, and reads the new one late"]
+    assert all(len(nodes) == 1 for nodes in owners(text, released=("deb2",)))
+    trusting = Edit(claimants.awaits_restart, "return heeds_promises and", "return")
+    with applied(Mutant("each release is trusted", "", Profile.CONFIRMED, (trusting,))):
+        assert ["deb1", "deb2"] in owners(text, released=("deb2",))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_last_and_current_release_never_run_a_service_twice(laid_out, nodes):
+    number = steps = 0
+    while steps < RELEASED_STEPS:
+        spec, schedule = trial.draw_trial(Profile.CONFIRMED, 1, number, nodes=nodes)
+        world, starts = play(spec, schedule, (spec.node_names[number % nodes],), 5 * spec.longest_timeout_s)
+        assert starts
+        assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
+        steps += world.steps_count
+        number += 1
