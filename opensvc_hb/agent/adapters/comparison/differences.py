@@ -41,6 +41,7 @@ from opensvc_hb.node.ownership import HoldingKind, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists
 _OWN_FILE_ORIGIN = "own file"  # its facts are only remembered; their names are relative to `etc/opensvc`
+_BY_FETCH = ". If {owner} is right, leave out --fetch-from. To give {owner} what is newer on {node}:"
 _GUESS_ADVICE = "a user of the service can choose this path, so sync sends it only if config_paths names it"
 
 
@@ -279,7 +280,13 @@ class NodeComparison(ServiceFacts):
             findings.append(self._joined_warnings(owner, warnings))
         if description.failure:
             findings.append(not_compared(description.failure))
-        return findings
+        return [self._with_fetch_words(finding, owner) for finding in findings]
+
+    def _with_fetch_words(self, finding: Finding, owner: str) -> Finding:
+        node = self._loader.node
+        if finding.fix != fetch_fix(self.config.svcname, node):
+            return finding
+        return finding._replace(quoted=finding.cause + _BY_FETCH.format(owner=owner, node=node))
 
     def _joined(self, kind: Finding, differences: Sequence[Finding]) -> Finding:
         """A fetch comes first: a plain sync would only ask whether to replace the newer versions."""

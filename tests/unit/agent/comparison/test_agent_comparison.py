@@ -113,7 +113,7 @@ def test_config_files_differing_between_nodes_give_warning_with_config_hint(node
     assert f"file {further} is present (n1: missing);" in text
     line = f"accept_differences = {changed} {further} {gone}"
     assert f"write  {line}  into [DEFAULT]" in text
-    assert text.endswith("hbmgr sync db --fetch-from n2")
+    assert text.endswith("To give n1 what is newer on n2: hbmgr sync db --fetch-from n2")
     for accepted in (line, f"accept_differences = {nodes.top}/conf", "accept_differences = *.conf"):
         nodes.configure(accepted)
         assert nodes.compare() == {}
