@@ -87,6 +87,7 @@ nav:
       - containers.md
       - stacks-reference.md
       - storage.md
+      - copies.md
       - data.md
       - ownership.md
       - resource-monitor.md

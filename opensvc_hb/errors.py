@@ -12,6 +12,8 @@ from typing import Sequence
 
 # The exit status by which an agent's action tells the daemon that a retry is useless (EX_DATAERR).
 NEEDS_A_PERSON = 65
+# The exit status by which a planned stop tells the daemon that a node has not got the data (EX_TEMPFAIL).
+NOT_COPIED = 75
 
 
 class ExitCode(enum.IntEnum):

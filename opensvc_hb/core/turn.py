@@ -15,6 +15,7 @@ from opensvc_hb.core.model.duplicate_check import make_name_query
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import (
     URGENT_PURPOSES,
+    CopyNeed,
     Instance,
     Purpose,
     RunningAction,
@@ -31,12 +32,14 @@ from opensvc_hb.core.model.states import (
     RUNS_OR_CHANGES,
     TARGET_VERBS,
     TRANSITIONAL,
+    UP,
     ActionVerb,
     Avail,
     State,
     Verb,
 )
 from opensvc_hb.core.model.summary import Summary
+from opensvc_hb.core.queries.data_copies import copy_of_stop
 from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evidence
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_stored_state, record_sent
@@ -193,11 +196,17 @@ class Turn:
         action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
         action_fields["gives_notice"] = _gives_notice(self, instance, purpose)
         action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
+        copy = None
         if verb is ActionVerb.STOP:
             action_fields["grace_s"] = _stop_grace_s(self, instance, ok_state)
+            action_fields["failed_rids"] = _failed_rids(instance, ok_state)
+            copy = action_fields["copy"] = copy_of_stop(self.current(), instance, purpose)
+        if copy is not None:
+            limit_s += 2 * copy.limit_s
         order = fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields)
         self.effects.append(order)
         action = RunningAction(action_id, verb, purpose, ok_state, self.now, rid=order.rid)
+        action = action if copy is None else replace(action, copies_data=True)
         return self.put(replace(instance, action=action))
 
     def cancel_probe(self, instance: Instance, stops: bool = False) -> Instance:
@@ -340,9 +349,29 @@ def begin_stop(
 ) -> None:
     """Begin to stop an instance, which then gets the state `end_state`."""
     verb = stop_verb(turn, instance, purpose)
+    was_up = instance.state in UP
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
     is_planned = purpose in PLANNED_STOPS and not instance.pending_stop.is_recovery
+    if is_planned and was_up:  # the data of any other instance may be older than those of its peers
+        instance = plan_copy(turn, instance, purpose, is_required=checks_first)
     order_stop(turn, instance, verb, purpose, end_state, is_planned, checks_first)
+
+
+def plan_copy(turn: Turn, instance: Instance, purpose: Purpose, is_required: bool) -> Instance:
+    """Have the stop of an instance that is STOPPING copy the service's data, if a [sync#N] has any."""
+    service = turn.config.services[instance.service]
+    if not service.copy_limit_s or len(service.nodes) == 1:
+        return instance
+    instance = pending_stop.with_copy_need(instance, CopyNeed.REQUIRED if is_required else CopyNeed.TRIED)
+    if copy_of_stop(turn.current(), instance, purpose) is None:
+        reason = "its disk has failed" if instance.health.has_lost_storage else "no other node can take them"
+        journal_uncopied_data(turn, instance, reason)
+    return instance
+
+
+def journal_uncopied_data(turn: Turn, instance: Instance, reason: str) -> None:
+    text = "the last copy of its data has failed: another node would start it with older data"
+    turn.journal(instance.service, "alarm", text, reason, "B7")
 
 
 def order_stop(
@@ -396,6 +425,15 @@ def _stop_grace_s(turn: Turn, instance: Instance, end_state: State) -> Optional[
     if instance.pending_stop.is_recovery or end_state is State.START_FAILED:
         return stated_s or RECOVERY_GRACE_S
     return None
+
+
+def _failed_rids(instance: Instance, end_state: State) -> Optional[tuple[str, ...]]:
+    """Return the resources for which the short grace of a stop is meant; see `RunAction`."""
+    if instance.health.has_lost_storage:
+        return None
+    if instance.pending_stop.is_recovery:
+        return instance.pending_stop.failed_rids
+    return () if end_state is State.START_FAILED else None
 
 
 def _gives_notice(turn: Turn, instance: Instance, purpose: Purpose) -> bool:

@@ -34,16 +34,23 @@ echo kept "$(find "$new" ! -type d -printf . 2>/dev/null | wc -c)" of "$(printf 
 """
 
 
-def back_up(context: ResourceContext, node: str, itemized: str, argv: Sequence[str], limit_s: float) -> str:
+def listed_names(itemized: bytes) -> list[bytes]:
+    """Return the files that a dry run would delete or replace. A newline in a name stays escaped."""
+    names = _ITEM_LINE.findall(itemized)
+    return [_OCTAL_ESC.sub(lambda code: bytes([int(code[1], 8)]), name) for name in names]
+
+
+def back_up(
+    context: ResourceContext, node: str, file_names: Sequence[bytes], argv: Sequence[str], limit_s: float
+) -> str:
     """Keep the files that a dry run has listed, and return a message; raises ActionError.
 
     `argv` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
     """
-    file_names = _ITEM_LINE.findall(itemized.encode())
     if not file_names:
         return ""
     with tempfile.NamedTemporaryFile() as list_file:
-        list_file.write(_OCTAL_ESC.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(file_names)) + b"\n")
+        list_file.write(b"\n".join(file_names) + b"\n")
         list_file.flush()
         ssh_argv = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _BACKUP_SCRIPT, "keep", *argv))
         ssh_result = context.run(["sh", "-c", 'exec "$@" <"$0"', list_file.name, *ssh_argv], limit_s)

@@ -108,9 +108,13 @@ class RsyncCopy(SyncResource):
         """Run rsync with these additional options; raises ActionError."""
         argv = remote.rsync_argv((*FLAGS, *options), sources, destination)
         result = self.context.run(argv, self.transfer_limit_s)
-        if result.status not in (0, EXIT_VANISHED):
-            raise ActionError(f"rsync: {remote.reason_of(result.stderr, result.stdout, result.status)}")
+        require_success(result)
         return result
+
+
+def require_success(result: CommandResult) -> None:
+    if result.status not in (0, EXIT_VANISHED):
+        raise ActionError(f"rsync: {remote.reason_of(result.stderr, result.stdout, result.status)}")
 
 
 def transfer_summary(result: CommandResult) -> str:

@@ -14,6 +14,7 @@ from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
 from opensvc_hb.linux.containers.image_names import is_pinned, name_to_save
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 
+from ._rsync import RsyncCopy
 from .rsync import Rsync
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class DockerImages(Rsync):
     def status(self) -> Status:
         """Return the status of the copies; n/a if no container uses the node's own docker engine."""
         if self._by_image():
-            return super().status()
+            return RsyncCopy.status(self)  # no node writes into an image
         return self.report(Status.NA, "no container here has an image of the node's own docker engine")
 
     def send(self, peer: Peer) -> str:

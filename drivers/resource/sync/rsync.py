@@ -1,17 +1,20 @@
 """Data of a service copied to the nodes that do not run it: [sync#N].
 
 Only the node on which the service is up sends, to the nodes of `target`, one copy of `src` into `dst`; what
-is no longer in `src` is deleted there, after `_peer_backup` has kept it.
+is no longer in `src` is deleted there, after `_peer_backup` has kept it. Files that only the other node has
+written stay there (`_peer_writes`), and the copy then counts as failed.
 `snap`, a copy of a snapshot, is refused.
 """
 
 from __future__ import annotations
 
-import contextlib
 import glob
+import math
+import shlex
+import tempfile
 import time
 from pathlib import Path
-from typing import Sequence
+from typing import NoReturn, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -19,6 +22,7 @@ from opensvc_hb.agent.resource import (
     Kind,
     Names,
     Peer,
+    Status,
     absolute_path,
     arguments,
     boolean,
@@ -28,12 +32,16 @@ from opensvc_hb.agent.resource import (
     seconds,
     synchronize,
 )
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.tracking.started_flag import started_at
 
 from .._keywords import argument_list, word_list
-from ._peer_backup import FIRST_COPY_SUFFIX, back_up
-from ._rsync import EXIT_VANISHED, TARGET_KINDS, RsyncCopy, transfer_summary
+from ._peer_backup import FIRST_COPY_SUFFIX, back_up, listed_names
+from ._peer_writes import PeerWrites, filter_rules, run_with_files
+from ._rsync import EXIT_VANISHED, FLAGS, TARGET_KINDS, RsyncCopy, require_success, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
+KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
 
 
 def parse_targets(text: str) -> tuple[str, ...]:
@@ -147,7 +155,12 @@ class Rsync(RsyncCopy):
             default=1024,
             kind=Kind.NUMBER,
         ),
-        scoped("timeout", "Seconds for the transfer to one node.", convert=seconds, default=86400.0),
+        scoped(
+            "timeout",
+            "Seconds for the transfer to one node; in a planned move 600 by default.",
+            convert=seconds,
+            default=86400.0,
+        ),
         Keyword(
             "schedule",
             "The same as sync_schedule, for this resource.",
@@ -182,6 +195,27 @@ class Rsync(RsyncCopy):
     def transfer_limit_s(self) -> float:
         return float(self.options["timeout"])
 
+    def status(self) -> Status:
+        """A recent copy is not enough if another node may have newer files."""
+        warnings = []
+        if self.rest is Status.UP and self.context.node not in self.context.drpnodes:
+            for node in self._target_nodes():
+                warnings += self._newer_files_warning(node) if node != self.context.node else []
+        for warning in warnings:
+            self.say(warning)
+        status = super().status()
+        return Status.WARN if warnings and status is Status.UP else status
+
+    def _newer_files_warning(self, node: str) -> list[str]:
+        peer_writes = PeerWrites(self.context, self.rid, node)
+        kept = peer_writes.listed()
+        if kept:
+            return [self._kept_text(node, len(kept), peer_writes.list_path)]
+        is_unsettled = peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy()
+        if is_unsettled and self._is_first_since_start(node):
+            return [f"{node} ran the service and made no last copy, so it may have newer files"]
+        return []
+
     def send(self, peer: Peer) -> str:
         """Copy the sources to a peer; return a summary with the numbers of files and bytes."""
         options = self.options
@@ -192,28 +226,75 @@ class Rsync(RsyncCopy):
         source_paths = self._source_paths()
         if options["dstfs"]:
             self._require_mounted(peer, options["dstfs"])
-        backup_note = self._back_up_replaced(peer, flags, source_paths) if options["keep_replaced"] else ""
-        rsync_result = self.rsync(flags, source_paths, f"{peer.node}:{options['dst']}")
+        peer_writes = PeerWrites(self.context, self.rid, peer.node)
+        doomed = self._doomed_files(peer, flags, source_paths)
+        is_empty = all(Path(path).is_dir() and not names_in(path) for path in source_paths)
+        kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, self.transfer_limit_s)
+        if len(kept) > KEPT_FILES_MAX:
+            self._fail_for_kept_files(peer.node, len(kept), peer_writes.list_path)
+        replaced = sorted(set(doomed).difference(kept))
+        backup_note = self._back_up_replaced(peer, replaced) if options["keep_replaced"] else ""
+        with tempfile.NamedTemporaryFile() as rules_file:
+            rules_file.write(filter_rules(kept))
+            rules_file.flush()
+            rules = [f"--filter=. {rules_file.name}"] if kept else []
+            rsync_result = self.rsync([*rules, *flags], source_paths, f"{peer.node}:{options['dst']}")
+        if kept:
+            self._fail_for_kept_files(peer.node, len(kept), peer_writes.list_path)
+        peer_writes.forget_lists()
         summary = transfer_summary(rsync_result)
         if rsync_result.status == EXIT_VANISHED:
             summary += " (some went away meanwhile)"
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
 
-    def _back_up_replaced(self, peer: Peer, extra_args: Sequence[str], source_paths: Sequence[str]) -> str:
+    def _doomed_files(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> list[bytes]:
+        """Return the files that a copy would delete or replace on a peer."""
+        args = [*FLAGS, *(arg for arg in flags if arg not in ("-q", "--quiet"))]
+        args += ["--dry-run", "--existing", "--out-format=%i %n"]
+        argv = remote.rsync_argv(args, source_paths, f"{peer.node}:{self.options['dst']}")
+        dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)
+        require_success(dry_run)
+        return listed_names(itemized)
+
+    def _fail_for_kept_files(self, node: str, count: int, list_path: Path) -> NoReturn:
+        """The advice has a line of its own, because the answer to a switch would cut its commands short."""
+        self.context.warning(self._kept_text(node, count, list_path))
+        raise ActionError(
+            f"{node} keeps files that may be newer: see hbmgr status, or the warning in the log"
+        )
+
+    def _kept_text(self, node: str, count: int, list_path: Path) -> str:
+        """Return what a node keeps, and the two ways to settle that."""
+        sources = self.options["src"]
+        roots = {source if source.endswith("/") else f"{source.rpartition('/')[0]}/" for source in sources}
+        listed = shlex.quote(str(list_path))
+        fetch = f"copy those in {listed}"
+        if len(roots) == 1 and not (len(sources) == 1 and Path(sources[0]).is_file()):
+            backup = f"--backup-dir={self.context.var}/replaced/{self._backup_folder}/fetched"
+            paths = shlex.join([backup, f"{node}:{self.options['dst'].rstrip('/')}/", *roots])
+            fetch = f"rsync -aub --files-from={listed} {paths}"
+        files = "1 file that is" if count == 1 else f"{count} files that are"
+        return (
+            f"{node} keeps {files} missing or different here, and may be the newer data. "
+            f"To fetch them: {fetch}  To give them up: truncate -s 0 {listed}"
+        )
+
+    def _back_up_replaced(self, peer: Peer, names: Sequence[bytes]) -> str:
         context = self.context
         dst = self.options["dst"]
-        args = [arg for arg in extra_args if arg not in ("-q", "--quiet")]
-        args += ["--dry-run", "--existing", "--out-format=%i %n"]
-        dry_run = self.rsync(args, source_paths, f"{peer.node}:{dst}")
         backup_name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
-        with contextlib.suppress(OSError):
-            started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime
-            backup_name += FIRST_COPY_SUFFIX if (self._last_sync_s(peer.node) or 0.0) < started_s else ""
-        backup_root = (
-            f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{context.svcname}.{self.rid.replace('#', '.')}"
-        )
+        backup_name += FIRST_COPY_SUFFIX if self._is_first_since_start(peer.node) else ""
+        backup_root = f"{peer.top.rstrip('/')}/{remote.BACKUP_FOLDER}/{self._backup_folder}"
         script_args = (dst, backup_root, backup_name, str(1024 * self.options["keep_replaced"]))
-        return back_up(context, peer.node, dry_run.stdout, script_args, self.transfer_limit_s)
+        return back_up(context, peer.node, names, script_args, self.transfer_limit_s)
+
+    @property
+    def _backup_folder(self) -> str:
+        return f"{self.context.svcname}.{self.rid.replace('#', '.')}"
+
+    def _is_first_since_start(self, node: str) -> bool:
+        started_s = started_at(self.context.runtime, self.context.svcname)
+        return (self._last_sync_s(node) or 0.0) < started_s < math.inf
 
     def _source_paths(self) -> list[str]:
         expanded_paths: list[str] = []

@@ -18,9 +18,10 @@ from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceS
 from opensvc_hb.agent.actions.sequences import START, STOP, Options
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.service import early_processes
+from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceResource
-from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, group_order
+from opensvc_hb.agent.service.order import START_ORDER, STOP_ORDER, WRITING_GROUPS, group_order
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import run_forked
@@ -53,7 +54,16 @@ class ActionExecutor:
         self.progress = progress
         verbs_with_timeout = (START, STOP) if options.by_hand else ()
         timeouts_s = {verb: float(service.defaults[f"{verb}_timeout"]) for verb in verbs_with_timeout}
-        self._resource_step = ResourceStep(log, options.dry_run, options.force, set(), set(), timeouts_s)
+        self._resource_step = ResourceStep(
+            log,
+            options.dry_run,
+            options.force,
+            set(),
+            set(),
+            set(),
+            timeouts_s,
+            patient_rids=options.patient_rids,
+        )
         self._stray_apps: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
         self._idle_members: Sequence[ServiceResource] = ()
@@ -174,8 +184,10 @@ class ActionExecutor:
         if is_repair and early_processes.is_storage_in_use(activated, self.service):
             self.log.info("the storage is not rolled back: a part of the service runs on it")
             activated = [member for member in activated if member.group not in early_processes.DATA_GROUPS]
-        kill_at = boottime() + float(self.service.defaults["recovery_stop_timeout"])
-        self._resource_step = self._resource_step._replace(kill_at=kill_at)
+        self._resource_step = self._resource_step._replace(
+            kill_at=boottime() + float(self.service.defaults["recovery_stop_timeout"]),
+            patient_rids=patient_rids(self.service, self._resource_step.failed_rids),
+        )
         is_rolled_back = self._roll_back(activated)
         if is_rolled_back and is_whole and not is_repair:  # after a repair, what ran before still runs
             started_flag.clear_started(root, svcname)
@@ -205,7 +217,12 @@ class ActionExecutor:
             self._resource_step = self._resource_step._replace(stop_by=self._stop_deadline(action))
             if self.options.grace_s is not None:
                 self._resource_step = self._resource_step._replace(kill_at=boottime() + self.options.grace_s)
-            for group in self._groups(groups):
+            with_programs, the_rest = _split_after_programs(self._groups(groups))
+            for group in with_programs:
+                self._run_group(action, verb, group, activated)
+            if self.options.after_programs is not None and not self.options.after_programs():
+                return False
+            for group in the_rest:
                 self._run_group(action, verb, group, activated)
         except ActionAbortedError:
             self.log.error(f"'{action}' action stopped on execution error")
@@ -385,6 +402,7 @@ class ActionExecutor:
             has_failed, is_activated, stop_failed = task_result.value or crash_outcome
             if has_failed:
                 failed.append(member)
+                self._resource_step.failed_rids.add(member.rid)
             if is_activated:
                 acted_on.append(member)
             if stop_failed:
@@ -407,6 +425,12 @@ class ActionExecutor:
             if resource.rid in self._resource_step.unstopped_rids:
                 self.log.error(f"rollback of {resource.rid} failed: it may be left up")
         return not self._resource_step.unstopped_rids
+
+
+def _split_after_programs(groups: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
+    """Return the families up to the last one that writes data, and the families after it."""
+    count = max((index + 1 for index, group in enumerate(groups) if group in WRITING_GROUPS), default=0)
+    return groups[:count], groups[count:]
 
 
 def _split_batches(resources: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:

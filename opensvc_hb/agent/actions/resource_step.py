@@ -31,9 +31,11 @@ class ResourceStep(NamedTuple):
     forced: bool  # True if standby resources are stopped too
     unreserved_rids: set[str]  # IDs of the optional resources whose disks could not be reserved
     unstopped_rids: set[str]  # IDs of the resources whose stop has failed, optional ones included
+    failed_rids: set[str]  # IDs of the resources whose driver has failed
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
     kill_at: Optional[float] = None
+    patient_rids: frozenset[str] = frozenset()  # IDs of the resources to which `kill_at` does not apply
 
     def veto(self, member: ServiceResource) -> Optional[str]:
         _tag_processes(member)
@@ -80,6 +82,7 @@ class ResourceStep(NamedTuple):
         if self.dry_run:
             context.info(f"{verb} {member.resource.label}")
         elif not self._call_driver(verb, member, to_roll_back):
+            self.failed_rids.add(member.rid)
             if not member.optional:
                 raise ActionAbortedError
             if member.resource.type_name == SCSIRESERV_TYPE:
@@ -104,9 +107,7 @@ class ResourceStep(NamedTuple):
         try:
             if verb == STOP:
                 resource.stop_by = self.stop_by
-                resource.kill_at = (
-                    None if self.kill_at is None else max(self.kill_at, boottime() + GRACE_MIN_S)
-                )
+                resource.kill_at = self._kill_time(member)
                 resource.stop()
                 return True
             if resource.before_start is None:
@@ -130,6 +131,11 @@ class ResourceStep(NamedTuple):
         if resource.activated or (resource.activated is None and not was_up):
             to_roll_back.append(member)
         return True
+
+    def _kill_time(self, member: ServiceResource) -> Optional[float]:
+        if self.kill_at is None or member.rid in self.patient_rids:
+            return None
+        return max(self.kill_at, boottime() + GRACE_MIN_S)
 
     def _probe_resource(self, member: ServiceResource) -> None:
         """Record whether the resource is already up; both the start and a rollback need to know."""

@@ -21,11 +21,14 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
+from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, file_holdings, protect
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
+from opensvc_hb.agent.sync.move_copy import MoveCopy
+from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import (
     AgentStatus,
@@ -94,6 +97,17 @@ class Agent(abc.ABC):
         """Return a fresh status document that the daemon may keep; raises HbError."""
         return self._status_to_verify(service)
 
+    def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
+        """Stop the programs, make the last copy, and stop the rest; see `MoveCopy.exit_status`."""
+        return self.stop(svcname, gives_notice=gives_notice)
+
+    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+        """Stop a service, and kill after `grace_s` all programs but the `_patient_rids`."""
+        return self.stop(svcname, grace_s=grace_s)
+
+    def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
+        return MoveCopy(self.loader(), svcname, copy)
+
     def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
         """Do in advance what a start only reads."""
 
@@ -114,6 +128,23 @@ class Agent(abc.ABC):
     def holdings(self, svcname: str) -> Sequence[Holding]:
         """Return what the sections of a service hold; raises HbError."""
         return file_holdings(self.loader().running(svcname))
+
+    def copy_data(self, svcname: str, copy: DataCopy) -> bool:
+        """Make the first copy of a planned move; tell whether all its nodes have the data."""
+        return self._move_copy(svcname, copy).send_first()
+
+    def _patient_rids(self, service: Service, failed_rids: Sequence[str]) -> frozenset[str]:
+        """Return the programs that keep their `stop_timeout` in the stop for a recovery."""
+        if not patient_rids(service, ()):
+            return frozenset()
+        return patient_rids(service, failed_rids or self._unhealthy_rids(service))
+
+    def _unhealthy_rids(self, service: Service) -> list[str]:
+        try:
+            probes = read_status(self._status_to_verify(service)).probes
+        except HbError:  # no program is known to have failed
+            return []
+        return [probe.rid for probe in probes if probe.status not in (AgentStatus.UP, AgentStatus.NOTHING)]
 
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`."""

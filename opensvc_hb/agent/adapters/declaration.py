@@ -14,6 +14,7 @@ import time
 from dataclasses import dataclass, replace
 from typing import Any, Optional
 
+from opensvc_hb.agent.config.data_copies import copy_limit_s
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYWORD_BY_NAME, read_setting
@@ -85,6 +86,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 file=file_digest(config),
                 file_at=file_mtime(config),
                 failback_s=_value(config, section, _FAILBACK_KEYWORD) or 0.0,  # "failback = no" gives 0
+                copy_limit_s=copy_limit_s(config),
             )
             return with_relations(declaration, config)
     return None

@@ -21,6 +21,7 @@ from opensvc_hb.agent.adapters.declaration import (
     read_timeout_s,
     with_relations,
 )
+from opensvc_hb.agent.config.data_copies import copy_limit_s
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
@@ -351,6 +352,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         reserves=service is not None and bool(service.reservations),
         replicates=replica_names(service),
         asks_ahead=can_prefetch(service),
+        copy_limit_s=copy_limit_s(config),
     )
     return with_relations(declaration, config)
 

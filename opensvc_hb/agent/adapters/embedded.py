@@ -28,6 +28,7 @@ from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.agent.support.lock import LockSnapshot, lock_if_unused, lock_snapshot
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.agent.sync.apply_changes import version_to_restart
+from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import HbError
@@ -41,6 +42,7 @@ ADDRESS_PROBE_WAIT_S = 0.8
 PREFETCH_WAIT_S = 0.04
 
 _CLUSTER_OPTIONS = Options(cluster=True)
+_STOP_OPTIONS = Options(cluster=True, ignore_frozen=True)
 
 
 class EmbeddedAgent(Agent):
@@ -99,7 +101,21 @@ class EmbeddedAgent(Agent):
                 only this node may have them now, and no probe is needed after the stop.
             grace_s: in a recovery, the time after which programs are killed.
         """
-        options = replace(_CLUSTER_OPTIONS, at_once=at_once, grace_s=grace_s, ignore_frozen=True)
+        return self._stop(svcname, replace(_STOP_OPTIONS, at_once=at_once, grace_s=grace_s), gives_notice)
+
+    def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
+        last_copy = self._move_copy(svcname, copy)
+        options = replace(_STOP_OPTIONS, after_programs=last_copy.send_last)
+        return last_copy.exit_status(self._stop(svcname, options, gives_notice))
+
+    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+        options = replace(_STOP_OPTIONS, grace_s=grace_s)
+        with contextlib.suppress(HbError):  # the stop reports the error
+            service = self.loader().running(svcname, cluster=True)
+            options = replace(options, patient_rids=self._patient_rids(service, failed_rids))
+        return self._stop(svcname, options, gives_notice=False)
+
+    def _stop(self, svcname: str, options: Options, gives_notice: bool) -> int:
         self._renew_loader()
         try:
             service = self._loader.running(svcname, cluster=True)

@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters.check_script import FENCE_S, check_script_of, fin
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_stops import CarefulInstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
 from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService, find_script_service
@@ -39,7 +39,9 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.agent.sync.move_copy import forget_last_copy
 from opensvc_hb.core.model.config import NO_MONITORING
+from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
 from opensvc_hb.errors import ConfigurationError, HbError
@@ -66,7 +68,7 @@ from opensvc_hb.parsing.ini import DEFAULT
 def select_agent(root: Root, node: str, loader: Loader) -> Agent:
     agent_choice = choose_agent(root)
     if agent_choice.active is not None:
-        return InstalledAdapter(root, node, agent_choice.active)
+        return CarefulInstalledAdapter(root, node, agent_choice.active)
     if agent_choice.driver is Driver.NONE:
         return NoAgent(loader, agent_choice.reason, agent_choice.is_gone)
     return EmbeddedAgent(root, node, loader)
@@ -200,6 +202,7 @@ class NodeAdapter:
         line = find_script_service(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
+        forget_last_copy(self._root, self._node, svcname)
         may_fence = self._agent.leaves_fencing_to_daemon
         check_script = find_check_script(self._root, self._node, svcname, may_fence)
         if check_script:
@@ -219,7 +222,13 @@ class NodeAdapter:
             self._agent.prefetch(svcname)
 
     def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+        self,
+        svcname: str,
+        at_once: bool = False,
+        gives_notice: bool = False,
+        grace_s: Optional[float] = None,
+        failed_rids: Optional[Sequence[str]] = None,
+        copy: Optional[DataCopy] = None,
     ) -> int:
         line = find_script_service(self._root, svcname)
         if line is not None:
@@ -227,10 +236,18 @@ class NodeAdapter:
         is_urgent = at_once or grace_s is not None
         # Any other stop waits for the paths: no node would gain by the loss of the queued data.
         maps = maps_of(self.holdings(svcname)) if (is_urgent or gives_notice) and multipath_devices() else []
+        stop = partial(self._agent.stop, svcname, at_once, gives_notice, grace_s)
+        if copy is not None:
+            stop = partial(self._agent.stop_with_copy, svcname, copy, gives_notice)
+        elif grace_s is not None and failed_rids is not None and not at_once:
+            stop = partial(self._agent.stop_after_failure, svcname, grace_s, failed_rids)
         if not maps:
-            return self._agent.stop(svcname, at_once, gives_notice, grace_s)
+            return stop()
         with self._queues(svcname).failing_after(0.0 if is_urgent else self._disk_wait_s(svcname), maps):
-            return self._agent.stop(svcname, at_once, gives_notice, grace_s)
+            return stop()
+
+    def copy_data(self, svcname: str, copy: DataCopy) -> bool:
+        return self._agent.copy_data(svcname, copy)
 
     def _queues(self, svcname: str) -> Queues:
         return Queues(

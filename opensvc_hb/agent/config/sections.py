@@ -205,7 +205,8 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     _seconds_keyword(
         "recovery_stop_timeout",
         "Seconds that programs have to end after a failure, before they are killed: in a restart or a move "
-        "by the monitor, and after a failed start.",
+        "by the monitor, and after a failed start. Without this line, a healthy program keeps a stop_timeout "
+        "that the file states.",
         default=10.0,
     ),
     _seconds_keyword(

@@ -93,8 +93,20 @@ def stamp_time(text: str) -> Optional[float]:
         return None
 
 
+def exact_stamp_time(text: str) -> Optional[float]:
+    """Read a stamp with its microseconds; None if it is malformed."""
+    seconds = stamp_time(text)
+    fraction = re.search(r"\.\d+", text)
+    return seconds if seconds is None or fraction is None else seconds + float(fraction[0])
+
+
 def stamp_name(svcname: str, rid: str) -> str:
     return f"{svcname}!{rid}"
+
+
+def last_copy_name(node: str, svcname: str) -> str:
+    """Return the file with the epoch of a node's run, if that run has ended with a copy of all its data."""
+    return f"sync/{node}/{svcname}.last-copy"
 
 
 def last_sent_name(svcname: str, rid: str) -> str:

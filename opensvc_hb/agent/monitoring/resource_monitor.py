@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import os
 import time
+from dataclasses import replace
 from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
@@ -18,6 +19,7 @@ from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
+from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.order import START_ORDER, group_order
@@ -109,6 +111,7 @@ def restart_resource(
     log = loader.log(service.name)
     log.info(f"restart resource {rid}. try number {attempt_text}")
     options = Options(cluster=True, rids=(rid,), grace_s=float(service.defaults["recovery_stop_timeout"]))
+    options = replace(options, patient_rids=patient_rids(service, [rid]))
     member = next((member for member in service.members if member.rid == rid), None)
     if member is None:
         log.error(f"no resource {rid} in this service")

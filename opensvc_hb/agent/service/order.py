@@ -10,6 +10,8 @@ from opensvc_hb.agent.service.model import SCSIRESERV_TYPE, Service, ServiceReso
 START_ORDER = (SCSIRESERV_TYPE, "ip", "disk", "fs", "share", "container", "app", "hb")
 STOP_ORDER = ("hb", "app", "container", "share", "fs", "disk", "ip", SCSIRESERV_TYPE)
 
+WRITING_GROUPS = ("app", "container", "share")  # while one of these is up, the data may change
+
 # A service with an NFS share uses these orders: its address is up only while the share is exported.
 _START_NFS = (SCSIRESERV_TYPE, "disk", "fs", "share", "ip", "container", "app", "hb")
 _STOP_NFS = ("hb", "app", "container", "ip", "share", "fs", "disk", SCSIRESERV_TYPE)

@@ -25,7 +25,7 @@ from opensvc_hb.agent.actions.run import is_refused
 from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.config.sections import IMPLICIT_SYNCS
-from opensvc_hb.agent.config.sync_schedule import last_sent_name, stamp_name
+from opensvc_hb.agent.config.sync_schedule import exact_stamp_time, last_sent_name, stamp_name
 from opensvc_hb.agent.resource import ActionError, Peer, Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
@@ -59,7 +59,7 @@ VAR = "var/lib/opensvc"  # the state directory, relative to each node's root
 MARGIN_S = 5.0  # how much longer a child may take than the command that it runs
 
 
-class _PreemptedError(BaseException):
+class PreemptedError(BaseException):
     """Another action needs the service, so the sync ends; inner code must not catch this."""
 
 
@@ -84,16 +84,16 @@ def run_sync(
         with (
             service_lock(loader.root, service.name, options.wait_lock_s, action) as lock_fd,
             tagged(loader.root, service.name, START),
-            _raise_on_sigterm(),
+            raise_on_sigterm(),
             progress_display.display(),
         ):
-            return _SyncRun(loader, service, log, options, is_quiet, lock_fd, progress_display).run(action)
+            return SyncRun(loader, service, log, options, is_quiet, lock_fd, progress_display).run(action)
     except LockHeldError as error:
         log.info(f"{action} action is already running")
         if error.holder.action not in ("", action):
             log.info(f"the service's lock is held by {error.holder}")
         return 0
-    except _PreemptedError:
+    except PreemptedError:
         log.warning(f"'{action}' ended, another action needs the service: not every copy was sent")
         return 1
     except OSError as error:
@@ -105,7 +105,7 @@ def send_service_files(loader: Loader, service: Service, node: str) -> int:
     """Send only a service's own files to one node, wherever the service runs; return the exit status."""
     # The service's lock stays free, because an operator's sync would do nothing while that lock is held.
     with service_lock(loader.root, f"{service.name}.unsent", 0.0) as lock_fd:
-        sync_run = _SyncRun(loader, service, loader.log(service.name), Options(), True, lock_fd, Progress())
+        sync_run = SyncRun(loader, service, loader.log(service.name), Options(), True, lock_fd, Progress())
         members = [member for member in service.of_group("sync") if member.rid == SERVICE_FILES_RID]
         sync_run.send_to("nodes", members, [node])
         return 1 if sync_run.failed else 0
@@ -120,11 +120,11 @@ def validate_received_config(loader: Loader, svcname: str) -> int:
 
 
 @contextlib.contextmanager
-def _raise_on_sigterm() -> Iterator[None]:
+def raise_on_sigterm() -> Iterator[None]:
     """Turn SIGTERM into an exception, so that running children are killed and the lock is released."""
 
     def on_sigterm(_signum: int, _frame: Optional[FrameType]) -> None:
-        raise _PreemptedError
+        raise PreemptedError
 
     old_handler = signal.signal(signal.SIGTERM, on_sigterm)
     try:
@@ -134,7 +134,7 @@ def _raise_on_sigterm() -> Iterator[None]:
 
 
 @dataclass
-class _SyncRun:
+class SyncRun:
     """The copies of one action, under the service's lock."""
 
     loader: Loader
@@ -142,9 +142,11 @@ class _SyncRun:
     log: ServiceLog
     options: Options
     quiet: bool
-    lock: int
+    lock: Optional[int]  # the descriptor of the lock, if the copies have taken it themselves
     progress: Progress
     failed: bool = False
+    validates: bool = True  # whether each node validates the service's file after the copies
+    peers: Sequence[Peer] = ()  # the nodes that have answered
     _was_refused: bool = False
     _is_down: bool = False  # the service is not up on this node, not even in part
 
@@ -168,6 +170,9 @@ class _SyncRun:
             return 1
         for target_kind in target_kinds:
             self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])
+        if not self.options.dry_run and any(member.rid not in IMPLICIT_SYNCS for member in due):
+            # The daemon's finding about the copies follows the next status.
+            self.loader.ask_daemon({"request": "changed", "service": self.service.name})
         return 1 if self.failed else 0
 
     def _may_send(self, member: ServiceResource) -> bool:
@@ -215,7 +220,7 @@ class _SyncRun:
         self, target_kind: str, resources: Sequence[ServiceResource], nodes: Sequence[str]
     ) -> list[str]:
         """Send resources, and write the stamps; return the nodes that did not get the service's own files."""
-        peers = self._identify_peers(nodes)
+        peers = self.peers = self._identify_peers(nodes)
         sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
         for member in resources:
             for node, sync_stamp in self._send_sync(target_kind, member, peers).items():
@@ -302,13 +307,15 @@ class _SyncRun:
         def finish_on_peer(peer: Peer, sync_stamps: Mapping[str, str]) -> str:
             self._push_stamps(peer, sync_stamps)
             try:
-                self._run_over_ssh(peer.node, command)
+                if self.validates:
+                    self._run_over_ssh(peer.node, command)
             except ActionError as error:
                 return str(error)  # postsync failed, but the files have arrived
             return ""
 
-        for peer, _ in reached_peers:
-            self.log.info(f"exec '{' '.join(command)}' on node {peer.node}")
+        if self.validates:
+            for peer, _ in reached_peers:
+                self.log.info(f"exec '{' '.join(command)}' on node {peer.node}")
         tasks = [partial(finish_on_peer, peer, sync_stamps) for peer, sync_stamps in reached_peers]
         task_results = self._run_parallel(tasks, 3 * remote.ANSWER_LIMIT_S + MARGIN_S)
         for (peer, sync_stamps), task_result in zip(reached_peers, task_results):
@@ -352,7 +359,8 @@ class _SyncRun:
         """Run tasks in parallel children; return their values, or reasons."""
 
         def in_child(task: Task) -> tuple[Any, str]:
-            os.close(self.lock)  # a child must not keep the lock if the parent dies
+            if self.lock is not None:
+                os.close(self.lock)  # a child must not keep the lock if the parent dies
             try:
                 return task(), ""
             except ActionError as error:
@@ -376,7 +384,11 @@ class _SyncRun:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             replace_file(path, stamp_text.encode("ascii"), mode=0o644)
-        except HbError as error:
+            # A file that has changed since the copy began may be missing from it (`_peer_writes`).
+            began_at = exact_stamp_time(stamp_text)
+            if began_at is not None:
+                os.utime(path, (began_at, began_at))
+        except (HbError, OSError) as error:
             self._report_failure(str(error))
 
     def _report_failure(self, message: str) -> None:

@@ -79,7 +79,7 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         turn.reply(event.command_id, ExitCode.DONE, f"{name}: target {instance.target.text}")
         return
     service = turn.config.services[name]
-    wait_limit_s = START_ATTEMPTS_AWAITED * (service.start_limit_s + service.stop_limit_s)
+    wait_limit_s = START_ATTEMPTS_AWAITED * (service.start_limit_s + service.planned_stop_limit_s)
     waiter = Waiter(event.command_id, event.verb, deadline=turn.now + wait_limit_s)
     instance = (
         next_start.clear_start_waits(instance) if service.relations or service.required_checks else instance

@@ -27,7 +27,7 @@ from opensvc_hb.core.peers import duplicate_node, restart_promises
 from opensvc_hb.core.peers.membership import new_peer
 from opensvc_hb.core.queries.owners import uninformed_peers
 from opensvc_hb.core.rules import retry
-from opensvc_hb.core.turn import Turn, order_stop, stop_verb
+from opensvc_hb.core.turn import Turn, order_stop, plan_copy, stop_verb
 from opensvc_hb.core.writers import instance_health, pending_stop
 from opensvc_hb.core.writers.next_start import postpone_undo, with_last_error
 
@@ -242,6 +242,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
     turn.journal(instance.service, "adopt", text, reason, facts=facts)
     if is_half_stopped:
         verb = stop_verb(turn, instance, Purpose.SWITCHOVER)
+        if instance.epoch == instance.highest_epoch:  # no other node has run the service since
+            instance = plan_copy(turn, instance, Purpose.SWITCHOVER, is_required=False)
         order_stop(turn, instance, verb, Purpose.SWITCHOVER, State.STOPPED, is_planned=True)
     prune_inherited(turn)
     turn.persist()

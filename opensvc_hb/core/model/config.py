@@ -192,6 +192,12 @@ class Service:
     priority: int = DEFAULT_PRIORITY  # if several services start together, the smallest number goes first
     file_unsent_to: tuple[str, ...] = ()  # the nodes that this node could not reach when it sent the file
     uses_proven_file: bool = False  # the file has an error, so the version under which it ran stands in
+    copy_limit_s: float = 0.0  # how long each copy of a planned move may take; 0 without a [sync#N] of data
+
+    @property
+    def planned_stop_limit_s(self) -> float:
+        """How long a stop may take together with the two copies of its data."""
+        return self.stop_limit_s + 2 * self.copy_limit_s
 
     @property
     def has_start_order(self) -> bool:

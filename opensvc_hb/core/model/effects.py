@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Optional, Union
+from typing import NamedTuple, Optional, Union
 
 from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
 from opensvc_hb.core.model.messages import Beat
@@ -41,6 +41,15 @@ class ArmTimer:
     at: float
 
 
+class DataCopy(NamedTuple):
+    """The copies of a service's data that belong to a planned stop."""
+
+    nodes: tuple[str, ...]
+    limit_s: float  # the time limit of each of the two copies
+    is_required: bool  # whether a failed copy ends the action, with the exit status `NOT_COPIED`
+    begins_early: bool  # whether a first copy is made while the service runs, which shortens the last one
+
+
 @dataclass(frozen=True)
 class RunAction:
     """Have the agent act on a service; `ActionFinished` with `action_id` must follow, always."""
@@ -64,6 +73,10 @@ class RunAction:
     # whether a stop is skipped (`NOT_RUN`) if the guardian's time for stops is over when it would begin
     is_guarded: bool = False
     grace_s: Optional[float] = None  # when a stop for a recovery kills the programs; None for any other stop
+    # With `grace_s`: the resources that have failed; () if the agent must find them. Any other program keeps
+    # a `stop_timeout` that the file states. None if `grace_s` applies to all programs.
+    failed_rids: Optional[tuple[str, ...]] = None
+    copy: Optional[DataCopy] = None  # None for a stop that copies no data
 
 
 @dataclass(frozen=True)

@@ -108,6 +108,7 @@ class RunningAction:
     awaited_child: Optional[str] = None
     checks_first: bool = False  # whether the queued stop is skipped if a resource would stay busy
     rid: str = ""  # the resource that a restart is for
+    copies_data: bool = False  # whether a stop sends the service's data to another node
 
 
 @dataclass(frozen=True)
@@ -135,6 +136,14 @@ class SwitchRequest:
     group: tuple[str, ...] = ()  # the services that are expected to move, this one included
 
 
+class CopyNeed(enum.Enum):
+    """Whether a stop copies the service's data to the other nodes."""
+
+    NONE = "none"
+    TRIED = "tried"  # a failed copy is an alarm, and the stop goes on
+    REQUIRED = "required"  # a failed copy keeps the service here
+
+
 @dataclass(frozen=True)
 class PendingStop:
     """A stop that is due, runs or has failed, and its planned result. Only `pending_stop` changes it."""
@@ -152,6 +161,9 @@ class PendingStop:
     stops_children: bool = False  # whether the children on all nodes stop first; set only in STOPPING
     loser_has_run: bool = True  # whether the last stop after a double start met more than a mere attempt
     is_recovery: bool = False  # whether programs get only a short grace; set only in STOPPING and STOP_FAILED
+    # the resources whose failure has caused the recovery; None if no program is spared the short grace
+    failed_rids: Optional[tuple[str, ...]] = None
+    copy_need: CopyNeed = CopyNeed.NONE  # set only in STOPPING
     is_forced: bool = False  # whether an operator has forced the running stop; set only in STOPPING
 
 

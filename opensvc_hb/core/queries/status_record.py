@@ -27,6 +27,7 @@ _STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
 }
 _STANDBY_TEXTS = ("stdby up", "stdby down")
 _IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
+_OWN_FILES_PREFIX = "sync#i"  # the implicit copies carry no data
 
 
 class DaemonKeys(TypedDict, total=False):
@@ -51,6 +52,7 @@ class StatusRecord:
     probes: tuple[ResourceProbe, ...]  # all resources but the disabled ones, and hb, sync, stonith, task
     monitored: tuple[ResourceProbe, ...]
     dangers: tuple[tuple[str, str], ...]  # the rid and the text of each danger, whatever the status
+    late_copies: tuple[ResourceProbe, ...]  # the copies of data that are missing, overdue or incomplete
     is_frozen: bool
     is_in_action: bool
     is_idle: bool  # the service does not run here, so the status has checked what a start needs
@@ -72,6 +74,7 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
     probes = []
     monitored = []
     dangers = []
+    late_copies = []
     for rid, resource in document["resources"].items():
         messages, danger_texts = split_resource_log(resource.get("log", ""))
         dangers += [(rid, text) for text in danger_texts]
@@ -88,12 +91,16 @@ def _read_status(document: Mapping[str, Any]) -> StatusRecord:
         )
         if not rid.startswith(_IGNORED_GROUPS):
             probes.append(probe)
+        is_data_copy = rid.startswith("sync#") and not rid.startswith(_OWN_FILES_PREFIX)
+        if is_data_copy and probe.status in (AgentStatus.DOWN, AgentStatus.WARNS):
+            late_copies.append(probe)
         if resource.get("monitor") or rid in ours.get("restarted", ()):
             monitored.append(probe)
     return StatusRecord(
         probes=tuple(probes),
         monitored=tuple(monitored),
         dangers=tuple(dangers),
+        late_copies=tuple(late_copies),
         is_frozen=bool(document.get("frozen")),
         is_in_action=ours.get("in_hand", False),
         is_idle="lacks" in ours,

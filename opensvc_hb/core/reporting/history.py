@@ -38,7 +38,7 @@ _HEARD_LIVENESS = frozenset({"alive", "one-way"})
 _UNHEARD_LIVENESS = frozenset({"unproven", "waiting", "not listened to", SILENT})  # these are no sign of life
 # A journal of any release stores only the ID of a rule, so the history knows these by their IDs.
 _TARGET_OFF_RULE = "D1"  # the rule of a stop because the target is off
-_BUSY_RULE = "B1"  # the rule by which a stop is refused
+_REFUSING_RULES = ("B1", "B5")  # the rules by which a stop is refused
 _UPGRADE_RULE = "M19"  # the rule for a resource that is down during its package's upgrade
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
@@ -443,7 +443,7 @@ class HistoryBuilder:
                 self._on_takeover(service, facts.node, at_s - facts.seconds)
             unheard_node = self._on_start_without_contact(service, node, at_s)
             service.starts[node] = Start(at_s, record.reason, record.rule, facts.node or unheard_node)
-        elif record.rule == _BUSY_RULE and service.closed:  # the service stays up
+        elif record.rule in _REFUSING_RULES and service.closed:  # the service stays up
             service.unsure_runs[node] = service.closed.pop()
         self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
 

@@ -27,7 +27,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import CANCELLABLE, FAILED, UP, ActionVerb, Avail, State
 from opensvc_hb.core.rules import retry
 from opensvc_hb.core.services import failed_start, partial_restart
-from opensvc_hb.core.services.failed_move import recover_failed_stop
+from opensvc_hb.core.services.failed_move import recover_failed_copy, recover_failed_stop
 from opensvc_hb.core.services.resource_monitor import is_monitored, on_attempt_finished, on_resource_report
 from opensvc_hb.core.services.split_brain import note_resources, settle_loser, stop_as_loser
 from opensvc_hb.core.services.switchover import begin_switchover
@@ -35,7 +35,7 @@ from opensvc_hb.core.services.target_sync import stop_for_target
 from opensvc_hb.core.storage.reservations import loss_freeze, merge_freezes
 from opensvc_hb.core.turn import Turn, begin_stop, change_state, stop_verb
 from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import NOT_COPIED, ExitCode
 
 # Actions that change no resource, so a status report that arrives while they run is valid.
 _READ_ONLY_ACTIONS = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE, ActionVerb.PREPARE})
@@ -275,6 +275,9 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     was_skipped = event.outcome is ActionResult.NOT_RUN
     was_refused = was_skipped and stop_verb(turn, instance, action.purpose) is ActionVerb.STOP
     if was_refused and recover_failed_stop(turn, instance, action, event):
+        return
+    has_failed_copy = action.copies_data and event.exit_status == NOT_COPIED and not was_skipped
+    if has_failed_copy and recover_failed_copy(turn, instance, action, event):
         return
     # If the stop's worker died, repeat the stop, but only once.
     if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:

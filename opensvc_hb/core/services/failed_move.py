@@ -9,7 +9,7 @@ from __future__ import annotations
 from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.lifecycle import shutdown
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
-from opensvc_hb.core.model.instance import Instance, Purpose, RunningAction, Waiter, obstacle
+from opensvc_hb.core.model.instance import CopyNeed, Instance, Purpose, RunningAction, Waiter, obstacle
 from opensvc_hb.core.model.node_state import Liveness, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING, ActionVerb, State, Verb
@@ -20,9 +20,9 @@ from opensvc_hb.core.rules.situation import LeaseLoss
 from opensvc_hb.core.services.resource_monitor import begin_by
 from opensvc_hb.core.services.switchover import is_up_on_peer
 from opensvc_hb.core.storage import reservations
-from opensvc_hb.core.turn import Turn, change_state
+from opensvc_hb.core.turn import Turn, change_state, journal_uncopied_data, stop_verb
 from opensvc_hb.core.writers import next_start, pending_stop
-from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
+from opensvc_hb.errors import NEEDS_A_PERSON, NOT_COPIED, ExitCode
 
 STOP_RETRY_S = 15.0  # how long a failed stop is tried again
 TRY_GAP_S = 2.0  # the pause before each try
@@ -32,6 +32,9 @@ RULES = {
     "B2": "its stop failed, and is tried again",
     "B3": "its stop failed, and no other node can have started it, so it is started again where it was",
     "B4": "the move of its group has failed, so it was not stopped",
+    "B5": "its data could not be copied, so nothing was stopped",
+    "B6": "the last copy of its data failed, so it is started again where it was",
+    "B7": "the last copy of its data failed, and the stop goes on: it is forced, or is no switch",
 }
 
 
@@ -46,7 +49,8 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
     if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
         return False
     if event.outcome is ActionResult.NOT_RUN:
-        for waiter in _revert_to_started(turn, instance, "B1", event.detail):
+        rule_id = "B5" if event.exit_status == NOT_COPIED else "B1"
+        for waiter in _revert_to_started(turn, instance, rule_id, event.detail):
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{name}: {waiter.note}")
         return True
     if event.exit_status == NEEDS_A_PERSON:  # no retry can succeed, and a start might run a second copy here
@@ -64,17 +68,42 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
         limit_s = STOP_RETRY_S if stop_hung else limit_s
         turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, pause_s=TRY_GAP_S)
         return True
-    is_target_on = allows_running(instance.target)
-    cannot_start = obstacle(service, instance) or refusal(state, name)
-    must_leave = turn.is_stopping and not (may_stay and state.phase is Phase.LEAVING)
-    is_contested = any(_peer_may_run(turn, instance, peer) for peer in rivals(state, instance))
-    if not is_target_on or cannot_start or must_leave or is_contested:
+    if not _may_start_again(turn, instance, may_stay):
         return False
-    _start_here_again(turn, instance, detail)
+    _start_here_again(turn, instance, "B3", detail)
     return True
 
 
-def _start_here_again(turn: Turn, instance: Instance, detail: str) -> None:
+def recover_failed_copy(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> bool:
+    """Handle a failed last copy; return False if the stop has ended, so that its result decides."""
+    is_required = instance.pending_stop.copy_need is CopyNeed.REQUIRED
+    has_lease = reservations.lease_loss(turn.current(), instance, turn.now) is LeaseLoss.NONE
+    was_killed = (instance.next_start.guardian_killed_at or -1.0) >= instance.since
+    if is_required and has_lease and not was_killed and _may_start_again(turn, instance, may_stay=False):
+        _start_here_again(turn, instance, "B6", event.detail)
+        return True
+    journal_uncopied_data(turn, instance, event.detail)
+    if not is_required:
+        return False
+    # The action has ended after the programs, and has left the storage up.
+    instance = pending_stop.with_copy_need(instance, CopyNeed.NONE)
+    limit_s = turn.config.services[instance.service].stop_limit_s
+    verb = stop_verb(turn, instance, action.purpose)
+    turn.run(instance, verb, action.purpose, action.success_state, limit_s)
+    return True
+
+
+def _may_start_again(turn: Turn, instance: Instance, may_stay: bool) -> bool:
+    """`may_stay` tells whether this node may call off its leave."""
+    state = turn.current()
+    name = instance.service
+    cannot_start = obstacle(turn.config.services[name], instance) or refusal(state, name)
+    must_leave = turn.is_stopping and not (may_stay and state.phase is Phase.LEAVING)
+    is_contested = any(_peer_may_run(turn, instance, peer) for peer in rivals(state, instance))
+    return allows_running(instance.target) and not (cannot_start or must_leave or is_contested)
+
+
+def _start_here_again(turn: Turn, instance: Instance, rule_id: str, detail: str) -> None:
     """Give up the move, and start what its stop has taken down. A node that was leaving stays."""
     name = instance.service
     service = turn.config.services[name]
@@ -82,7 +111,7 @@ def _start_here_again(turn: Turn, instance: Instance, detail: str) -> None:
         leave = Waiter(turn.state.shutdown.command_id or 0, Verb.SWITCH)  # reply as to a failed switch
         instance = replace(instance, pending=(*instance.pending, leave))
         shutdown.enter_phase(turn, Phase.RUNNING, None)
-    waiting = _revert_to_started(turn, instance, "B3", detail)
+    waiting = _revert_to_started(turn, instance, rule_id, detail)
     instance = next_start.request_retry(turn.instances[name])
     deadline = begin_by(turn, instance)
     instance = replace(instance, pending=(*instance.pending, *waiting))

@@ -326,7 +326,11 @@ def _begin_recovery(turn: Turn, instance: Instance, resource: Monitored) -> Inst
     monitoring = turn.config.services[instance.service].monitoring
     if _is_counted(monitoring, instance.monitored.resource(resource.rid)):
         instance = count_move(turn, instance)
-    return pending_stop.for_recovery(instance)
+    failed_rids = {resource.rid, *(report.rid for report in instance.health.failed_resources)}
+    for record in instance.monitored.resources:
+        if record.status not in (None, ProbeStatus.UP):
+            failed_rids.add(record.rid)
+    return pending_stop.for_recovery(instance, tuple(sorted(failed_rids)))
 
 
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:

@@ -127,4 +127,4 @@ def _may_still_stop(turn: Turn, parent: Instance, child: str) -> bool:
         return is_unheard or bool(nodes_in(turn.current(), child, RUNS_OR_CHANGES))
     service = turn.config.services.get(child, turn.config.services[parent.service])
     is_stopping = bool(nodes_in(turn.current(), child, {State.STOPPING}))
-    return is_stopping and turn.now < begin_by + service.stop_limit_s
+    return is_stopping and turn.now < begin_by + service.planned_stop_limit_s

@@ -68,6 +68,7 @@ def begin_move(
 ) -> None:
     """Stop a service here for the node `to_node`, or for the best one. Every switch begins here."""
     # With `force`, the stop neither checks first whether a resource would stay busy, nor stops children.
+    # It also goes on after a failed copy of the data.
     name = instance.service
     group = (group or (name,)) if name in turn.config.relations.tied else ()
     switchover = replace(
@@ -110,7 +111,7 @@ def forget_return(instance: Instance) -> Instance:
 def move_limit_s(config: Config, names: Sequence[str]) -> float:
     """Return how long these services may take to stop and to start, one after the other."""
     services = [config.services[name] for name in names if name in config.services]
-    return sum(service.stop_limit_s + service.start_limit_s for service in services)
+    return sum(service.planned_stop_limit_s + service.start_limit_s for service in services)
 
 
 def note_answered_request(instance: Instance, node: str, beat_seq: int) -> Instance:

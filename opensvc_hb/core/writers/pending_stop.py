@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.instance import Freeze, Instance, PendingStop, Purpose
+from opensvc_hb.core.model.instance import CopyNeed, Freeze, Instance, PendingStop, Purpose
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import TRANSITIONAL, State
 
@@ -43,8 +43,14 @@ def note_loser(instance: Instance, has_run: bool) -> Instance:
     return replace(instance, pending_stop=replace(instance.pending_stop, loser_has_run=has_run))
 
 
-def for_recovery(instance: Instance) -> Instance:
-    return replace(instance, pending_stop=replace(instance.pending_stop, is_recovery=True))
+def for_recovery(instance: Instance, failed_rids: Optional[tuple[str, ...]] = None) -> Instance:
+    """Give the next stop a short grace; without `failed_rids` it applies to all programs."""
+    stop = replace(instance.pending_stop, is_recovery=True, failed_rids=failed_rids, copy_need=CopyNeed.NONE)
+    return replace(instance, pending_stop=stop)
+
+
+def with_copy_need(instance: Instance, copy_need: CopyNeed) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, copy_need=copy_need))
 
 
 def mark_forced(instance: Instance, is_forced: bool) -> Instance:
@@ -78,6 +84,7 @@ def carry_over(instance: Instance, state: State) -> PendingStop:
     freeze = stop.freeze if state in TRANSITIONAL or final_state is not None else None
     stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
     is_recovery = stop.is_recovery and state in (State.STOPPING, State.STOP_FAILED)
-    stop = replace(stop, is_recovery=is_recovery, is_forced=False)
+    stop = replace(stop, is_recovery=is_recovery, is_forced=False, copy_need=CopyNeed.NONE)
+    stop = replace(stop, failed_rids=stop.failed_rids if is_recovery else None)
     stop = replace(stop, stops_children=stop.stops_children and state is State.STOPPING)
     return replace(stop, freeze=freeze, requested_state=None, final_state=final_state)

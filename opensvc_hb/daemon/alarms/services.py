@@ -8,7 +8,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.relations import NEEDS
-from opensvc_hb.core.model.states import Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import UP, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import (
     CHECK_RESULTS,
@@ -254,14 +254,25 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Finding]:
         instance = inputs.state.instances.get(alarm.service)
         # A running service has its own alarms for resources that are down. After a boot, they need time.
         is_idle = instance is not None and instance.state in _STOPPED_STATES and instance.action is None
-        if alarm.id != "standby-down" or (is_idle and inputs.now >= inputs.state.started_at + ALARM_DELAY_S):
+        if alarm.id == "data-not-copied":
+            if instance is not None and instance.state in UP:  # only this node can send
+                yield alarm
+        elif alarm.id != "standby-down" or (
+            is_idle and inputs.now >= inputs.state.started_at + ALARM_DELAY_S
+        ):
             yield alarm
 
 
 def resource_alarms(name: str, svcname: str, status: StatusRecord) -> Iterator[Finding]:
-    """Report the dangers in a service's status, and its `always_on` resources that are down."""
+    """Report the dangers in a service's status, late copies, and `always_on` resources that are down."""
     for rid, alarm_text in status.dangers:
         yield Finding.of("resource-danger", ERROR, service=name, subject=rid, reason=alarm_text)
+    for copy in () if status.is_idle else status.late_copies:
+        fix = command("svcmgr", "-s", svcname, "syncnodes", "--force")
+        finding = Finding.of(
+            "data-not-copied", WARNING, fix, service=name, subject=copy.rid, reason=copy.detail
+        )
+        yield finding._replace(is_advisory=not copy.needed)
     standby_probes = (probe for probe in status.probes if probe.standby)
     down = ", ".join(probe.rid for probe in standby_probes if probe.status is AgentStatus.DOWN)
     if down and not status.is_in_action:

@@ -15,6 +15,7 @@ from typing import Callable, Mapping, Optional
 from opensvc_hb.core.model.config import Config, LeasePolicy, Policies, Protocol, Service
 from opensvc_hb.core.model.messages import NO_FILE_PREFIX
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.queries.data_copies import leave_limit_s
 from opensvc_hb.daemon.configuration.directories import unread_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.retained_services import FileFacts, merge_services
@@ -155,8 +156,8 @@ def compose_config(node: str, files: ClusterFiles, services: tuple[Service, ...]
     }
     policies = files.settings.policies
     if policies.leave_within_s == Policies.leave_within_s:  # by default, wait as long as the slowest stop
-        stop_limits_s = (policies.leave_within_s, *(service.stop_limit_s for service in by_name.values()))
-        policies = replace(policies, leave_within_s=max(stop_limits_s))
+        stop_limits_s = map(leave_limit_s, by_name.values())
+        policies = replace(policies, leave_within_s=max([policies.leave_within_s, *stop_limits_s]))
     devices = devices_of(node, files.settings.fences, by_name.values())
     return Config(
         node=node,

@@ -19,6 +19,7 @@ from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, Verb
+from opensvc_hb.core.queries.data_copies import epochs_by_node
 from opensvc_hb.core.queries.groups import running_group
 from opensvc_hb.core.queries.ranking import choose_round_trip
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
@@ -170,7 +171,10 @@ class RequestHandler:
         verdicts = verdict.services if verdict else {}
         links_down = down_link_names(state)
         return {
-            name: instance_document(state, state.instances[name], verdicts.get(name), links_down)
+            name: {
+                **instance_document(state, state.instances[name], verdicts.get(name), links_down),
+                "epochs": epochs_by_node(state, name),
+            }
             for name in names
         }
 

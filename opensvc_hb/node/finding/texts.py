@@ -291,6 +291,10 @@ _SERVICES = {
         "its file is gone, or has no heartbeat section any more, and it was {state} here: it is unmanaged "
         "now. Put the file back; or, if it has ended or has another name now:"
     ),
+    "data-not-copied": (
+        "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; "
+        "to copy them now:"
+    ),
     "standby-down": (
         "{subject}: down, but must stay up on this node without the service (always_on); to start it:"
     ),

@@ -12,7 +12,7 @@ import json
 from dataclasses import dataclass
 from typing import Any, Callable, Mapping, Optional, Union, get_args
 
-from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.effects import DataCopy, RunAction
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.linux.process import line_channel
@@ -151,6 +151,8 @@ _FROM_JSON: dict[str, Callable[[Any], Any]] = {
     "avail": Avail,
     "others": tuple,
     "texts": tuple,
+    "failed_rids": tuple,
+    "copy": lambda fields: DataCopy(tuple(fields[0]), *fields[1:]),
 }
 
 

@@ -8,6 +8,7 @@ from typing import Callable, Optional
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.errors import NOT_COPIED
 from opensvc_hb.linux.process.table import Processes
 from opensvc_hb.runner.protocol.messages import Awaits, Finished, Request
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
@@ -140,6 +141,9 @@ def job_result(job: Job) -> Finished:
             outcome = ActionResult.FAILED
             exit_status = job.exit.status if job.exit else 0
             detail = f"the action's process ended with status {exit_status} before it had reported"
+        elif report.exit_status == NOT_COPIED and job.request.copy is not None:
+            outcome = ActionResult.NOT_RUN if report.late else ActionResult.FAILED
+            detail = job.error_text
         elif report.late:
             outcome = ActionResult.NOT_RUN
             detail = report.because or PERMIT_EXPIRED_TEXT

@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Any, Callable, NamedTuple, Optional, Protocol, Sequence
 
 from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.core.queries.health import ProbeResult
-from opensvc_hb.errors import HbError, plain_text
+from opensvc_hb.errors import NOT_COPIED, HbError, plain_text
 from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
 from opensvc_hb.node.finding.encoding import encode_reported
@@ -51,7 +52,9 @@ class AgentAdapter(Protocol):
 
     `start`, `stop`, `announce`, `restart` and `prepare` print what they do and return an exit status. A stop
     `at_once` gives processes only moments to end, not their `stop_timeout`; a stop that `gives_notice` lets
-    another node prepare before anything is released; a stop with `grace_s` kills them after that time.
+    another node prepare before anything is released; a stop with `grace_s` kills them after that time;
+    for `failed_rids` see `RunAction`. A stop with `copy` sends the service's data once its programs have
+    ended, and returns `NOT_COPIED` if that fails. `copy_data` sends them while the service runs.
     `verify` tells whether the service runs here, and `held` whether anything is left after a stop. `examine`
     checks the result of a start, usually another worker's, and is told whether that exited with 0.
     `prefetch` reads the service and probes the network for a start, which may never follow.
@@ -70,8 +73,15 @@ class AgentAdapter(Protocol):
     def start(self, svcname: str, may_begin: MayBegin = lambda: True) -> int: ...
     def prefetch(self, svcname: str) -> None: ...
     def stop(
-        self, svcname: str, at_once: bool = False, gives_notice: bool = False, grace_s: Optional[float] = None
+        self,
+        svcname: str,
+        at_once: bool = False,
+        gives_notice: bool = False,
+        grace_s: Optional[float] = None,
+        failed_rids: Optional[Sequence[str]] = None,
+        copy: Optional[DataCopy] = None,
     ) -> int: ...
+    def copy_data(self, svcname: str, copy: DataCopy) -> bool: ...  # tells whether all nodes have them
     def stop_obstacles(self, svcname: str, thaw_wait_s: float) -> Sequence[str]: ...
     def announce(self, svcname: str) -> int: ...
     def restart(self, svcname: str, rid: str, attempt: str, may_begin: MayBegin = lambda: True) -> int: ...
@@ -164,16 +174,26 @@ def _run_state_change(request: Request, adapter: AgentAdapter, settings: WorkerS
         if stop_blockers:
             return RunResult(WorkerReport(late=True, because="; ".join(stop_blockers)))
     if request.verb is ActionVerb.STOP:
-        time.sleep(request.pause_s)
-        if request.is_guarded and not may_still_begin(settings.permit, request):
-            return RunResult(WorkerReport(late=True))
-        return _result_from_exit(
-            adapter.stop(request.svcname, request.at_once, request.gives_notice, request.grace_s)
-        )
+        return _run_stop(request, adapter, settings)
     if request.verb is ActionVerb.RESTART:
         restart_args = (request.svcname, request.rid, request.attempt)
         return _run_gated(request, settings, lambda may_begin: adapter.restart(*restart_args, may_begin))
     return _run_gated(request, settings, lambda may_begin: adapter.start(request.svcname, may_begin))
+
+
+def _run_stop(request: Request, adapter: AgentAdapter, settings: WorkerSettings) -> RunResult:
+    svcname = request.svcname
+    copy = request.copy
+    if copy is not None and copy.begins_early and not adapter.copy_data(svcname, copy) and copy.is_required:
+        return RunResult(WorkerReport(NOT_COPIED, late=True))
+    time.sleep(request.pause_s)
+    if request.is_guarded and not may_still_begin(settings.permit, request):
+        return RunResult(WorkerReport(late=True))
+    return _result_from_exit(
+        adapter.stop(
+            svcname, request.at_once, request.gives_notice, request.grace_s, request.failed_rids, copy
+        )
+    )
 
 
 def _run_gated(order: Request, settings: WorkerSettings, run_action: Callable[[MayBegin], int]) -> RunResult:

@@ -7,6 +7,7 @@ import os
 import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
@@ -55,6 +56,50 @@ def test_resource_still_up_after_stop_is_not_counted_as_stopped(site, adapter, m
     (site.top / "up").unlink()
     assert adapter.verify("svc").avail is Avail.DOWN
     assert not started_flag.is_started(site.root, "svc")
+
+
+def hurried_rids(site, monkeypatch, default, front):
+    """Write a service of two scripts; the list gets each one that a stop gives only the short grace."""
+    rids = []
+
+    def note_stop(resource):
+        if resource.kill_at is not None:
+            rids.append(resource.rid)
+
+    monkeypatch.setattr(driver("app.simple"), "stop", note_stop)
+    site.launch("#!/bin/sh\n")
+    sections = f"[app#2]\nscript = {front}\nstart = 2\nstop = 2\ncheck = 2\n"
+    site.service("svc", APP.replace("nodes =", f"{default}\nnodes =") + sections + HEARTBEAT)
+    return rids
+
+
+@pytest.mark.parametrize(
+    ("default", "failed_rids", "hurried"),
+    [
+        ("stop_timeout = 1120", ("app#2",), ["app#2"]),
+        ("stop_timeout = 1120", (), ["app#2"]),  # after a failed start, the status tells
+        ("stop_timeout = 1120", None, ["app#1", "app#2"]),  # the disk is gone
+        ("stop_timeout = 1120\nrecovery_stop_timeout = 10", ("app#2",), ["app#1", "app#2"]),
+        ("", ("app#2",), ["app#1", "app#2"]),
+    ],
+)
+def test_healthy_program_keeps_a_stated_stop_timeout(site, monkeypatch, default, failed_rids, hurried):
+    rids = hurried_rids(site, monkeypatch, default, front="/bin/false")
+    node = NodeAdapter(site.root, site.node, site.loader)
+    assert node.stop("svc", grace_s=10.0, failed_rids=failed_rids) == 0
+    assert sorted(rids) == hurried
+
+
+def test_rollback_gives_a_started_program_its_stated_stop_timeout(site, adapter, monkeypatch):
+    rids = hurried_rids(site, monkeypatch, "stop_timeout = 1120", front="/bin/false")
+    site.launch(MANAGER.format(top=site.top, start="touch up", stop="rm up", status="test -e up"))
+    site.service(
+        "svc",
+        APP.replace("nodes =", "stop_timeout = 1120\nnodes =") + "[app#2]\nscript = /bin/false\nstart = 2\n",
+    )
+    assert adapter.start("svc") == 1
+    assert "INFO SVC trying to rollback start on app#1" in site.log
+    assert rids == []
 
 
 def test_stop_fails_if_optional_resource_does_not_stop(site, adapter):

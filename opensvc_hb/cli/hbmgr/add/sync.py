@@ -55,6 +55,7 @@ class SyncCommand:
         self._nodes = list(clients)
         self._run = SyncRun(procedure, clients)
         self._views: dict[str, dict[str, Placement]] = {}  # by svcname, and by the node that has answered
+        self._with_node_data: set[str] = set()  # the svcnames
         self._unreachable: dict[str, str] = {}  # the reason, by node
         self._declined: list[str] = []
 
@@ -83,6 +84,7 @@ class SyncCommand:
             except HbError as error:
                 self._unreachable[node] = str(error)
                 continue
+            self._with_node_data.update(reply.with_node_data)
             for svcname, placement in reply.by_svcname.items():
                 self._views.setdefault(svcname, {})[node] = placement
 
@@ -212,7 +214,8 @@ class SyncCommand:
             report("nothing was written")
         elif not left:
             for delivery in self._run.deliveries:
-                report(f"{delivery.service}: {_result_text(delivery)}")
+                has_node_data = delivery.service in self._with_node_data
+                report(f"{delivery.service}: {_result_text(delivery, has_node_data)}")
             if not self._run.deliveries:
                 report("there is nothing to send")
         if left:
@@ -223,8 +226,13 @@ class SyncCommand:
         return ExitCode.DONE
 
 
-def _result_text(delivery: Delivery) -> str:
+def _result_text(delivery: Delivery, has_node_data: bool) -> str:
     node = delivery.node
+    if has_node_data and not delivery.is_fetch:
+        return (
+            f"{node} has the settings and images of {delivery.source}; its data were not compared. "
+            f"For those of a [sync#N], on {delivery.source}: svcmgr -s {delivery.service} syncnodes --force"
+        )
     if not delivery.is_fetch:
         verb = "now has" if delivery.changes else "already has"
         return f"{node} {verb} the files and images of {delivery.source}"

@@ -654,6 +654,7 @@ def test_service_moves_one_timeout_after_its_link_was_lost_without_restart_or_fr
     assert actions(at(state, report(UP), end)[1]) == []
     state, effects = at(state, NO_LINK, end)
     assert graces(effects) == [10.0]
+    assert only(effects, fx.RunAction)[0].failed_rids == ("app#1",)
     assert not only(effects, fx.RunAction)[0].gives_notice
     state, _ = finish(state, now=end, verb=ActionVerb.STOP, avail=Avail.DOWN)
     assert state.instances["svc1"].state is State.STOPPED

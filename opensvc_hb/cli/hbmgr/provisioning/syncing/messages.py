@@ -161,6 +161,9 @@ class Placements:
     """The reply to `services`."""
 
     by_svcname: Mapping[str, Placement]
+    with_node_data: tuple[
+        str, ...
+    ] = ()  # the services with data on this node's own disks; no sync sends those
 
 
 @dataclass(frozen=True)

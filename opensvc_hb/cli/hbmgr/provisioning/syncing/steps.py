@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Callable, Mapping
 
 from opensvc_hb.agent.adapters.comparison.probes import has_image_content, image_id
+from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.names import is_service_name
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.support import remote
@@ -32,6 +33,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.safe_paths import pinned
+from opensvc_hb.linux.tracking import used_places
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import runs_on, states_of
@@ -61,7 +63,16 @@ def _placements(root: Root, node: str, _request: SyncRequest) -> Placements:
                 placements[svcname] = placements[svcname]._replace(
                     hb_name=hb_name, running=tuple(runs_on(service)), moving=moving
                 )
-    return Placements(placements)
+    return Placements(placements, tuple(name for name in placements if _has_node_data(root, services, name)))
+
+
+def _has_node_data(root: Root, services: Services, svcname: str) -> bool:
+    try:
+        return bool(data_sections(services.loader.read_config(svcname)) or used_places.read(root, svcname))
+    except HbError:  # a sync may be the repair of this file
+        return False
+    except (OSError, ValueError):  # the record cannot be read
+        return True
 
 
 def _require_spare(root: Root, node: str, request: SyncRequest) -> None:

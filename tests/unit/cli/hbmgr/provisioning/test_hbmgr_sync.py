@@ -201,6 +201,13 @@ def test_spare_node_gets_contents_modes_and_removals_and_keeps_its_old_files(clu
     assert cluster.printed == "web: n2 already has the files and images of n1"
 
 
+def test_sync_does_not_claim_that_the_data_of_a_sync_section_are_equal(cluster):
+    cluster.configure("[sync#1]\nsrc = /srv/up/\ndst = /srv/up\ntarget = nodes")
+    assert cluster.sync("web", "n1") is ExitCode.DONE
+    assert "already has" not in cluster.printed
+    assert cluster.printed.endswith("svcmgr -s web syncnodes --force")
+
+
 def test_node_without_the_service_gets_its_file_and_scripts_but_no_disk_image(cluster):
     cluster.configure("[disk#1]\ntype = loop\nfile = DISK/image\npre_start = /bin/sh DISK/hook")
     (cluster.roots["n2"].etc / "web.env").unlink()

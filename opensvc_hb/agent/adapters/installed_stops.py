@@ -1,0 +1,116 @@
+"""How does a stop through an installed agent lose no data? It copies them, and lets healthy programs save.
+
+Our own driver makes the copies of a move, from the agent's file: an agent exits with 0 if it skips a copy,
+and deletes files that only the other node has. Its stamps have another format, and stay as they are.
+Runs in: a worker of the runner.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from functools import partial
+from pathlib import Path
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters import installed_recovery
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
+from opensvc_hb.agent.adapters.installed_sections import value_of
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.drivers import NoDriver
+from opensvc_hb.agent.resource import Peer
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.order import WRITING_GROUPS
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.sync.action import SyncRun
+from opensvc_hb.agent.sync.move_copy import MoveCopy
+from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
+
+
+class CarefulInstalledAdapter(InstalledAdapter):
+    """The installed agent, with the two stops that no agent has."""
+
+    def stop_with_copy(self, svcname: str, copy: DataCopy, gives_notice: bool = False) -> int:
+        """An agent's stop cannot pause, so a stop of the programs comes first."""
+        last_copy = self._move_copy(svcname, copy)
+        stop_by = boottime() + self._stop_limit_s(svcname)
+        try:
+            with self._freeze_suspended(svcname):
+                service = self.loader().service(svcname)
+                writers = [member for member in service.enabled if member.group in WRITING_GROUPS]
+                rids = [member.rid for member in writers if not member.standby]
+                exit_code = self._act(svcname, "stop", ",".join(rids)) if rids else 0
+                programs = installed_recovery.applications(writers)
+                if exit_code != 0 and any(program.is_running() for program in programs):
+                    return exit_code  # a trigger may have refused the stop
+                installed_recovery.stop_each(programs, stop_by)
+        except HbError as error:  # the stop that follows decides
+            self._log_error(svcname, error)
+        return last_copy.exit_status(self.stop(svcname) if last_copy.send_last() else 1)
+
+    def stop_after_failure(self, svcname: str, grace_s: float, failed_rids: Sequence[str]) -> int:
+        with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
+            service = self.loader().running(svcname)
+            patient_rids = self._patient_rids(service, failed_rids)
+            if patient_rids:
+                hurried = tuple(member for member in service.members if member.rid not in patient_rids)
+                find = partial(installed_recovery.declared_processes, service._replace(members=hurried))
+                stop = partial(self.stop, svcname)
+                return installed_recovery.stop_within(grace_s, stop, find, ServiceLog(svcname))
+        return self.stop(svcname, grace_s=grace_s)
+
+    def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
+        loader = CopyLoader(self._root, self._node, self._run_query, self._agent, is_thorough=True)
+        return AgentsMoveCopy(loader, svcname, copy)
+
+
+class CopyLoader(InstalledLoader):
+    """Also reads the sections that no start depends on."""
+
+    def rsync_copy(self, svcname: str, section: str) -> Optional[ServiceResource]:
+        """Return a [sync#N] as our driver reads it; None if it is of another type, or needs a snapshot."""
+        builder = self._builder(svcname, self.file(svcname), svcname, asks=True)
+        builder.assemble()  # a copy asks for the other resources
+        builder.errors.clear()
+        driver = self.finder.choose("sync", value_of(builder.config, section, "type").lower())
+        if isinstance(driver, NoDriver):
+            return None
+        return builder._make_resource(section, driver)  # the loader's own builder
+
+
+class AgentsMoveCopy(MoveCopy):
+    """The copies of one stop, with a `CopyLoader`."""
+
+    def _service(self) -> Service:
+        return self._loader.service(self._svcname)
+
+    def _declared_copies(self, service: Service) -> list[ServiceResource]:
+        assert isinstance(self._loader, CopyLoader), "only that loader reads the agent's sections"
+        members = []
+        for section in data_sections(service.config):
+            member = self._loader.rsync_copy(self._svcname, section)
+            if member is None:
+                self._log.warning(f"{section} is not copied: a move makes only copies by rsync without snap")
+            else:
+                members.append(member)
+        return members
+
+    def _sync_run(self, service: Service, lock_fd: Optional[int]) -> SyncRun:
+        return _UnstampedRun(self._loader, service, self._log, Options(), True, lock_fd, Progress())
+
+
+class _UnstampedRun(SyncRun):
+    """Only the transfers: the other node's `svcmgr` is the agent's."""
+
+    def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:
+        return [Peer(node, str(self.loader.root.top)) for node in nodes]
+
+    def _finish_on_peers(self, reached_peers: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
+        pass
+
+    def _write_stamp(self, path: Path, stamp_text: str) -> None:
+        pass

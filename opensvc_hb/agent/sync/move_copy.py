@@ -1,0 +1,177 @@
+"""The two copies of a planned move: one while the service runs, and the last one after its programs' end.
+
+The last copy is made before the service's file systems are unmounted. Neither copy obeys the schedule or a
+freeze. Each failure is an error in the service's log. Runs in: the main thread of a worker of the runner.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from pathlib import Path
+from types import FrameType
+from typing import Iterator, Optional, Sequence
+
+from opensvc_hb.agent.actions.executor import os_error_text
+from opensvc_hb.agent.actions.sequences import STOP, Options
+from opensvc_hb.agent.config.data_copies import data_sections
+from opensvc_hb.agent.config.sync_schedule import last_copy_name
+from opensvc_hb.agent.resource import Peer, SyncResource
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.agent.sync.action import VAR, PreemptedError, SyncRun, raise_on_sigterm
+from opensvc_hb.core.model.effects import DataCopy
+from opensvc_hb.errors import NOT_COPIED, HbError
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+
+_WRITE_FILE = 'mkdir -p "${1%/*}" && echo "$2" >"$1"'
+
+
+class _OverdueError(BaseException):
+    """A copy has used up its time; inner code must not catch this."""
+
+
+class MoveCopy:
+    """The copies of one stop."""
+
+    def __init__(self, loader: Loader, svcname: str, copy: DataCopy) -> None:
+        self._loader = loader
+        self._svcname = svcname
+        self._copy = copy
+        self._log = loader.log(svcname)
+        self._has_failed = False  # the last copy
+
+    def send_first(self) -> bool:
+        """Send the data while the service runs; tell whether all nodes have them."""
+        root = self._loader.root
+        try:
+            with service_lock(root, self._svcname, action=STOP):
+                pass  # that has ended a scheduled copy
+            # Under the name of a sync, the guardian's stop can take the lock away.
+            with (
+                service_lock(root, self._svcname, action="syncnodes") as lock_fd,
+                tagged(root, self._svcname, STOP),
+            ):
+                return self._send(lock_fd, is_last=False)
+        except (HbError, OSError) as error:
+            self._log.error(f"the data were not copied: {error}")
+            return False
+
+    def send_last(self) -> bool:
+        """Send the rest of the data as a part of the stop; tell whether that stop may go on."""
+        self._has_failed = not self._send(None, is_last=True)
+        return not (self._has_failed and self._copy.is_required)
+
+    def exit_status(self, stop_status: int) -> int:
+        """Return the exit status of the whole action. The proof of a stop does not depend on it."""
+        if stop_status != 0:  # a program may have written after the copy
+            forget_last_copy(self._loader.root, self._loader.node, self._svcname)
+        return NOT_COPIED if self._has_failed else stop_status
+
+    def _send(self, lock_fd: Optional[int], is_last: bool) -> bool:
+        limit_s = self._copy.limit_s
+        nodes = " and ".join(self._copy.nodes)
+        try:
+            with raise_on_sigterm(), _time_limit(limit_s):
+                return self._send_all(lock_fd, is_last)
+        except _OverdueError:
+            self._log.error(
+                f"the copy to {nodes} did not end within {limit_s:g} s: first send the data with "
+                f"svcmgr -s {self._svcname} syncnodes --force, or raise timeout in its section"
+            )
+        except PreemptedError:
+            self._log.error(f"the copy to {nodes} was ended: another action needs the service")
+        except HbError as error:
+            self._log.error(f"the data were not copied: {error}")
+        except OSError as error:
+            self._log.error(f"the data were not copied: {os_error_text(error)}")
+        return False
+
+    def _send_all(self, lock_fd: Optional[int], is_last: bool) -> bool:
+        service = self._service()
+        declared = self._declared_copies(service)
+        members = [member for member in declared if self._is_mounted(service, member)]
+        if not members:
+            return True
+        if is_last:  # a trigger may need the programs, as the dump of a database does
+            members = [member._replace(triggers={}) for member in members]
+        sync_run = self._sync_run(service, lock_fd)
+        sync_run.send_to("nodes", members, self._copy.nodes)
+        if sync_run.failed:
+            return all(member.optional for member in members)
+        if is_last and len(members) == len(declared) and not any(member.optional for member in members):
+            self._note_last_copy(sync_run.peers)
+        return True
+
+    def _sync_run(self, service: Service, lock_fd: Optional[int]) -> SyncRun:
+        return SyncRun(
+            self._loader, service, self._log, Options(), True, lock_fd, Progress(), validates=False
+        )
+
+    def _service(self) -> Service:
+        return self._loader.running(self._svcname, cluster=True)
+
+    def _declared_copies(self, service: Service) -> list[ServiceResource]:
+        sections = data_sections(service.config)
+        return [
+            member
+            for member in service.enabled
+            if member.rid in sections and not member.removed and isinstance(member.resource, SyncResource)
+        ]
+
+    def _is_mounted(self, service: Service, member: ServiceResource) -> bool:
+        """Tell whether the file systems of a copy's sources are mounted; an earlier stop may have run."""
+        sources = [source.rstrip("/*") or "/" for source in member.resource.options.get("src", ())]
+        for file_system in service.of_group("fs"):
+            mount_point = str(file_system.resource.options.get("mnt") or "")
+            if file_system.disable or not mount_point:
+                continue
+            has_data = is_below(mount_point, sources) or any(
+                is_below(path, [mount_point]) for path in sources
+            )
+            if has_data and not mounts_at(read_mounts(), mount_point):
+                member.resource.context.warning(f"not copied: {mount_point} is not mounted")
+                return False
+        return True
+
+    def _note_last_copy(self, peers: Sequence[Peer]) -> None:
+        """Record on each side that this run has left no newer file here. Else a copy looks for one."""
+        loader = self._loader
+        instance = loader.ask_daemon({"request": "instance", "service": self._svcname})
+        epoch = instance.get("epochs", {}).get(loader.node)
+        if epoch is None:
+            return
+        name = last_copy_name(loader.node, self._svcname)
+        with contextlib.suppress(HbError, OSError):
+            (loader.root.var / name).parent.mkdir(parents=True, exist_ok=True)
+            replace_file(loader.root.var / name, f"{epoch}\n".encode(), 0o644)
+            for peer in peers:
+                argv = ("sh", "-c", _WRITE_FILE, "note", str(Path(peer.top, VAR, name)), str(epoch))
+                loader.run(remote.ssh_argv(peer.node, argv), remote.ANSWER_LIMIT_S)
+
+
+def forget_last_copy(root: Root, node: str, svcname: str) -> None:
+    """Before a start: a start after a failed move has no new epoch, but its programs write again."""
+    with contextlib.suppress(OSError):  # there is no such record, or the disk has an alarm of its own
+        (root.var / last_copy_name(node, svcname)).unlink()
+
+
+@contextlib.contextmanager
+def _time_limit(limit_s: float) -> Iterator[None]:
+    def on_alarm(_signum: int, _frame: Optional[FrameType]) -> None:
+        raise _OverdueError
+
+    old_handler = signal.signal(signal.SIGALRM, on_alarm)
+    signal.setitimer(signal.ITIMER_REAL, limit_s)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, old_handler)
