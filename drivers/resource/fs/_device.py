@@ -201,7 +201,9 @@ class DeviceFileSystem(FileSystem):
     def used_disk(self) -> Optional[UsedDisk]:
         is_own = self.own_mount_test(self.mounts())
         disk = self._disk() if any(map(is_own, mounts_at(self.mounts(), self.mnt))) else None
-        return None if disk is None else self._memory.describe(disk)
+        used = None if disk is None else self._memory.describe(disk)
+        # The other nodes would refuse their own disks, if they took this node's for the service's.
+        return None if used is None or self._memory.is_own_disk(used.fs_uuid) else used
 
     def note_used_disk(self, disk: UsedDisk) -> None:
         self._memory.note(disk, self._disk)
@@ -286,8 +288,9 @@ class DeviceFileSystem(FileSystem):
         sys_dirs = [disk.folder for disk in found]
         uuids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
         is_ro = "ro" not in self.mount_options and "1" in (text_of(resource / "ro") for resource in sys_dirs)
+        if_own = f"if each node has a disk of its own, {self.context.own_disks_line(self.rid)}"
         fact_rows = (
-            ("UUID of", " ".join(sorted(uuids.split())), "connect the same disk, or correct dev"),
+            ("UUID of", " ".join(sorted(uuids.split())), f"connect the same disk, or correct dev; {if_own}"),
             (
                 "sectors of",
                 sum(int(text_of(resource / "size") or 0) for resource in sys_dirs),

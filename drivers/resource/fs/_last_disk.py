@@ -33,14 +33,37 @@ class DiskMemory(NamedTuple):
     def note(self, used: UsedDisk, find_own_disk: Callable[[], Optional[Disk]]) -> None:
         """Remember the running node's disk; `find_own_disk` returns what `dev` means here, if it exists."""
         former = last_disks.read_last_disk(self._path)
-        if former == LastDisk(used, self.dev):
+        if former is None:
+            last_disks.write_last_disk(
+                self._path, LastDisk(used, self.dev, self._former_uuid(used, find_own_disk))
+            )
             return
-        if former is not None and former.disk == used:
+        if (former.disk, former.own_dev) == (used, self.dev):
+            return
+        if former.disk == used:
             # Only this node's `dev` has changed. It may name the disk to which the service is about to move.
             own_disk = find_own_disk()
             if own_disk is None or self._other_disk(used, own_disk) is not None:
                 return
-        last_disks.write_last_disk(self._path, LastDisk(used, self.dev))
+        own_uuid = former.own_uuid if former.own_dev == self.dev else ""
+        last_disks.write_last_disk(self._path, LastDisk(used, self.dev, own_uuid))
+
+    def _former_uuid(self, used: UsedDisk, find_own_disk: Callable[[], Optional[Disk]]) -> str:
+        """Return the file system of this node's own disk, if the service ran here before there were records.
+
+        Release 0.4.0 moved a service between a disk of each node, and an upgrade must not end that.
+        """
+        context = self.context
+        instance = context.ask_daemon({"request": "instance", "service": context.svcname})
+        own_disk = find_own_disk() if instance.get("epochs", {}).get(context.node) else None
+        other = None if own_disk is None else self._other_disk(used, own_disk)
+        # If the running node's disk is here too, the nodes do share it, and only the name is wrong.
+        return "" if other is None or other.right_path else other.fs_uuid
+
+    def is_own_disk(self, fs_uuid: str) -> bool:
+        """Tell whether a file system is the one on which an older release ran the service here."""
+        last = last_disks.read_last_disk(self._path)
+        return last is not None and bool(fs_uuid) and fs_uuid == last.own_uuid
 
     def last_disk(self) -> Optional[UsedDisk]:
         """Return the disk that `dev` has to mean; None if that is unknown, or the file itself settles it."""
@@ -55,13 +78,14 @@ class DiskMemory(NamedTuple):
     def refusal(self, last: UsedDisk, disk: Disk) -> str:
         """Return why a device must not be mounted, and what to do; "" if it may be."""
         other = self._other_disk(last, disk)
-        if other is None:
+        if other is None or self.is_own_disk(other.fs_uuid):
             return ""
         svcname = self.context.svcname
         if other.right_path:
             text = f"that one is {other.right_path} here: correct the name, or dev"
         else:
             text = f"that one has the file system {last.fs_uuid}: connect it, or correct dev"
+            text += f". If each node has a disk of its own, {self.context.own_disks_line(self.rid)}"
         if other.fs_uuid:
             # A copy has the UUID of its original, and so needs a name of its own.
             new_name = f"UUID={other.fs_uuid}" if other.fs_uuid != last.fs_uuid else self._other_name(disk)

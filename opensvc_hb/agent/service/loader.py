@@ -14,7 +14,7 @@ from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.config.file_cache import FileCache
 from opensvc_hb.agent.config.names import cluster_nodes, duplicate_files, list_services, service_file
 from opensvc_hb.agent.config.node_config import NodeConfiguration, read_node_configuration
-from opensvc_hb.agent.config.own_disks import has_disk_on_each_node
+from opensvc_hb.agent.config.own_disks import has_disk_on_each_node, own_disks_line
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, format_fault
@@ -315,6 +315,7 @@ class Loader:
                 has_disk_on_each_node=lambda rid: has_disk_on_each_node(
                     builder.config, self.settings_section, rid
                 ),
+                own_disks_line=lambda rid: own_disks_line(builder.config, self.settings_section, rid),
             )
 
         env = self.node_configuration.environment

@@ -25,6 +25,7 @@ class LastDisk(NamedTuple):
 
     disk: UsedDisk
     own_dev: str  # this node's `dev` at that time; another `dev` names another disk on purpose
+    own_uuid: str = ""  # a file system of this node's own, on which a release without records ran the service
 
 
 class OtherDisk(NamedTuple):
@@ -41,14 +42,14 @@ def record_path(var: str, svcname: str, rid: str) -> Path:
 def read_last_disk(path: Path) -> Optional[LastDisk]:
     try:
         record = json.loads(text_of(path))
-        return LastDisk(UsedDisk(**record["disk"]), record["own_dev"])
+        return LastDisk(UsedDisk(**record["disk"]), record["own_dev"], record.get("own_uuid", ""))
     except (ValueError, LookupError, TypeError):
         return None
 
 
 def write_last_disk(path: Path, last: LastDisk) -> None:
     """Replace a record. If that fails, the old one goes, because it might refuse the right disk."""
-    record = {"disk": last.disk._asdict(), "own_dev": last.own_dev}
+    record = {"disk": last.disk._asdict(), "own_dev": last.own_dev, "own_uuid": last.own_uuid}
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         replace_file(path, json.dumps(record).encode(), 0o644)

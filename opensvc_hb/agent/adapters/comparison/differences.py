@@ -40,6 +40,7 @@ from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import HoldingKind, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists
+_DISK_IDENTITY_KINDS = ("UUID of", "sectors of")
 _OWN_FILE_ORIGIN = "own file"  # its facts are only remembered; their names are relative to `etc/opensvc`
 _BY_FETCH = ". If {owner} is right, leave out --fetch-from. To give {owner} what is newer on {node}:"
 _GUESS_ADVICE = "a user of the service can choose this path, so sync sends it only if config_paths names it"
@@ -186,6 +187,8 @@ class NodeComparison(ServiceFacts):
         differing_files = []
         for fact in facts:
             versions = ages.versions(fact)  # read first, so that a later edit cannot count as equal
+            if fact.kind in _DISK_IDENTITY_KINDS and self._is_accepted(fact.name):
+                continue  # the file says that each node has a disk of its own
             difference = self._difference(owner, fact)
             if difference is None or (
                 fact.kind == "docker image"

@@ -337,6 +337,9 @@ def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
     files[name].write_text(value)
     assert list(nodes.compare()) == [kind]
     assert text in nodes.compare()[kind]
+    assert name != "uuid" or "accept_differences = fs#1" in nodes.compare()[kind]
+    nodes.configure("accept_differences = fs#1")
+    assert bool(nodes.compare()) is (name == "ro"), "each node may have a disk of its own"
 
 
 def test_running_node_and_spare_node_both_note_the_disk_that_is_in_use(nodes, monkeypatch):
