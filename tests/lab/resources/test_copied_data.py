@@ -1,0 +1,62 @@
+"""Data that a [sync#N] copies follow each planned move, and outlast the copies after a takeover."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import alarms, places, ready, wait_for_takeover
+from tests.lab.resources.test_sync_over_ssh import with_commands
+from tests.lab.ssh_node import SshNodes
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.any_agent]
+
+TIMEOUT_S = 20.0
+SYNC = "[sync#1]\ntype = rsync\nsrc = /srv/up/\ndst = /srv/up/\ntarget = nodes\n"
+
+
+def with_copied_folder(lab):
+    with_commands(lab)
+    ssh = SshNodes(lab)
+    for node in lab.nodes:
+        ssh.start(node)
+        node.run(["mkdir", "/srv/up"]).check()
+    ready(lab, TIMEOUT_S, ProbeService("web", more=SYNC))
+    return lab.nodes
+
+
+def files(node):
+    return node.run(["ls", "/srv/up"]).out.split()
+
+
+def test_switch_standby_and_shutdown_take_the_newest_files_along(lab):
+    n1, n2 = with_copied_folder(lab)
+    lab.wait(lambda: "n2 need update" in " ".join(alarms(n1)), "data that were never copied are a finding")
+    n1.run(["touch", "/srv/up/a", "/srv/up/b"]).check()
+    n1.hbmgr("switch", "web").check()
+    assert (places(lab), files(n2)) == (["n2"], ["a", "b"])
+    n2.run(["mv", "/srv/up/a", "/srv/up/c"]).check()
+    n2.hbmgr("standby", "n2").check()
+    assert (places(lab), files(n1)) == (["n1"], ["b", "c"])
+    n2.hbmgr("online", "n2").check()
+    n1.run(["touch", "/srv/up/d"]).check()
+    n1.hbmgr("leave", "--force").check()
+    lab.wait(lambda: places(lab) == ["n2"], "n2 takes the service")
+    assert files(n2) == ["b", "c", "d"]
+
+
+def test_move_after_a_takeover_is_refused_while_the_old_node_has_files_of_its_own(lab):
+    n1, n2 = with_copied_folder(lab)
+    n1.run(["touch", "/srv/up/only-on-n1"]).check()
+    n1.stop_daemon(signal.SIGKILL)
+    wait_for_takeover(lab, TIMEOUT_S)
+    n2.run(["touch", "/srv/up/later"]).check()
+    n1.start_daemon()
+    lab.wait(lambda: "n1 keeps files" in n2.hbmgr("switch", "web").err, "the switch is refused for the file")
+    assert (places(lab), files(n1)) == (["n2"], ["later", "only-on-n1"])
+    n2.run(["touch", "-d", "@1", "/srv/up/only-on-n1"]).check()
+    n1.run(["touch", "-d", "@1", "/srv/up/only-on-n1"]).check()
+    n2.hbmgr("switch", "web").check()
+    assert (places(lab), files(n1)) == (["n1"], ["later", "only-on-n1"])
