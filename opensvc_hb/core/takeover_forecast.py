@@ -259,6 +259,8 @@ class _Takeover:
             if peer.node not in config.fenced:
                 if instance.service in config.replicated and not uses_lease(self._real):
                     return not_ready(f"its replicated disk needs etcd or a fence device for {peer.node}")
+            elif config.has_lease_level and peer.config_digest == config.digest:
+                continue
             elif peer.node not in self._can_power_off:
                 return unknown(f"the fence devices of {peer.node} have not answered {self._node} yet")
             elif not self._can_power_off[peer.node]:

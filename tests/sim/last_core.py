@@ -31,7 +31,7 @@ def _partner(kind):
 @cache
 def _common_fields(kind):
     names = [{field.name for field in dataclasses.fields(each)} for each in (kind, _partner(kind))]
-    return tuple(set.intersection(*names) - {"summary"})
+    return tuple(set.intersection(*names) - {"summary"})  # the summary is only a cache
 
 
 def _translate(thing):

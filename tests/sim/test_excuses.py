@@ -134,7 +134,7 @@ BROKEN_TAKEOVERS = {
     ),
     "unreadable": ("", Edit(silence_times.unreadable_until, "default=0.0", "default=1e9")),
     "claim": (LEASED, Edit(claim._claim_obstacle, "return slot_problem(peer)", "return 'no'")),
-    "waiver": (LEASED, Edit(waiver.is_waived, "slot = peer.slot", "return True")),
+    "waiver": (LEASED, Edit(waiver.has_waiver_for_us, "slot = peer.slot", "return True")),
     "fencing": (
         "fence_s=1.0",
         Edit(fencing.on_fence_result, "return\n    if event.is_off:", "return\n    if False:"),

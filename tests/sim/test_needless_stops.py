@@ -6,7 +6,7 @@ import contextlib
 
 import pytest
 
-from opensvc_hb.core.peers import restart_promises
+from opensvc_hb.core.peers import fencing, restart_promises
 from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -188,12 +188,75 @@ def test_promise_needs_the_acknowledgement_of_the_last_release_which_may_overloo
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
-def test_last_and_current_release_never_run_a_service_twice(laid_out, nodes):
+@pytest.mark.parametrize("profile", [Profile.CONFIRMED, Profile.LEVELS])
+def test_last_and_current_release_never_run_a_service_twice(laid_out, profile, nodes):
     number = steps = 0
     while steps < RELEASED_STEPS:
-        spec, schedule = trial.draw_trial(Profile.CONFIRMED, 1, number, nodes=nodes)
+        spec, schedule = trial.draw_trial(profile, 1, number, nodes=nodes)
         world, starts = play(spec, schedule, (spec.node_names[number % nodes],), 5 * spec.longest_timeout_s)
         assert starts
         assert all(len(running) == 1 for running in starts), f"trial {number}: {spec.line()}"
         steps += world.steps_count
         number += 1
+
+
+# -- the lease as the last level of fencing ------------------------------------------------------
+
+FENCED = "fence_s=2"
+ALL_FALL_BACK = f"{FENCED} fallback=deb1+deb2+deb3"
+DEVICE_FAILS = "5 power deb1 fails \n"
+CORDS_PULLED = f"{DEVICE_FAILS} 10 kill deb1"
+ISOLATED = "10 cut net deb1<>SPARE \n 10 disk deb1 fails"
+# deb2 gets the lease of deb1 with the write of an ordinary beat, and can write nothing after that.
+FENCED_AND_BACK = """
+    5     power deb2 fails
+    10    kill deb1
+    10    cut net deb1<>deb2
+    14.3  disk deb2 readonly
+    16    disk deb2 fails
+    25    boot deb1
+    """
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("fault", [CORDS_PULLED, DEVICE_FAILS + ISOLATED], ids=["unplugged", "isolated"])
+def test_lease_permits_the_takeover_if_the_device_fails(fault, nodes):
+    assert is_taken_over(owners(fault, nodes, scene=ALL_FALL_BACK))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fallback", ["", "deb1", "deb2"])
+def test_lease_stands_in_for_no_device_unless_both_nodes_say_so(fallback):
+    assert owners(CORDS_PULLED, scene=f"{FENCED} fallback={fallback}")[-1] == []
+
+
+@pytest.mark.nightly
+def test_node_that_was_powered_off_does_not_trust_the_lease_of_the_last_release(laid_out):
+    """0.5.0 needs no lease after a power-off, even if it cannot write its waiver."""
+    scene = f"{FENCED} fallback=deb1"
+    assert is_taken_over(owners(FENCED_AND_BACK, released=("deb2",), scene=scene))
+    trusting = Edit(fencing._may_fall_back, " and peer.slot.has_lease_level", "")
+    with applied(Mutant("each lease is trusted", "", Profile.LEVELS, (trusting,))):
+        assert ["deb1", "deb2"] in owners(FENCED_AND_BACK, released=("deb2",), scene=scene)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "broken_rule"),
+    [
+        (
+            FENCED_AND_BACK,
+            Edit(fencing._send_after_waiver, "is_waiver_written(turn.current(), peer)", "True"),
+        ),
+        (
+            "5 power deb2 fails \n 10 kill deb1 \n 10 cut net deb1<>deb2 \n 20 disk deb2 fails \n 25 boot deb1",
+            Edit(fencing._may_fall_back, " and not waiver.has_waiver_for_us(state, peer)", ""),
+        ),
+    ],
+    ids=["the waiver cannot be written", "the waiver is written"],
+)
+def test_node_that_boots_unheard_does_not_fall_back_on_a_lease_that_is_not_kept(text, broken_rule):
+    assert all(len(nodes) == 1 for nodes in owners(text, scene=ALL_FALL_BACK))
+    with applied(Mutant("broken", "", Profile.LEVELS, (broken_rule,))):
+        assert ["deb1", "deb2"] in owners(text, scene=ALL_FALL_BACK)

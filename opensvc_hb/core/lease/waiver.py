@@ -92,8 +92,8 @@ def is_unwritten(state: NodeState, peer: Peer) -> bool:
 
 def _needs_warning(state: NodeState, peer: Peer) -> bool:
     """Tell whether a dead peer might start services here unasked, unless it learns of the confirmation."""
-    # If the nodes have fencing devices, a node that boots starts nothing until this node is off.
-    return peer.confirmed_dead and peer.node not in state.config.fenced
+    # If only fencing devices permit a takeover, a node that boots starts nothing until this node is off.
+    return peer.confirmed_dead and (peer.node not in state.config.fenced or state.config.has_lease_level)
 
 
 def risk(state: NodeState, peer: Peer) -> str:
@@ -124,11 +124,14 @@ def changes_at(state: NodeState) -> Iterator[float]:
 
 def is_waived(state: NodeState, peer: Peer) -> bool:
     """Tell whether a peer's slot says that the peer runs services without regard to this node's claims."""
+    # A peer with fence devices is powered off before anything starts here, so its waiver does not matter.
+    return peer.node not in state.config.fenced and has_waiver_for_us(state, peer)
+
+
+def has_waiver_for_us(state: NodeState, peer: Peer) -> bool:
     slot = peer.slot
     if slot is None or node_tag(state.config.node) not in slot.dead_node_tags:
         return False
-    if peer.node in state.config.fenced:
-        return False  # the peer is powered off before anything starts here
     # A peer that has heard this daemon has dropped its waiver, even if it could not write its slot.
     has_newer_beat = (peer.incarnation, peer.sequence) > (slot.incarnation, slot.sequence)
     return not (has_newer_beat and peer.ack.sequence > 0)

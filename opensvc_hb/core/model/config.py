@@ -116,6 +116,13 @@ class TakeoverPolicy(enum.Enum):
     ASK = "ask"
 
 
+class FenceFallback(enum.Enum):
+    """What permits a takeover if no device has powered the silent node off."""
+
+    NONE = "none"
+    LEASE = "lease"
+
+
 class MonitorAction(enum.Enum):
     """What happens to a service if a monitored resource is down and restarts did not help."""
 
@@ -221,6 +228,7 @@ class Policies:
     restart_within_s: float = 60.0
     leave_within_s: float = 600.0
     fence_delay_s: float = 5.0
+    fence_fallback: FenceFallback = FenceFallback.NONE
     # reset this node if a peer has acquired its lease unnoticed (poison pill)
     resets_at_once: bool = False
     monitor_interval_s: float = 10.0
@@ -296,6 +304,11 @@ class Config:
             if link.type.is_slot:
                 slot_by_node.setdefault(link.node, link)
         return slot_by_node if all(node in slot_by_node for node in self.nodes) else {}
+
+    @cached_property
+    def has_lease_level(self) -> bool:
+        """Whether the lease is the last level of fencing."""
+        return self.policies.fence_fallback is FenceFallback.LEASE and bool(self.lease_links)
 
     def check_limit_s(self, name: str) -> float:
         """Return how long a node may take to check again: a running call and a new one, each tried twice."""

@@ -90,6 +90,7 @@ class SlotView:
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
     maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in maintenance mode
     heeds_promises: bool = False  # whether the writer's release obeys each restart promise in our slot
+    has_lease_level: bool = False  # whether the writer's lease may stand in for its fence devices
 
 
 @dataclass(frozen=True)

@@ -143,6 +143,7 @@ class Beat:
     dead_node_tags: frozenset[int] = frozenset()
     # the `service_tag` of each service that the sender may run without a lease; in the lease block only, too
     maintenance_tags: frozenset[int] = frozenset()
+    has_lease_level: bool = False  # `Config.has_lease_level` of the sender; in the lease block only, too
     knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
@@ -191,6 +192,8 @@ class LeaseBlock:
     # whether the writer's release obeys each restart promise in a slot. 0.5.0 overlooks a promise if it still
     # has an older one of that node.
     heeds_promises: bool = False
+    # whether the writer has a waiver for each node that it has powered off, so that its lease is a proof too
+    has_lease_level: bool = False
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:

@@ -10,6 +10,9 @@ keeps its services acts as well. A node that waits for its turn asks whether the
 If the peer has never acknowledged this daemon, this node may itself be the one that was powered off. Without
 a lease it only asks whether the peer is off.
 
+With `fence_fallback = lease`, the lease is the last level: if the devices fail, the claim alone permits the
+takeover. A node that has powered its peer off needs no lease, so it writes its waiver before the order.
+
 An order is called off if the node is heard again or confirmed dead, because a slow device would power it off
 after its boot. An order that a device has received already may still be carried out.
 """
@@ -18,7 +21,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.lease import claim, renewal
+from opensvc_hb.core.lease import claim, renewal, waiver
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.events import FenceLimitFound, FenceResult
@@ -35,6 +38,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING, State
 from opensvc_hb.core.peers.membership import update_liveness
 from opensvc_hb.core.queries import fence_turns
+from opensvc_hb.core.queries.claimants import is_waiver_written
 from opensvc_hb.core.queries.owners import could_run
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.core.storage import reservations
@@ -54,11 +58,20 @@ def fence_proof(state: NodeState, peer: Peer, now: float) -> ProofState:
     fence_attempt = peer.fence
     if fence_attempt is not None and not fence_attempt.refusal:
         return ProofState.FENCING
+    if fence_attempt is not None and _may_fall_back(state, peer):
+        return claim.lease_proof(state, peer, now)
     if fence_attempt is not None and now < fence_attempt.retry_at:
         # a peer that has not been heard since our start may be booting, so a failure is no alarm
         return ProofState.NONE if peer.liveness is Liveness.WAITING else ProofState.NOT_OFF
     lease_proof = claim.lease_proof(state, peer, now)
     return ProofState.FENCE if lease_proof in _LEASE_OK_PROOFS else lease_proof
+
+
+def _may_fall_back(state: NodeState, peer: Peer) -> bool:
+    """Tell whether the peer's lease proves its services ended, although no device has powered it off."""
+    # A peer without that level may have powered this node off, and have failed to write its waiver.
+    both_agree = state.config.has_lease_level and peer.slot is not None and peer.slot.has_lease_level
+    return both_agree and not waiver.has_waiver_for_us(state, peer)
 
 
 def is_pinned_to_peer(state: NodeState, peer: Peer, service: str) -> bool:
@@ -147,10 +160,21 @@ def advance_fencing(turn: Turn) -> None:
             _cancel(turn, peer, "it is heard again" if is_peer_heard else "its silence is counted from zero")
             turn.put_peer(replace(peer, fence=None))
         elif fence.refusal:
-            if turn.now >= fence.retry_at:
+            if turn.now >= fence.retry_at and not _may_fall_back(turn.state, peer):
                 turn.dirty.update(turn.summary().idle)
+        elif turn.config.has_lease_level and not fence.token:
+            _send_after_waiver(turn, peer, fence)
         elif (not fence.token or fence.is_early_query) and turn.now >= fence.due_at:
             _send_request(turn, peer, fence)
+
+
+def _send_after_waiver(turn: Turn, peer: Peer, fence: Attempt) -> None:
+    """Send an order once the waiver is written; if the claim has expired by then, begin again."""
+    if claim.lease_proof(turn.state, peer, turn.now) is not ProofState.PASSED:
+        turn.put_peer(replace(peer, fence=None))
+        turn.mark_all_dirty()
+    elif is_waiver_written(turn.current(), peer):
+        _send_request(turn, peer, fence)
 
 
 def _send_request(turn: Turn, peer: Peer, fence: Attempt) -> None:
@@ -210,7 +234,10 @@ def on_fence_result(turn: Turn, event: FenceResult) -> None:
         turn.put_peer(replace(peer, fence=replace(attempt, token=0, is_early_query=False)))
         return
     retry_pause_s = _retry_pause_s(turn, peer, attempt)
-    if event.detail != attempt.last_refusal:
+    if _may_fall_back(turn.state, peer):
+        reason = f"{event.detail}; its lease decides instead (fence_fallback)"
+        turn.journal("", "alarm", f"{event.node} is not known to be off", reason)
+    elif event.detail != attempt.last_refusal:
         entry_kind = "fence" if peer.liveness is Liveness.WAITING else "alarm"
         reason = f"{event.detail}; tried again in {retry_pause_s:.0f} s, then more seldom"
         turn.journal("", entry_kind, f"{event.node} is not known to be off", reason)

@@ -24,7 +24,13 @@ def has_leased_services(state: NodeState) -> bool:
 
 
 def needs_waiver(state: NodeState, peer: Peer) -> bool:
-    """Tell whether our slot should forbid a peer to claim: it is dead, or it is away in standby."""
+    """Tell whether our slot should forbid a peer to claim."""
+    # A peer that we power off may boot, fail to reach our device, and fall back on our lease.
+    is_being_fenced = state.config.has_lease_level and peer.fence is not None and not peer.fence.refusal
+    return is_being_fenced or _is_dead_or_away(state, peer)
+
+
+def _is_dead_or_away(state: NodeState, peer: Peer) -> bool:
     if peer.confirmed_dead:
         return True
     # A daemon that we have acknowledged takes each beat that is newer than our slot for the waiver's end. So
@@ -40,7 +46,7 @@ def is_waiver_written(state: NodeState, peer: Peer) -> bool:
 
 
 def obeys_waiver(state: NodeState, peer: Peer) -> bool:
-    return peer.heeds_waivers and is_waiver_written(state, peer)
+    return peer.heeds_waivers and is_waiver_written(state, peer) and _is_dead_or_away(state, peer)
 
 
 def can_claim(state: NodeState, peer: Peer) -> bool:

@@ -53,6 +53,7 @@ def make_beat(state: NodeState) -> Beat:
             node_tag(peer.node) for peer in state.peers.values() if needs_waiver(state, peer)
         ),
         maintenance_tags=_maintenance_tags(state),
+        has_lease_level=state.config.has_lease_level,
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),
         partial=len(table) < len(state.instances) or _may_have_unmanaged_services(state),

@@ -125,6 +125,8 @@ class _Model:
         self._policies = config.policies
         self._uses_lease = bool(config.lease_links)
         self._can_fence = config.fenced >= set(config.peers)
+        self._has_lease_level = config.has_lease_level
+        self._power_off_s = config.power_off_s
         self._first_node = config.nodes[0]
         self._turn_s = configured_turn(config).length_s
         self._manual = config.policies.takeover is TakeoverPolicy.ASK
@@ -146,6 +148,8 @@ class _Model:
         cases += [self._silence_case(Failure.CRASH), self._power_loss_case(), self._hang_case()]
         if self._can_fence:
             explanation = "but nothing is taken over while no device answers"
+            if self._has_lease_level:
+                explanation = "a takeover then rests on the lease (fence_fallback)"
             cases.append(Case(Failure.DEVICE, Fate(FailureOutcome.STAYS), explanation))
         cases += [self._silence_case(Failure.DAEMON, self._policies.restart_within_s), self._one_boots_case()]
         cases.append(Case(Failure.BOTH_BACK, Fate(FailureOutcome.STARTS, round(self._start_after_boot_s))))
@@ -193,6 +197,9 @@ class _Model:
     def _power_loss_case(self) -> Case:
         if self._manual or not self._can_fence:
             return self._silence_case(Failure.POWER_LOSS)
+        if self._has_lease_level:
+            fate = Fate(FailureOutcome.MOVES, round(self._timeout_s + self._power_off_s))
+            return Case(Failure.POWER_LOSS, fate, "by the lease, as soon as its device has failed to answer")
         explanation = "until hbmgr confirm-dead NODE, or a second device (level = 2) says that it is off"
         return Case(Failure.POWER_LOSS, Fate(FailureOutcome.STOPS), explanation)
 

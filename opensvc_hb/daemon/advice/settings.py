@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from opensvc_hb.core.model.config import Config, Protocol, TakeoverPolicy
+from opensvc_hb.core.model.config import Config, FenceFallback, Protocol, TakeoverPolicy
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 
 SERVICES_PER_TIMEOUT_S = 1000  # how many services are safe per second of heartbeat timeout
@@ -65,10 +65,7 @@ def safety_notes(config: Config) -> list[str]:
             f"when {dead}"
         )
     if config.fenced:
-        notes.append(
-            f"{' and '.join(sorted(config.fenced))} must be off before what ran there starts here: where its "
-            "device does not answer, nothing is taken over ([fence#N] in hb.conf)"
-        )
+        notes.append(_fencing_note(config))
     is_guarded = bool(notes) or has_protection(config)
     reserved = sorted(service.svcname for service in config.shared_services if service.reserves)
     if reserved:
@@ -94,6 +91,24 @@ def safety_notes(config: Config) -> list[str]:
     ]
 
 
+def _fencing_note(config: Config) -> str:
+    nodes = " and ".join(sorted(config.fenced))
+    if config.has_lease_level:
+        return (
+            f"{nodes} is powered off before what ran there starts here: if its device does not answer, its "
+            "expired lease permits the takeover (fence_fallback in hb.conf)"
+        )
+    note = (
+        f"{nodes} must be off before what ran there starts here: where its device does not answer, nothing "
+        "is taken over ([fence#N] in hb.conf)"
+    )
+    if config.lease_links:
+        return f"{note}; with fence_fallback = lease, the lease would then decide"
+    if config.policies.fence_fallback is FenceFallback.LEASE:
+        return f"{note}; fence_fallback = lease has no effect, because this cluster has no lease"
+    return note
+
+
 def has_protection(config: Config) -> bool:
     """Tell whether the cluster is protected against running a service twice when all links are cut."""
     if len(config.nodes) < 2 or config.lease_links or config.fenced >= set(config.peers):
@@ -108,7 +123,7 @@ def machine_pause_notes(config: Config) -> list[str]:
     # A snapshot, a backup, a migration or a fault can pause a machine, including its guardian process.
     if len(config.nodes) < 2 or config.policies.takeover is TakeoverPolicy.ASK:
         return []
-    if config.fenced >= set(config.peers):
+    if config.fenced >= set(config.peers) and not config.has_lease_level:
         return []  # a paused node is powered off before its services start elsewhere
     timeout_s = config.longest_timeout_s
     interval_s = math.ceil(10 * config.beat_interval_s) / 10

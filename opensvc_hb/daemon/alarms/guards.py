@@ -22,6 +22,8 @@ def fence_device_alarms(inputs: AlarmInput) -> Iterator[Finding]:
         fix = command("hbmgr", "fence", "test", node)
         if fence_status.can_power_off:
             yield Finding.of("fence-device-fails/some", WARNING, fix, subject=node, answer=fence_status.text)
+        elif inputs.state.config.has_lease_level:
+            yield Finding.of("fence-device-fails/lease", WARNING, fix, subject=node, answer=fence_status.text)
         else:
             yield Finding.of("fence-device-fails", ERROR, fix, subject=node, answer=fence_status.text)
 

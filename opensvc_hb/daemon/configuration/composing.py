@@ -12,7 +12,7 @@ import zlib
 from dataclasses import dataclass, field
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.core.model.config import Config, LeasePolicy, Policies, Protocol, Service
+from opensvc_hb.core.model.config import Config, FenceFallback, LeasePolicy, Policies, Protocol, Service
 from opensvc_hb.core.model.messages import NO_FILE_PREFIX
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.queries.data_copies import leave_limit_s
@@ -187,6 +187,8 @@ def _config_digest(files: ClusterFiles, services: Mapping[str, Service]) -> byte
     fenced_nodes = sorted({device.node for device in settings.fences})
     if fenced_nodes:
         digest_lines.append(f"fenced {' '.join(fenced_nodes)}\n")
+    if settings.policies.fence_fallback is FenceFallback.LEASE:
+        digest_lines.append("fence_fallback lease\n")
     if settings.policies.lease is LeasePolicy.NO:
         digest_lines.append("lease no\n")
     digest = shared_digest(files.nodes, files.links, services)

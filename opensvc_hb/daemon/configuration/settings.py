@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Callable, Collection, Mapping, Optional, TypeVar
 
 from opensvc_hb.core.model.config import (
+    FenceFallback,
     HealPolicy,
     LeasePolicy,
     Policies,
@@ -250,6 +251,12 @@ OPTIONS: tuple[Option, ...] = (
         "5",
         "Without a lease, the least time in seconds that a node lets the other one go first, before it has "
         "that one powered off. The node always waits as long as the devices may take (within), plus 6 s.",
+    ),
+    Option(
+        "fence_fallback",
+        _enum_parser(FenceFallback),
+        "none",
+        "lease: if no device can power a silent node off, its expired lease permits the takeover.",
     ),
     Option(
         "agent",

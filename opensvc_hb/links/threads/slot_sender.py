@@ -214,6 +214,7 @@ class SlotSender(Sender):
             maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
             heeds_promises=True,
+            has_lease_level=beat.has_lease_level,
         )
         return self._lease_seal.encode(lease_block, datagram)
 

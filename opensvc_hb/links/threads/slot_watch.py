@@ -106,6 +106,7 @@ class SlotWatch:
             maintenance_tags=lease.maintenance_tags,
             heeds_waivers=lease.heeds_waivers,
             heeds_promises=lease.heeds_promises,
+            has_lease_level=lease.has_lease_level,
         )
         return slot_view, Received(slot.datagram, is_baseline)
 

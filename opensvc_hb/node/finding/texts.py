@@ -157,6 +157,10 @@ _GUARDS = {
         "{subject} could not be powered off, so nothing would be taken over from it ({answer}): fix that, "
         "then:"
     ),
+    "fence-device-fails/lease": (
+        "{subject} could not be powered off, so a takeover would rest on its lease ({answer}): fix that, "
+        "then:"
+    ),
     "fence-device-fails/some": (
         "{subject} can be powered off, but not by all of its devices ({answer}): fix that, then:"
     ),

@@ -365,4 +365,5 @@ class SlotReader:
             maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
             heeds_promises=True,
+            has_lease_level=beat.has_lease_level,
         )

@@ -279,6 +279,12 @@ class Excuses:
     def may_be_waived(self) -> bool:
         return self.host.config.node in self.witness.confirmed_dead or self.was_sent_to_standby()
 
+    def can_lease_stand_in(self, peer: str) -> bool:
+        """Tell whether both nodes have the lease as their last level, and the peer's slot has no waiver."""
+        beat = beat_in_slot(self._world, peer)
+        both_agree = self.host.config.has_lease_level and beat is not None and beat.has_lease_level
+        return both_agree and beat is not None and node_tag(self.host.config.node) not in beat.dead_node_tags
+
     def has_fencing_failed(self) -> bool:
         return any((self.host.name, peer) in self.witness.unfenced for peer in self.host.config.peers)
 

@@ -122,7 +122,8 @@ class TakeoverChecker:
         """Tell whether the world denies a node the proof that a peer is dead."""
         host = excuses.host
         is_device_faulty = self._world.faults.power.get(peer.node, "works") != "works"
-        if peer.fence is not None and (is_device_faulty or self._world.hosts[peer.node].is_on):
+        needs_device = peer.fence is not None and not excuses.can_lease_stand_in(peer.node)
+        if needs_device and (is_device_faulty or self._world.hosts[peer.node].is_on):
             return True
         if _has_failed_claim(peer) and self._is_slot_useless(excuses, peer.node):
             return True

@@ -65,6 +65,8 @@ class Spec:
     watch_s: float = 0.0
     copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
     fence_delay_s: float = 0.0  # `fence_delay` of hb.conf
+    # the nodes with `fence_fallback = lease`, such as `deb1+deb2`
+    fallback: str = ""
     within_s: float = 0.0  # the time limit of the devices in hb.conf; 0 for a tenth more than `fence_s`
     watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
     # which node stays away for long after the faults, and how, such as `kill@deb1`; "" for none
@@ -162,6 +164,7 @@ class Spec:
             self.restart_within_s,
             self.leave_within_s,
             fence_delay_s=self.fence_delay_s,
+            fence_fallback=model.FenceFallback("lease" if node in self.fallback.split("+") else "none"),
             resets_at_once=self.watchdog,
             monitor_interval_s=self.evaluate_every_s,
         )

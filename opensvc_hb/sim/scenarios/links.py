@@ -65,6 +65,22 @@ class LinkScenarios(NodeScenarios):
             script_lines += self._daemon_crash_lines(survivor, kill_at_s, self._rnd_s(0.0, 0.5))
         return script_lines
 
+    def fenced_and_back(self, node: str) -> list[str]:
+        """A node is powered off, and boots again; it reaches neither the survivor nor its device."""
+        survivor = self.other(node)
+        fault_at_s = self.random.choice([self._rnd_s(0.85, 1.1), self.t + self.random.uniform(0, 3) * self.t])
+        boot_at_s = self.spec.fence_s + self._rnd_s(1.2, 3.0)
+        recover_at_s = boot_at_s + 4 * self.spec.fence_s + self._rnd_s(2.0, 5.0)
+        return [
+            f"kill {node}",
+            f"power {survivor} {self.random.choice(['fails', 'hangs'])}",
+            f"+{fault_at_s:.4f} disk {survivor} {self.random.choice(['hangs', 'fails', 'readonly'])}",
+            f"+{boot_at_s:.4f} boot {node}",
+            *self._cut_networks(survivor, recover_at_s),
+            f"+{recover_at_s:.4f} disk {survivor} works",
+            f"+{recover_at_s:.4f} power {survivor} works",
+        ]
+
     def away_in_standby(self, node: str) -> list[str]:
         """A node in standby leaves or falls silent; it is set online while the survivor is isolated."""
         survivor = self.other(node)

@@ -65,6 +65,8 @@ class Profile(enum.Enum):
     # Nodes that were confirmed dead, or away in standby, boot again, while the survivor is isolated, restarts
     # or cannot store.
     CONFIRMED = "confirmed"
+    # The lease is the last level of fencing: devices fail, and nodes that were powered off boot unheard.
+    LEVELS = "levels"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -93,6 +95,7 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.PLACEMENT: 0.2,
     Profile.GROUPS: 0.2,
     Profile.CONFIRMED: 0.0,
+    Profile.LEVELS: 0.0,
 }
 
 
@@ -122,7 +125,7 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         services = ",".join(f"{name}@{'+'.join(subset)}" for name, subset in zip(service_names, node_subsets))
     max_timeout_s = max(float(link_spec.partition(":")[2]) for link_spec in link_str.split(","))
     has_lease = lease_mode == "auto"
-    is_fenced = profile is Profile.FENCES
+    is_fenced = profile in (Profile.FENCES, Profile.LEVELS)
     judged = has_lease or is_fenced or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
     clock_rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
     seed = random.getrandbits(32)
@@ -157,7 +160,10 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
 
 def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Random) -> Spec:
     """Return the spec with the settings that only this profile has."""
-    if profile is Profile.FENCES:
+    if profile is Profile.LEVELS:
+        nodes = spec.node_names[1:] if random.random() < 0.2 else spec.node_names
+        spec = replace(spec, fallback="+".join(nodes))
+    if profile in (Profile.FENCES, Profile.LEVELS):
         # Fencing must be quicker than a boot: else each order would hit a node that has just come back.
         reboot_time_s = spec.reboot_s + spec.fence_s + 1.2 * max_timeout_s
         # The devices are quicker than `fence_delay` in some runs, and slower in the others.
@@ -278,6 +284,10 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.daemon_paused, 1.0), (cases.store, 0.7), (cases.slow_store, 1.0)]
         pool += [(cases.away_in_standby, 4.0), (cases.restarts_unheard, 3.0)]
         return pool
+    if profile is Profile.LEVELS:
+        pool += [(cases.fenced_and_back, 6.0), (cases.no_power_device, 2.0), (cases.isolated, 2.0)]
+        pool += [(cases.confirmed_and_back, 1.0), (cases.away_in_standby, 1.0), (cases.crash, 1.0)]
+        return [*pool, (cases.daemon_paused, 1.0), (cases.disk, 1.0), (cases.store, 0.7)]
     if profile is Profile.FENCES:
         pool += [(cases.both_networks_cut, 4.0), (cases.no_power_device, 2.0)]
     if profile is Profile.RESERVED:

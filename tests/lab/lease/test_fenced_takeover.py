@@ -201,3 +201,24 @@ def test_hundred_network_splits_each_leave_exactly_one_node_running(lab, strip):
             lab.wait_states(node, "web", {left.name: "STARTED", gone: "STOPPED"})
         lab.wait(lambda known=known: not known(), f"{left.name} knows that {gone} is back")
     assert lab.overlaps() == []
+
+
+@pytest.mark.nightly
+def test_lease_as_the_last_level_permits_the_takeover_from_a_node_whose_device_is_dead_too(lab, strip):
+    lab.configure(2 * TIMEOUT_S, [ProbeService("web")], more=f"fence_fallback = lease\n{strip.sections()}")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    strip.break_down()
+    n1.kill()
+    lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
+    assert [entry["rule"] for entry in n2.events("web")].count("U12") == 1
+    strip.break_down(False)
+    lab.boot("n1")
+    strip.plug_in(n1)
+    n1.start_daemon()
+    lab.wait(lambda: n1.states("web") == {"n1": "STOPPED", "n2": "STARTED"}, "n1 is back")
+    lab.isolate("n2")
+    lab.wait(lambda: [span.node for span in lab.living("web")] == ["n1"], "web lives on n1")
+    assert strip.switched_off == ["n2"]
+    assert lab.overlaps() == []

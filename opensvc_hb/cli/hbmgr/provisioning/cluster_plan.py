@@ -135,7 +135,10 @@ def cluster_files(cluster: WantedCluster) -> list[File]:
     if cluster.etcd is not None and (cluster.etcd.ca or cluster.etcd.user):
         files.append(File("conf.d/etcd.conf", _etcd_text(cluster.etcd, cluster.folder)))
     if cluster.bmcs is not None:
-        files.append(File("conf.d/fence.conf", _FENCE_HEADER + fence_sections(cluster.bmcs, cluster.folder)))
+        fence_text = _FENCE_HEADER + fence_sections(cluster.bmcs, cluster.folder)
+        files.append(
+            File("conf.d/fence.conf", fence_text + (_FALLBACK_TEXT if cluster.uses_watchdog else ""))
+        )
     if cluster.uses_watchdog:
         files.append(File("conf.d/watchdog.conf", _WATCHDOG_TEXT))
     return [*files, File("monitor", _monitor_text(cluster))]
@@ -211,6 +214,12 @@ watchdog = {WATCHDOG_DEVICE}
 _FENCE_HEADER = """# What switches a silent node off, before its services start on the other one.
 # Without a lease, a takeover may wait as long as a device may take: 60 s, unless its section has `within`.
 # `hbmgr fence test NODE --off` measures the device and prints that line (docs/fencing.md).
+"""
+
+_FALLBACK_TEXT = """
+# A card loses power with its node. The lease and the watchdog then permit the takeover.
+[hb]
+fence_fallback = lease
 """
 
 
