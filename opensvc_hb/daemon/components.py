@@ -44,6 +44,7 @@ from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
 from opensvc_hb.daemon.process import crash_mark
+from opensvc_hb.daemon.process.crash_notices import CrashNotices
 from opensvc_hb.daemon.process.inherited_state import Inherited, guardian_config, save_boot_id
 from opensvc_hb.daemon.process.thread_priority import start_links
 from opensvc_hb.daemon.published_state import PublishedState
@@ -238,6 +239,11 @@ class Components:
             self._notifier.dispatch,
             self._fences.request,
         )
+
+    def expect_restart(self) -> None:
+        """Have the guardian announce a crash as a restart, because a service manager starts a new daemon."""
+        notices = CrashNotices(self.guardian.leave_notice, lambda: self._disk_process.pid)
+        self.executor.before_beat = notices.before_beat
 
     def _create_reloader(self, loaded: Loaded) -> None:
         """Create the component that reloads the configuration, and those that watch the files for it."""

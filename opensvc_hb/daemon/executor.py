@@ -22,6 +22,7 @@ from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRepeated, NodeNotReset, Stored
 from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb, Avail
 from opensvc_hb.daemon.inbox import Inbox
@@ -76,6 +77,7 @@ class EffectExecutor:
     kill_program: Callable[[str, Callable[[], None]], None] = lambda _svcname, fallback: fallback()
     on_record: Callable[[JournalRecord], None] = log_entry  # gets each journal entry; must not block
     fence: Callable[[_FenceEffect], None] = lambda effect: log.error("%s is not fenced", effect.node)
+    before_beat: Callable[[Beat, Links], None] = lambda _beat, _links: None  # must not block
 
     def __post_init__(self) -> None:
         self.timer_at = 0.0  # when the next `Ticked` event is due, by the daemon's clock
@@ -237,6 +239,7 @@ class EffectExecutor:
             return
         if allowed is not wanted:
             self.inbox.put(BeatRepeated(allowed.beat))  # first, so that it precedes any answer to the beat
+        self.before_beat(allowed.beat, self.links)
         self.links.send(allowed.beat, allowed.with_table)
 
     def _persist_state(self, stored_state: Stored) -> None:

@@ -84,6 +84,8 @@ def _run_components(
     for event in inherited_state.startup_events(loaded_config):
         inbox.put(event)
     daemon = Components(root, runner, agent, inbox, loaded_config, inherited_state)
+    if notifier.has_manager:
+        daemon.expect_restart()
     systemd = SystemdStatus(notifier)
     _install_signals(inbox, daemon, systemd)
     daemon.start()

@@ -6,6 +6,7 @@
 | the guardian process | `process`, `loop`, `server`, `stops`, `queries`, `service_remains`, `reset` |
 | a child of the guardian | `release`, `unmounting` |
 
+After a crash of the daemon, the guardian announces a restart: `crash`.
 What they say to each other: `wire`; whether both run from the same files: `installation`.
 When an instance must end is decided by `core/model/guardian_schedule.py`.
 """

@@ -26,6 +26,7 @@ from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level, proven_stopped
 from opensvc_hb.guardian import wire
+from opensvc_hb.guardian.crash import CrashAnnouncer
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
@@ -99,6 +100,7 @@ class GuardianLoop:
         self._released: set[str] = set()  # services whose release has succeeded
         self._late_releases: set[str] = set()  # services whose last release may only remove addresses
         self._server = GuardianServer(listener, selector, self._on_line, self._on_connection_closed, clock)
+        self._crashes = CrashAnnouncer(selector, clock, partial(self._report, ()))
         self._install_id = dependencies.release
         self._record_stopped = dependencies.record_stopped
         self._was_proven_stopped = dependencies.was_proven_stopped
@@ -138,6 +140,9 @@ class GuardianLoop:
 
     def _run_once(self, began_at: float) -> None:
         self._server.read_all_connections()
+        extended_order = self._crashes.extended_order(self._memory.order)
+        if extended_order is not None:
+            self._apply_order(extended_order)
         wake_at = self._act_on_deadlines(self._clock())
         if self._owes_idle_message and not self._is_stopping and self._daemon_connection is not None:
             self._owes_idle_message = False
@@ -524,6 +529,8 @@ class GuardianLoop:
         self._unsent_reports.clear()  # a request after the hello proves that the daemon has read the reports
         if isinstance(request, wire.Know):
             self._apply_config(request)
+        elif isinstance(request, wire.Noticed):
+            self._crashes.notice = request.notice
         elif isinstance(request, wire.Ordered):
             self._apply_order(request.order)
         else:
@@ -535,6 +542,7 @@ class GuardianLoop:
         old_connection = self._daemon_connection
         self._daemon_connection = connection
         self._await_daemon_until = 0.0
+        self._crashes.on_new_daemon()
         if old_connection is not None and old_connection is not connection:
             self._server.close(old_connection)
         self._processes.spare(connection.pid)
@@ -619,6 +627,7 @@ class GuardianLoop:
         if connection is self._daemon_connection:
             self._daemon_connection = None
             self._log.write(f"the daemon, process {connection.pid}, is gone")
+            self._crashes.on_daemon_gone(connection.pid, self._memory.order)
 
 
 def _earliest(times: Sequence[Optional[float]]) -> Optional[float]:

@@ -17,6 +17,7 @@ from typing import Any, Mapping, Optional, Union
 
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 VERSION = 1
@@ -62,7 +63,24 @@ class Renewed:
     until: float
 
 
-Request = Union[Hello, Know, Ordered, Renewed]
+@dataclass(frozen=True)
+class CrashNotice:
+    """The daemon's restart promise, sealed for this node's slot (`core/model/crash_notice.py`)."""
+
+    write: PreparedWrite
+    within_s: float  # the time that it promises
+    writer_pid: int  # the daemon's disk process, whose last write must not arrive after the notice
+
+
+@dataclass(frozen=True)
+class Noticed:
+    """The notice for a crash of this daemon, which replaces the previous one; None for no notice."""
+
+    number: int
+    notice: Optional[CrashNotice]
+
+
+Request = Union[Hello, Know, Ordered, Renewed, Noticed]
 
 
 @dataclass(frozen=True)
@@ -116,7 +134,7 @@ class WireError(ValueError):
         super().__init__(reason)
 
 
-_REQUEST_CLASSES = {cls.__name__.lower(): cls for cls in (Hello, Know, Ordered, Renewed)}
+_REQUEST_CLASSES = {cls.__name__.lower(): cls for cls in (Hello, Know, Ordered, Renewed, Noticed)}
 _ANSWER_CLASSES = {cls.__name__.lower(): cls for cls in (Greeting, Rested, Done, Refusal, Acted)}
 
 

@@ -27,7 +27,13 @@ from opensvc_hb.links.openha.host import Host, this_host
 from opensvc_hb.links.threads.base import Clock, LinkCounters, PutEvent
 from opensvc_hb.links.threads.datagram_listener import DatagramListener
 from opensvc_hb.links.threads.duplicate_listener import own_listener
-from opensvc_hb.links.threads.factory import LinkContext, carrier_format, make_listener, make_sender
+from opensvc_hb.links.threads.factory import (
+    LinkContext,
+    carrier_format,
+    make_listener,
+    make_sender,
+    prepare_write,
+)
 from opensvc_hb.links.threads.listener import Listener, SlotListener
 from opensvc_hb.links.threads.sender import DatagramSender, OutgoingBeat, Sender
 from opensvc_hb.links.threads.slot_sender import SlotSender
@@ -36,6 +42,7 @@ from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.disk_file import DiskFile
+from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 
 __all__ = ["CARRIERS", "CarrierFactory", "LinkCounters", "Links"]
 
@@ -99,6 +106,7 @@ class Links:
     ) -> None:
         self._service_order = tuple(config.services)
         self._host = this_host(config.node) if host is None else host
+        self._lease_link = config.lease_links.get(config.node)
         self._uses_openha = config.protocol is not Protocol.NATIVE
         self._context = LinkContext(
             node=config.node,
@@ -161,6 +169,14 @@ class Links:
         outgoing_beat = OutgoingBeat(beat, with_table, self._context.clock())
         for sender in self._senders:
             sender.enqueue(outgoing_beat)
+
+    def prepare_write(self, beat: Beat) -> Optional[PreparedWrite]:
+        """Return a beat as a write to the slot of our lease; None if that slot is not on a disk."""
+        for sender in self._senders:
+            is_lease_slot = isinstance(sender, SlotSender) and sender.link == self._lease_link
+            if is_lease_slot and isinstance(sender, SlotSender) and isinstance(sender.slot, DioCarrier):
+                return prepare_write(beat, sender.slot, self._context)
+        return None
 
     def send_name_query(self, beat: Beat) -> None:
         """Send a duplicate-name probe on our networks; listen on our own links until the next `send`."""

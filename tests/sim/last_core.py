@@ -63,6 +63,8 @@ class _ReleasedState:
 
 def _as_written_by(nodes, config, event):
     """Return an event as it is if these nodes write their slots like 0.5.0."""
+    if isinstance(event, events.BeatReceived) and event.beat.sender in nodes:
+        return dataclasses.replace(event, heeds_promises=False)
     if not isinstance(event, events.LinkDrained) or event.slot is None:
         return event
     if not any(link.id == event.link_id and link.node in nodes for link in config.links):

@@ -6,9 +6,11 @@ import contextlib
 
 import pytest
 
+from opensvc_hb.core.model import crash_notice
 from opensvc_hb.core.peers import fencing, restart_promises
 from opensvc_hb.core.queries import claimants
 from opensvc_hb.sim import trial
+from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
 from tests.conversation import parse_spec
@@ -181,14 +183,14 @@ def test_spare_of_the_last_release_obeys_the_waiver(laid_out, case):
 def test_promise_needs_the_acknowledgement_of_the_last_release_which_may_overlook_it(laid_out):
     text = PROMISED["the spare has an old promise, and reads the new one late"]
     assert all(len(nodes) == 1 for nodes in owners(text, released=("deb2",)))
-    trusting = Edit(claimants.awaits_restart, "return heeds_promises and", "return")
+    trusting = Edit(claimants.awaits_restart, "return peer.heeds_promises and", "return")
     with applied(Mutant("each release is trusted", "", Profile.CONFIRMED, (trusting,))):
         assert ["deb1", "deb2"] in owners(text, released=("deb2",))
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("nodes", [2, 3])
-@pytest.mark.parametrize("profile", [Profile.CONFIRMED, Profile.LEVELS])
+@pytest.mark.parametrize("profile", [Profile.CONFIRMED, Profile.LEVELS, Profile.CRASHES])
 def test_last_and_current_release_never_run_a_service_twice(laid_out, profile, nodes):
     number = steps = 0
     while steps < RELEASED_STEPS:
@@ -250,7 +252,7 @@ def test_node_that_was_powered_off_does_not_trust_the_lease_of_the_last_release(
             Edit(fencing._send_after_waiver, "is_waiver_written(turn.current(), peer)", "True"),
         ),
         (
-            "5 power deb2 fails \n 10 kill deb1 \n 10 cut net deb1<>deb2 \n 20 disk deb2 fails \n 25 boot deb1",
+            FENCED_AND_BACK.replace("readonly", "works"),
             Edit(fencing._may_fall_back, " and not waiver.has_waiver_for_us(state, peer)", ""),
         ),
     ],
@@ -260,3 +262,60 @@ def test_node_that_boots_unheard_does_not_fall_back_on_a_lease_that_is_not_kept(
     assert all(len(nodes) == 1 for nodes in owners(text, scene=ALL_FALL_BACK))
     with applied(Mutant("broken", "", Profile.LEVELS, (broken_rule,))):
         assert ["deb1", "deb2"] in owners(text, scene=ALL_FALL_BACK)
+
+
+# -- a crash of the daemon -----------------------------------------------------------------------
+
+SUPERVISED = "is_supervised=True"
+CRASH = "30 daemon-kill deb1 \n 60 daemon-start deb1 \n"
+# svc1 stays up in each of these.
+ANNOUNCED = {
+    "the new daemon is slow": CRASH,
+    "all daemons crash": f"{CRASH} 30 daemon-kill SPARE \n 35 daemon-start SPARE",
+    "a dead spare boots unheard": f"{CRASH} 10 kill SPARE {BOOTS_UNHEARD}",
+    "the disk fails after the notice": f"{CRASH} 31 disk deb1 fails",
+}
+# A spare node starts svc1 in each of these. With the broken rule, svc1 runs twice.
+UNANNOUNCED = {
+    "the notice is lost": (
+        f"{CRASH} 29.9 disk deb1 loses 9",
+        Edit(crash_notices._announce, "if error or order", "if order"),
+    ),
+    "the daemon stays away": (
+        "30 daemon-kill deb1 \n 90 heal",
+        Edit(crash_notice.restart_deadline, "+ RESTART", "+ 2 * RESTART"),
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", ANNOUNCED)
+def test_service_keeps_running_if_the_guardian_announces_the_crash(case, nodes):
+    assert is_undisturbed(owners(ANNOUNCED[case], nodes, scene=SUPERVISED))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", NODE_COUNTS)
+@pytest.mark.parametrize("case", UNANNOUNCED)
+def test_service_moves_unless_the_announced_daemon_comes_back(case, nodes):
+    text, broken_rule = UNANNOUNCED[case]
+    assert is_taken_over(owners(text, nodes, scene=SUPERVISED))
+    with applied(Mutant(case, "", Profile.CRASHES, (broken_rule,))):
+        assert max(map(len, owners(text, nodes, scene=SUPERVISED))) == 2
+
+
+@pytest.mark.slow
+def test_daemon_that_crashes_in_a_loop_loses_its_service():
+    def crashes(count):
+        return "".join(
+            f"{at} daemon-kill deb1 \n {at + 8} daemon-start deb1 \n" for at in range(10, 10 + 10 * count, 10)
+        )
+
+    assert is_undisturbed(owners(crashes(crash_notice.NOTICES_MAX), scene=SUPERVISED))
+    assert is_taken_over(owners(crashes(crash_notice.NOTICES_MAX + 1), scene=SUPERVISED))
+
+
+@pytest.mark.nightly
+def test_crash_is_not_announced_to_the_last_release(laid_out):
+    assert is_taken_over(owners(CRASH, released=("deb2",), scene=SUPERVISED))

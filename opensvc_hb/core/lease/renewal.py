@@ -18,6 +18,7 @@ from __future__ import annotations
 from typing import Iterator, Optional
 
 from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.crash_notice import restart_deadline
 from opensvc_hb.core.model.events import SlotWritten
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance
@@ -28,11 +29,6 @@ from opensvc_hb.core.queries.snapshot import sent_at
 from opensvc_hb.core.queries.summarise import needs_lease, summary_of
 from opensvc_hb.core.rules.situation import LeaseLoss
 from opensvc_hb.core.turn import Turn
-
-# While the daemon restarts, services may run for PROMISE_SHARE of the announced grace period, minus
-# PROMISE_STOP_SHARE of the heartbeat timeout.
-RESTART_GRACE_SHARE = 0.9
-STOP_MARGIN_SHARE = 0.3
 
 
 def uses_lease(state: NodeState) -> bool:
@@ -214,8 +210,9 @@ def extend_for_restart(turn: Turn) -> None:
     lease = state.lease
     if final_beat_at is None or not is_awaited or lease.is_expired:
         return
-    restart_grace_s = RESTART_GRACE_SHARE * state.config.policies.restart_within_s
-    until = final_beat_at + restart_grace_s - STOP_MARGIN_SHARE * state.config.longest_timeout_s
+    until = restart_deadline(
+        final_beat_at, state.config.policies.restart_within_s, state.config.longest_timeout_s
+    )
     if lease.until is not None and until > lease.until:
         renewed_by = "the restart for which every peer waits"
         turn.state = replace(

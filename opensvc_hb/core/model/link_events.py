@@ -27,6 +27,8 @@ class BeatReceived(Event):
     beat: Beat
     # when the heartbeat arrived, by this node's clock; None if unknown
     at: Optional[float] = field(default=None, compare=False)
+    # `SlotView.heeds_promises` of the slot that had the heartbeat; False for a network
+    heeds_promises: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.model.target import TargetOrder
 
 DIGEST_BYTES = 8
+NOTICE_SEQUENCE = 1 << 48  # the sequence of a crash notice; no daemon sends so many beats
 SERVICE_NAME_MAX_BYTES = 63  # a peer refuses a whole table that has a longer name
 SERVICE_TAGS = 448  # the number of values of `service_tag`; a lease block has room for so many bits
 FILE_DIGEST_CHARS = 3  # base 64 characters; two versions of a file collide once in 262,144 times
@@ -164,6 +165,7 @@ class Beat:
     macs: bytes = b""
     standby: StandbyOrders = ()  # the nodes' standby orders; sent with `table`, and part of its digest
     fence_turn: Optional[FenceTurn] = None  # None if the sender powers nobody off, or is of an older release
+    crash_promise_s: float = 0.0  # the promise for a crash after this beat (`crash_notice`); never sent
     table_error: Optional[str] = None  # why the table that came with this beat is unreadable; never sent
 
     def ack_for(self, node: str) -> Optional[Ack]:
@@ -222,6 +224,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         table_digest=digest,
         longest_timeout_s=newest.longest_timeout_s,
         restarting_for_s=newest.restarting_for_s,
+        crash_promise_s=newest.crash_promise_s,
         left=newest.left and digest == newest.table_digest,
         claimed_node=newest.claimed_node,
         # A new daemon would believe a stored confirmation, so the slot keeps it until its end is stored.
@@ -229,6 +232,26 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         maintenance_tags=announced.maintenance_tags | newest.maintenance_tags,
         node_degraded=newest.node_degraded,
         sent_at=newest.sent_at,
+    )
+
+
+def notice_after(beat: Beat) -> Optional[Beat]:
+    """Return the notice for a crash after this beat; None if such a crash is no restart."""
+    # The notice reports no states and permits nothing. It keeps all that restrains a peer: the waivers, the
+    # services in maintenance mode, the timeout and the poison pills.
+    if not beat.crash_promise_s:
+        return None
+    return replace(
+        beat,
+        sequence=NOTICE_SEQUENCE,
+        restarting_for_s=beat.crash_promise_s,
+        table=None,
+        table_digest=bytes(DIGEST_BYTES),
+        partial=True,
+        standby=(),
+        acks=tuple(replace(ack, links=()) for ack in beat.acks if ack.lease_acquired),
+        claimed_node="",
+        sent_at=0.0,
     )
 
 

@@ -267,6 +267,7 @@ class Peer:
     waiver_sequence: Optional[int] = None  # our first beat with the present waiver for it; None for no waiver
     last_writes_read: frozenset[str] = frozenset()  # the slots that gave a beat since its confirmed death
     heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
+    heeds_promises: bool = False  # whether the peer's newest daemon obeys each restart promise in a slot
     liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
     drain: Optional[DrainRequest] = None  # our request that the listeners deliver queued heartbeats
     config_digest: bytes = b""  # the digest of the peer's configuration; b"" if unknown

@@ -85,6 +85,8 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
     else:
         peer = duplicate_node.check_after_name_query(turn, peer)
     peer = _update_link(turn, peer, event)
+    if event.heeds_promises and not peer.heeds_promises:
+        peer = replace(peer, heeds_promises=True)
     is_newest_beat = beat.sequence > peer.sequence
     has_table = beat.table is not None or beat.table_error is not None
     adds_table = beat.sequence == peer.sequence and has_table and not peer.table_current
@@ -138,6 +140,7 @@ def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         links={link_id: replace(link, sequence=0) for link_id, link in peer.links.items()},
         incarnation=beat.incarnation,
         heard=True,
+        heeds_promises=False,  # a new daemon may be of an older release
         is_replaying=False,
         heard_since=turn.now,
         table_current=False,

@@ -4,13 +4,12 @@ A peer reads our slot before each claim. So one write that was read back can hol
 acknowledgement: a waiver until we take it back, and a restart promise for the promised time. The peer's own
 slot shows whether its release obeys them.
 
-Pure. Called by `renewal`, `waiver` and `shutdown`.
+Pure. Called by `renewal`, `waiver`, `shutdown` and `snapshot`.
 """
 
 from __future__ import annotations
 
-from opensvc_hb.core.model.node_state import NodeState, Peer
-from opensvc_hb.core.queries.silence_times import slot_problem
+from opensvc_hb.core.model.node_state import NodeState, Peer, is_stopping
 from opensvc_hb.core.queries.summarise import summary_of
 
 
@@ -69,5 +68,14 @@ def awaits_restart(state: NodeState, peer: Peer) -> bool:
         return False
     if peer.ack.sequence >= final_sequence or obeys_waiver(state, peer):
         return True
-    heeds_promises = peer.slot is not None and peer.slot.heeds_promises and not slot_problem(peer)
-    return heeds_promises and is_in_slot(state, final_sequence)
+    return peer.heeds_promises and is_in_slot(state, final_sequence)
+
+
+def crash_promise_s(state: NodeState) -> float:
+    """Return the time that the guardian may promise if this daemon crashes; 0 if a peer would not wait."""
+    if is_stopping(state.phase) or state.lease.is_expired or not has_leased_services(state):
+        return 0.0
+    if state.last_write is None or not state.config.lease_links[state.config.node].type.is_disk:
+        return 0.0  # the guardian writes only to a disk on which this daemon has written, and never to etcd
+    is_awaited = all(peer.heeds_promises or obeys_waiver(state, peer) for peer in state.peers.values())
+    return state.config.policies.restart_within_s if is_awaited else 0.0

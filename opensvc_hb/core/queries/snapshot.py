@@ -11,7 +11,7 @@ from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_ta
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
 from opensvc_hb.core.model.states import PERMISSIVE, State
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
-from opensvc_hb.core.queries.claimants import needs_waiver
+from opensvc_hb.core.queries.claimants import crash_promise_s, needs_waiver
 from opensvc_hb.core.queries.fence_turns import announced_turn
 from opensvc_hb.core.queries.silence_times import claimable_at, may_hold_lease
 from opensvc_hb.core.queries.summarise import summary_of
@@ -47,6 +47,7 @@ def make_beat(state: NodeState) -> Beat:
         config_digest=state.config.digest,
         longest_timeout_s=state.config.longest_timeout_s,
         restarting_for_s=restarting,
+        crash_promise_s=crash_promise_s(state),
         left=state.phase is Phase.LEFT,
         claimed_node=claimed_node(state),
         dead_node_tags=frozenset(

@@ -36,6 +36,7 @@ class Notifier:
     # `watchdog_s`: systemd kills the daemon if it is not fed for this long; None without a watchdog.
     def __init__(self, address: str = "", watchdog_s: Optional[float] = None) -> None:
         self._socket_address = "\0" + address[1:] if address.startswith("@") else address
+        self.has_manager = bool(address)
         self.watchdog_s = watchdog_s
 
     @classmethod

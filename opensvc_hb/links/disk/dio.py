@@ -24,6 +24,7 @@ from opensvc_hb.links.openha import packet as openha_packet
 from opensvc_hb.links.wire.sectors import Extent, conflict_text, whole_sectors
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.storage.disk_file import DiskFile
+from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 
 # The possible sector sizes of devices and file systems: 512 bytes to 64 KiB.
 SECTOR_SIZES = tuple(BLOCK_BYTES << shift for shift in range(8))
@@ -65,6 +66,11 @@ class DioCarrier(SlotCarrier):
         n_bytes = self.write_slot(slot_content)
         if n_bytes != self.slot_bytes:
             raise OSError(errno.EIO, f"{self.link.device}: {n_bytes} of {self.slot_bytes} bytes written")
+
+    def prepare_write(self, slot_content: bytes, mark: slice) -> PreparedWrite:
+        """Return a write of the slot for another process. Runs in: any thread."""
+        place = (self.link.device, self.slot_offset_bytes)
+        return PreparedWrite(*place, slot_content.hex(), self._sector_bytes, mark.start, mark.stop)
 
     def close(self) -> None:
         self.file.close()

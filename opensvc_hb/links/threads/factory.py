@@ -14,6 +14,7 @@ from typing import Mapping, NamedTuple, Optional, Sequence, Union
 from opensvc_hb.core.model.config import Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
+from opensvc_hb.links.disk.dio import DioCarrier
 from opensvc_hb.links.openha import packet
 from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, OpenHaSealer, OpenHaWriter, ServiceOrder
 from opensvc_hb.links.openha.host import Host
@@ -23,13 +24,15 @@ from opensvc_hb.links.threads.base import Clock, PutEvent
 from opensvc_hb.links.threads.datagram_listener import DatagramListener
 from opensvc_hb.links.threads.listener import Listener, SlotListener
 from opensvc_hb.links.threads.sender import AnySealer, DatagramSender, Sender
-from opensvc_hb.links.threads.slot_sender import OpenHaSlotSender, SlotSender
+from opensvc_hb.links.threads.slot_sender import OpenHaSlotSender, SlotSender, lease_block_of
 from opensvc_hb.links.threads.slot_watch import SlotWatch
 from opensvc_hb.links.wire.codec import Opener, Sealer
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.links.wire.keyring import Keyring
-from opensvc_hb.links.wire.lease_block import LeaseSeal
+from opensvc_hb.links.wire.lease_block import WRITER_BYTES, LeaseSeal
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, LEASE_BLOCK_INDEX, encode_slot
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+from opensvc_hb.linux.storage.prepared_write import PreparedWrite
 
 
 class LinkContext(NamedTuple):
@@ -80,6 +83,16 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkC
         return OpenHaSlotSender(carrier, make_openha_slot, put_event, clock)
     make_slot_prefix = make_openha_slot if link.type.is_disk and not is_native else lambda _beat: b""
     return SlotSender(carrier, sealer, _make_lease_seal(link, context), put_event, clock, make_slot_prefix)
+
+
+def prepare_write(beat: Beat, carrier: DioCarrier, context: LinkContext) -> PreparedWrite:
+    """Seal a beat without its table, for a slot that still has a write of the same daemon."""
+    sealer = Sealer(context.keyring, context.node, carrier.link.id)
+    datagram = sealer.seal(beat, with_table=False, limit_bytes=carrier.max_bytes, most=1)[0]
+    lease_block = _make_lease_seal(carrier.link, context).encode(lease_block_of(beat, 1), datagram)
+    lease_start = LEASE_BLOCK_INDEX * BLOCK_BYTES
+    slot_content = encode_slot(datagram, carrier.cluster_tag, lease_block)
+    return carrier.prepare_write(slot_content, slice(lease_start, lease_start + WRITER_BYTES))
 
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:

@@ -55,6 +55,23 @@ def write_and_read_back(carrier: SlotCarrier, slot_content: bytes) -> None:
         raise OSError(errno.EIO, f"{problem_text}: written by another node, or the write was lost")
 
 
+def lease_block_of(beat: Beat, write_count: int) -> LeaseBlock:
+    return LeaseBlock(
+        node=beat.sender,
+        incarnation=beat.incarnation,
+        sequence=beat.sequence,
+        write_count=write_count,
+        longest_timeout_s=beat.longest_timeout_s,
+        claimed_node=beat.claimed_node,
+        counts_from_beat=True,
+        dead_node_tags=beat.dead_node_tags,
+        maintenance_tags=beat.maintenance_tags,
+        heeds_waivers=True,
+        heeds_promises=True,
+        has_lease_level=beat.has_lease_level,
+    )
+
+
 class SlotSender(Sender):
     """Writes one slot of ours."""
 
@@ -83,6 +100,10 @@ class SlotSender(Sender):
         self._last_written: Optional[bytes] = None
         # Incarnation and sequence of our newest write that was read back.
         self._last_id = (0, 0)
+
+    @property
+    def slot(self) -> SlotCarrier:
+        return self._slot
 
     def erase_on_close(self) -> None:
         """Have the slot erased on closing, so it proves nothing. Runs in: any thread, before `stop`."""
@@ -202,21 +223,7 @@ class SlotSender(Sender):
         # Writes are numbered by the clock, so that the numbers keep growing when a reload replaces this
         # sender with a new one.
         self._write_count = max(self._write_count + 1, int(send_began_at * _WRITE_NUMBERS_PER_S))
-        lease_block = LeaseBlock(
-            node=beat.sender,
-            incarnation=beat.incarnation,
-            sequence=beat.sequence,
-            write_count=self._write_count,
-            longest_timeout_s=beat.longest_timeout_s,
-            claimed_node=beat.claimed_node,
-            counts_from_beat=True,
-            dead_node_tags=beat.dead_node_tags,
-            maintenance_tags=beat.maintenance_tags,
-            heeds_waivers=True,
-            heeds_promises=True,
-            has_lease_level=beat.has_lease_level,
-        )
-        return self._lease_seal.encode(lease_block, datagram)
+        return self._lease_seal.encode(lease_block_of(beat, self._write_count), datagram)
 
 
 class OpenHaSlotSender(Sender):

@@ -33,6 +33,12 @@ class DiskProcess:
         self._process: Optional[subprocess.Popen[bytes]] = None
         self._control_socket: Optional[socket.socket] = None
 
+    @property
+    def pid(self) -> int:
+        """The ID of the process; 0 if there is none."""
+        process = self._process
+        return 0 if process is None else process.pid
+
     def file(self) -> DiskFile:
         return DiskProcessFile(self)
 

@@ -142,6 +142,19 @@ class SlotWriter:
         self._last_content: Optional[Content] = None
         self._slots = port.open(disk)
         self._has_written = False
+        self.is_transferring = False  # whether a write is on its way to the disk
+
+    def with_port(self, port: DaemonPort) -> SlotWriter:
+        """Return a writer of the same slot for another process."""
+        return SlotWriter(self._link, self._disk, port)
+
+    def write_over_own(self, beat: Beat) -> Work:
+        """Write a beat and read it back, if the slot has a beat of the same daemon."""
+        error_text = yield from self._read_own_slot()
+        if error_text or self._slot_beat_id is None or self._slot_beat_id[0] != beat.incarnation:
+            return error_text or "another daemon has written the slot"
+        content = self._disk.content_of(beat)
+        return (yield from self._write(content)) or (yield from self._read_back(content))
 
     def enqueue(self, beat: Beat, with_services: bool) -> None:
         """Queue a beat for writing; it replaces a queued beat, but keeps a pending table request."""
@@ -216,6 +229,7 @@ class SlotWriter:
         """Complete a write, unless the path hangs, fails, or loses or tears the write."""
         port = self._port
         path = self._port.path
+        self.is_transferring = True
         while path.hangs:
             yield path.stuck.append
             yield partial(port.timeline.after, port.draw_transfer_s(f"late {self._link.id}"))
@@ -230,6 +244,7 @@ class SlotWriter:
             self._slots[self._link.id] = replace(slot_content, beat=None)
         else:
             self._slots[self._link.id] = slot_content
+        self.is_transferring = False
         yield port.call_when_unpaused
         return "the write failed" if has_io_error else ""
 
@@ -350,7 +365,7 @@ class SlotReader:
             if is_known_write:
                 pass  # as for the real listener, content from before a failed read is no new beat
             elif not is_first_read:
-                self.port.put(ev.BeatReceived(self.link.id, beat, now))
+                self.port.put(ev.BeatReceived(self.link.id, beat, now, heeds_promises=True))
             else:
                 for event in baseline_events(self.link.id, beat):
                     self.port.put(event)

@@ -15,6 +15,7 @@ from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ActionFinished, Event
+from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import ProbeStatus, State, Verb
@@ -130,6 +131,8 @@ class Host:
     frozen: frozenset[str] = frozenset()  # the services that an operator froze in the OpenSVC agent
     pending_relinks: int = 0  # reloads that are closing and opening the links; no beat is sent meanwhile
     links_opened: int = 0  # counts how often the links were opened, by reloads and daemon starts
+    crash_notice: Optional[Beat] = None  # the notice that the daemon has left with the guardian
+    announced_at: list[float] = field(default_factory=list)  # when the guardian has announced crashes
     has_stored: bool = True  # False from a boot until the store is written
     has_sent_beat: bool = False  # a beat was sent since the machine was powered on
     listens_to_self: bool = False  # the daemon listens on its own links (duplicate name check)

@@ -54,6 +54,7 @@ class SimSettings:
     watchdog_s: float = 0.0  # a machine with running services is reset after a pause this long; 0: never
     # whether clones may boot, so that every booting machine first checks for a duplicate of its name
     has_twins: bool = False
+    is_supervised: bool = False  # whether a service manager runs the daemons, so that a crash is announced
 
 
 def _no_callback(*_args: object) -> None:
@@ -93,6 +94,8 @@ class SimState(ABC):
         self.on_step: Callable[[str, tuple[fx.Effect, ...], bool], None] = _no_callback
         # called with (node, beat) for each beat that is sent
         self.on_send: Callable[[str, Beat], None] = _no_callback
+        # called with (node, beat) when a guardian begins to write a crash notice
+        self.on_notice: Callable[[str, Beat], None] = _no_callback
         # called with (node, service) when a service comes up, or begins to start
         self.on_occupied: Callable[[str, str], None] = _no_callback
         # called with (node, service) when a guardian acts on the service

@@ -10,6 +10,7 @@ from opensvc_hb.core.model.events import BeatReceived, BeatRefused, DuplicateNod
 from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.cluster.disk_threads import watch_own_slot
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import SimState
@@ -23,6 +24,7 @@ def send_beat(sim: SimState, node: str, beat: Beat, with_services: bool) -> None
     host = sim.hosts[node]
     if host.pending_relinks:
         return
+    crash_notices.before_beat(sim, host, beat)
     host.has_sent_beat = True
     host.listens_to_self = False
     sim.beats.append((sim.now, node, beat))

@@ -18,6 +18,7 @@ from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.core.model.start_permit import StartPermit
 from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.sim.cluster import crash_notices
 from opensvc_hb.sim.cluster.agents import make_report
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
@@ -66,6 +67,7 @@ class World(SimState):
             host.is_on = True
             host.asleep = False
             host.has_stored = False
+            host.announced_at = []
             host.has_sent_beat = not self.settings.has_twins
             host.path.booted_with = host.path.other
         host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
@@ -127,6 +129,7 @@ class World(SimState):
             host.openha = None
         if host.writing is not None and not host.store.fails and self.random.draw(f"store {node}") < 0.5:
             host.stored = host.writing[1]  # a write in progress may still reach the disk
+        crash_notices.on_daemon_death(self, host)
         host.core = None
         host.forget_daemon()
 

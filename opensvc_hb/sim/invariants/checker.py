@@ -115,6 +115,7 @@ class Checker:
         world.on_step = self._check_step
         world.on_events = self.witness.on_events
         world.on_send = self._on_send
+        world.on_notice = self.witness.on_send
         world.on_occupied = self._on_service_up
         world.on_guardian = self._check_guardian_action
         world.on_fence_order = self._check_fence_order

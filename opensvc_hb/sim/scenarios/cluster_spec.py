@@ -58,6 +58,7 @@ class Spec:
     check_s: float = 0.0  # the timeout of a check, which all services then have; 0 for none
     failback_s: float = 0.0  # the failback delay of all services; 0 for no failback
     has_twins: bool = False  # clones may boot, so booting nodes run the duplicate name check
+    is_supervised: bool = False  # a service manager runs the daemons, so the guardians announce crashes
     watchdog: bool = False  # whether a node resets itself when it learns that a peer has taken over
     # the time to power the other node off; 0 without fencing devices
     fence_s: float = 0.0

@@ -133,6 +133,32 @@ class LinkScenarios(NodeScenarios):
         script_lines.append(f"+{fails_at_s:.4f} disk {failing} {fault}")
         return [*script_lines, f"+{repair_at_s:.4f} disk {failing} works"]
 
+    def crashes_unheard(self, node: str) -> list[str]:
+        """A daemon crashes while a disk is failing or slow; the peer may be away, and then boots unheard."""
+        peer = self.other(node)
+        crash_at_s = self._rnd_s(0.1, 0.7)
+        recover_at_s = crash_at_s + self.random.uniform(0.3, 1.2) * self.spec.restart_within_s
+        failing = self.random.choice([node, node, peer])
+        faults = [
+            "hangs",
+            "fails",
+            "readonly",
+            "loses 1",
+            "tears 1",
+            f"slow {self._rnd_s(0.0, 0.5):.4f}",
+            "works",
+        ]
+        fault_at_s = max(0.0, crash_at_s + self._rnd_s(-0.3, 0.02))
+        script_lines = [
+            *self._daemon_crash_lines(node, crash_at_s, recover_at_s - crash_at_s),
+            *self._cut_networks(node, recover_at_s, self._rnd_s(0.0, 1.0)),
+            f"+{fault_at_s:.4f} disk {failing} {self.random.choice(faults)}",
+            f"+{fault_at_s + self._rnd_s(0.1, 2.0):.4f} disk {failing} works",
+        ]
+        if self.random.random() < 0.3:
+            script_lines += [f"kill {peer}", f"+{self._rnd_s(0.1, 2.0):.4f} boot {peer}"]
+        return script_lines
+
     def heal_all(self, node: str) -> list[str]:
         return ["heal"]
 

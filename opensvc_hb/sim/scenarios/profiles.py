@@ -67,6 +67,8 @@ class Profile(enum.Enum):
     CONFIRMED = "confirmed"
     # The lease is the last level of fencing: devices fail, and nodes that were powered off boot unheard.
     LEVELS = "levels"
+    # Daemons crash under a service manager, while disks fail and networks are cut; guardians announce that.
+    CRASHES = "crashes"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -96,6 +98,7 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.GROUPS: 0.2,
     Profile.CONFIRMED: 0.0,
     Profile.LEVELS: 0.0,
+    Profile.CRASHES: 0.0,
 }
 
 
@@ -169,6 +172,8 @@ def _with_profile(spec: Spec, profile: Profile, max_timeout_s: float, random: Ra
         # The devices are quicker than `fence_delay` in some runs, and slower in the others.
         fence_delay_s = round(spec.fence_s * [0.0, 0.5, 1.0, 4.0][spec.seed // 4 % 4], 3)
         return replace(spec, reboot_s=round(reboot_time_s, 3), fence_delay_s=fence_delay_s)
+    if profile is Profile.CRASHES:
+        return replace(spec, is_supervised=True)
     if profile is Profile.CLONES:
         return replace(spec, has_twins=True)
     if profile is Profile.SUSPENDED:
@@ -284,6 +289,10 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> _Pool:
         pool += [(cases.daemon_paused, 1.0), (cases.store, 0.7), (cases.slow_store, 1.0)]
         pool += [(cases.away_in_standby, 4.0), (cases.restarts_unheard, 3.0)]
         return pool
+    if profile is Profile.CRASHES:
+        pool += [(cases.crashes_unheard, 6.0), (cases.daemon_killed, 2.0), (cases.crash, 2.0)]
+        pool += [(cases.maintenance, 1.0), (cases.away_in_standby, 1.0), (cases.confirmed_and_back, 1.0)]
+        return [*pool, (cases.isolated, 1.0), (cases.disk, 1.0), (cases.store, 0.7), (cases.guardian, 0.5)]
     if profile is Profile.LEVELS:
         pool += [(cases.fenced_and_back, 6.0), (cases.no_power_device, 2.0), (cases.isolated, 2.0)]
         pool += [(cases.confirmed_and_back, 1.0), (cases.away_in_standby, 1.0), (cases.crash, 1.0)]
