@@ -7,6 +7,7 @@ private disks with equal names. So one node writes a marker, the other reads it,
 from __future__ import annotations
 
 import os
+import subprocess
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -21,10 +22,12 @@ from opensvc_hb.links.threads.base import error_text
 from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.process.programs import Program
 from opensvc_hb.linux.storage.disk_file import DiskFile
 from opensvc_hb.node.paths import Root
 
 DISK_TIMEOUT_S = 5.0
+DETECT_LIMIT_S = 10.0
 SLOT_EXTENT = Extent(0, 32)  # the disk blocks in which both nodes will write their heartbeats
 MARKER_BYTES = 4096  # one whole sector, even on a disk with 4K sectors
 _MARKER_PREFIX = b"hbmgr setup: is this one disk? "
@@ -37,6 +40,20 @@ def free_watchdog(root: Root) -> Optional[FoundWatchdog]:
     if root.top != Path("/") or not facts.exists or facts.nowayout or is_open:
         return None
     return FoundWatchdog(facts.identity or WATCHDOG_DEVICE, needed_timeout_s(facts.shortest_s))
+
+
+def is_virtual_machine(root: Root) -> bool:
+    """Tell whether this node is known to be a whole virtual machine, and not a container in one."""
+    if root.top != Path("/"):
+        return False
+    try:
+        is_container, is_virtual = (
+            Program(["systemd-detect-virt", "--quiet", kind]).run(DETECT_LIMIT_S).status == 0
+            for kind in ("--container", "--vm")
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return is_virtual and not is_container
 
 
 def addresses_here() -> list[Address]:

@@ -44,6 +44,7 @@ from opensvc_hb.linux.process.programs import (
 )
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.finding.edge import was_reload_applied
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.requirements import require_hash
 from opensvc_hb.parsing.printable import escape_document, printable, sanitize
@@ -279,6 +280,8 @@ def _discover_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[st
         "can_start": drop_in.has_systemd(root),
         "knows": _known_nodes(root, node),
         "watchdog": discovery.free_watchdog(root),
+        "is_virtual": discovery.is_virtual_machine(root),
+        "has_agent": choose_agent(root).active is not None,
     }
 
 

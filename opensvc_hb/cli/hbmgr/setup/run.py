@@ -44,6 +44,7 @@ from opensvc_hb.cli.hbmgr.setup.options import (
     fence_names,
     parse_addresses,
 )
+from opensvc_hb.cli.hbmgr.setup.timeout import propose_timeout
 from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog, require_watchdog
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor
@@ -149,7 +150,7 @@ class Setup:
     def _new_cluster_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps for two nodes of which neither is set up."""
         cluster, new_files = cluster_spec(self._options, self._facts[own_node], self._facts[peer_node])
-        cluster = self._with_watchdog(cluster)
+        cluster = self._with_timeout(self._with_watchdog(cluster))
         cluster_key = self._node_files(own_node).get("key") or self._node_files(peer_node).get("key")
         cluster_key = cluster_key or keyring.render(keyring.generate())
         new_files = [*new_files, File("key", cluster_key, SECRET_MODE), *cluster_plan.cluster_files(cluster)]
@@ -165,6 +166,15 @@ class Setup:
         if self._options.watchdog:
             return require_watchdog(cluster, found, self._options.timeout is not None)
         return offer_watchdog(cluster, found, self._report, questions.confirm if self._can_ask else None)
+
+    def _with_timeout(self, cluster: WantedCluster) -> WantedCluster:
+        if self._options.timeout is not None:
+            return cluster
+        nodes = sorted((cluster.here, cluster.there))
+        virtual_nodes = [node for node in nodes if self._facts[node].get("is_virtual")]
+        agent_nodes = [node for node in nodes if self._facts[node].get("has_agent")]
+        confirm = questions.confirm if self._can_ask else None
+        return propose_timeout(cluster, virtual_nodes, agent_nodes, self._report, confirm)
 
     def _join_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps that give a node the cluster's files, and the cluster that node's lines."""

@@ -26,6 +26,7 @@ from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
 from opensvc_hb.cli.hbmgr.provisioning.joining import CannotJoin, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.run import Setup
+from opensvc_hb.cli.hbmgr.setup.timeout import propose_timeout
 from opensvc_hb.cli.hbmgr.setup.watchdog import offer_watchdog
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError
@@ -639,6 +640,34 @@ def test_offer_of_a_watchdog_shows_its_timeout_and_follows_the_answer(answer, ti
     chosen = offer_watchdog(cluster, {"n1": INTEL, "n2": INTEL}, pytest.fail, confirm)
     assert asked[0].endswith("Use it, with a timeout of 6 s?")
     assert (chosen.uses_watchdog, chosen.timeout_s) == (answer, timeout_s)
+
+
+@pytest.mark.parametrize(("answer", "timeout_s"), [(True, 10), (False, 5)])
+def test_longer_timeout_for_virtual_machines_has_a_reason_and_follows_the_answer(answer, timeout_s):
+    asked = []
+
+    def confirm(question):
+        asked.append(question)
+        return answer
+
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
+    assert propose_timeout(cluster, ["n2"], [], pytest.fail, confirm).timeout_s == timeout_s
+    assert "pause of 2.5 s with a timeout of 5 s, and of 5.0 s with 10 s" in asked[0]
+
+
+@pytest.mark.parametrize(("words", "is_advised"), [((), True), (("--timeout", "5"), False)])
+def test_without_a_terminal_a_longer_timeout_is_only_advised(pair, disk, monkeypatch, words, is_advised):
+    monkeypatch.setattr("opensvc_hb.cli.hbmgr.provisioning.discovery.is_virtual_machine", lambda _root: True)
+    _, output = pair.set_up("--disk", str(disk), *words)
+    assert ("--timeout 10" in output) is is_advised
+    assert {row[-1] for row in parse_rows(pair.files("n2")["monitor"])} == {"5"}
+
+
+def test_installed_agent_is_a_reason_for_advice_only():
+    lines = []
+    cluster = WantedCluster("n1", "n2", (), "/etc/opensvc/hb", disk="/dev/hb")
+    assert propose_timeout(cluster, [], ["n1", "n2"], lines.append, pytest.fail) == cluster
+    assert "--timeout 20" in lines[0]
 
 
 @pytest.mark.slow
