@@ -15,7 +15,7 @@ from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 
-TIMEOUT_S, DEVICE_S = 10.0, 4.0  # of the pairs of `SET_UPS`: T, and what a device takes to switch a node off
+TIMEOUT_S, DEVICE_S = 5.0, 4.0  # of the pairs of `SET_UPS`: T, and what a device takes to switch a node off
 WITHIN_S = 9.0  # the `within` that fits such a device
 COPIES_S = 0.5  # replicated disks are looked at so often
 # A watchdog fires after this share of T, as the guardian has it (`guardian/watchdog.py`).

@@ -76,10 +76,10 @@ def test_forecast_is_printed_as_table():
     graded = forecast(SET_UPS["networks"].config(NODES[0]))
     assert graded.guards == (ProtectedGroup(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
     (cut,) = (line for line in graded.table() if "all networks" in line)
-    assert cut.endswith("TWICE, 10 s: EVERY SERVICE RUNS TWICE until a link is back")
+    assert cut.endswith("TWICE, 5 s: EVERY SERVICE RUNS TWICE until a link is back")
     graded = forecast(SET_UPS["+ disk or etcd"].config(NODES[0]))
     assert graded.as_json()["guards"] == ["svc1, svc2: runs on one node at most, by the lease on /dev/shared"]
-    assert any(line.endswith("moves, 10 s: that node stops them after 6 s") for line in graded.table())
+    assert any(line.endswith("moves, 5 s: that node stops them after 3 s") for line in graded.table())
 
 
 def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
@@ -87,7 +87,7 @@ def test_forecast_predicts_takeover_when_only_one_node_has_disk_heartbeat():
     links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
     config = replace(config, links=links)
     predicted = {case.failure: case.fate for case in forecast(config).cases}
-    assert predicted[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, overlaps_on_resume=True)
+    assert predicted[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 5, overlaps_on_resume=True)
     assert f"add a disk or etcd line for {NODES[1]}, too" in safety_notes(config)[-1]
 
 
@@ -115,3 +115,9 @@ def test_forecast_says_lone_booting_node_waits_if_fence_device_cannot_report_pow
     assert (alone.fate.outcome is FailureOutcome.MOVES) is can_ask
     assert ("hbmgr confirm-dead NODE" in alone.text) is not can_ask
     assert predicted["+ both"][Failure.ONE_BACK].fate.outcome is FailureOutcome.MOVES
+
+
+def test_forecast_has_a_takeover_after_a_power_loss_if_the_lease_is_the_last_level():
+    config = replace(SET_UPS["+ both"], fallback="+".join(NODES)).config(NODES[0])
+    predicted = {case.failure: case.fate for case in forecast(config).cases}
+    assert predicted[Failure.POWER_LOSS] == Fate(FailureOutcome.MOVES, 5 + 9)  # the timeout and `within`
