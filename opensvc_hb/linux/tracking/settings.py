@@ -12,6 +12,7 @@ import re
 from pathlib import Path
 from typing import Iterable, Iterator, Optional, Sequence
 
+from opensvc_hb.linux.homes import LOGIN_UIDS
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.managers.packages import Package, Packages, settings_named_like
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
@@ -20,7 +21,6 @@ from opensvc_hb.linux.tracking.data_paths import contains, is_below, link_of
 
 FILES_MAX = 2000
 FILE_BYTES_MAX = 1 << 20
-LOGIN_UIDS = range(1000, 60000)  # the accounts of people, by the defaults of login.defs(5)
 NOBODY = 65534
 _UNUSED = re.compile(r"(~|-available|\.(bak|old|orig|proto|default|example|sample|dpkg-\w+|ucf-\w+|rpm\w+))$")
 _COMMENT = re.compile(r"^\s*(;|//|--\s|/\*|\*\s).*|(^|\s)#.*", re.MULTILINE)
