@@ -125,6 +125,7 @@ def situations(*verdicts):
     return [situation for situation, _ in found]
 
 
+@pytest.mark.slow
 def test_decision_table_has_a_rule_for_every_situation():
     leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * len(ProofState)
     legacy = 11 * 2 * 10 * 11 * 4 * 2 * 2
@@ -132,6 +133,7 @@ def test_decision_table_has_a_rule_for_every_situation():
     assert len(whole_product()) == 11 * 2 * 10 * 11 * 2 * 4 * 2 * 2 * 2 * 2 + leased + legacy + ailing
 
 
+@pytest.mark.slow
 def test_every_decision_rule_is_reachable():
     varied = [
         "target",
@@ -150,6 +152,7 @@ def test_every_decision_rule_is_reachable():
     assert {rule.id for _, rule in whole_product()} == {rule.id for rule in RULES} - others
 
 
+@pytest.mark.slow
 def test_decision_table_takes_no_further_action_on_starting_service():
     for situation in situations(Verdict.START):
         if situation.lease_loss is LeaseLoss.NONE:  # else a start does not begin
@@ -185,6 +188,7 @@ def test_rules_start_only_a_service_that_is_stopped_or_has_requested_to_start():
     assert {s.own for s in situations(Verdict.START)} == idle | {State.START_READY}
 
 
+@pytest.mark.slow
 def test_start_requires_peer_acknowledgement_or_dead_peer():
     for s in situations(Verdict.START):
         answered = s.settled or s.offer_matured
@@ -199,6 +203,7 @@ def test_start_requires_peer_acknowledgement_or_dead_peer():
         assert acknowledged or left or silent or alone, s
 
 
+@pytest.mark.slow
 def test_start_is_requested_only_if_live_peer_is_stopped_or_is_a_secondary_requesting_it_too():
     for s in situations(Verdict.OFFER):
         assert s.liveness is Liveness.ALIVE, s
@@ -206,6 +211,7 @@ def test_start_is_requested_only_if_live_peer_is_stopped_or_is_a_secondary_reque
         assert s.peer in PERMISSIVE or answers, s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "liveness", [Liveness.UNPROVEN, Liveness.WAITING, Liveness.RESTARTING, Liveness.ONE_WAY]
 )
@@ -223,6 +229,7 @@ def test_stopping_daemon_starts_nothing():
             assert rule.verdict is Verdict.WITHDRAW
 
 
+@pytest.mark.slow
 def test_node_does_not_try_to_start_service_it_just_switched_to_live_peer():
     for s in situations(Verdict.START, Verdict.OFFER):
         own_offer = s.own is State.START_READY
@@ -245,6 +252,7 @@ def test_only_lease_loss_triggers_self_fencing():
         assert s.own in ACTIVE
 
 
+@pytest.mark.slow
 def test_node_tries_to_take_lease_only_from_silent_peer():
     for s in situations(Verdict.CLAIM):
         assert s.liveness in OVERDUE
@@ -253,6 +261,7 @@ def test_node_tries_to_take_lease_only_from_silent_peer():
         assert not s.manual
 
 
+@pytest.mark.slow
 def test_node_gives_up_running_service_only_when_it_runs_on_both_nodes():
     for s in situations(Verdict.YIELD):
         assert s.own in ACTIVE
@@ -297,6 +306,7 @@ def test_frozen_service_is_stopped_only_by_double_start_or_lease_loss():
             assert situation.own is State.FROZEN_START
 
 
+@pytest.mark.slow
 def test_start_failed_state_clears_only_when_all_resources_are_up():
     for s in situations(Verdict.RECOGNISE):
         assert s.own is State.START_FAILED
