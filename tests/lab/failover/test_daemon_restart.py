@@ -34,6 +34,7 @@ def ready(lab, timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
+@pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_service_keeps_running_through_clean_daemon_restart(lab):
     ready(lab)

@@ -70,6 +70,7 @@ def _picture(node):
         return ""
 
 
+@pytest.mark.main_promise
 def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
     n1, n2 = lab.nodes
     _wait_shown(lab, n1="up", n2="down")

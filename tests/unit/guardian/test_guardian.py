@@ -25,7 +25,7 @@ from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.guardian_site import Site, T, limited, lives, short_of_descriptors
 from tests.waiting import LIMIT_S, wait_for
 
-pytestmark = pytest.mark.patient
+pytestmark = pytest.mark.slow
 
 SHORT_T = 2.0
 """All measures follow at once; a guardian that is late leaves some out."""
@@ -444,7 +444,6 @@ def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_pas
     daemon.confirmed("svc1")
 
 
-@pytest.mark.slow
 def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch):
     daemon = site.daemon()
     monkeypatch.setattr(supervisor, "ANSWER_WITHIN_S", 1.0)

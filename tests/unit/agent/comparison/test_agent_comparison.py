@@ -161,8 +161,9 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
     shared.unlink(), optional.unlink(), nodes.write("units/shop.service.d/zz-opensvc-hb.conf", "[Unit]\n")
     assert nodes.compare() == {}
     program.unlink(), nodes.write("units/shop.service.d/limits.conf", "[Service]\nNice=1\n")
-    monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)
-    found = nodes.compare()
+    with monkeypatch.context() as without_users:
+        without_users.setattr(pwd, "getpwnam", {}.__getitem__)
+        found = nodes.compare()
     assert f"program {program} is missing (n1: present); user root is missing" in found["errors"]
     assert "unit shop.service differs" in found["warnings"]
     nodes.held = [("unit", "other.service")]

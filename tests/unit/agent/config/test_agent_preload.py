@@ -48,6 +48,7 @@ print(*ends, *looks, *(name for name in set(sys.modules) - known if "site_driver
 """
 
 
+@pytest.mark.slow
 def test_service_actions_import_no_further_python_module_after_preload(tmp_path):
     """A worker that imported a module is not what it was before, and takes no other action."""
     site = Site(tmp_path)
@@ -67,6 +68,7 @@ def test_service_actions_import_no_further_python_module_after_preload(tmp_path)
     assert ended.stdout.split() == ["0", "0", "0", "up", "up", "down"]
 
 
+@pytest.mark.slow
 def test_preload_skips_drivers_that_no_service_uses(tmp_path):
     site = Site(tmp_path)
     site.service("svc", BASE + "[vg#1]\nname = data\n[ fs#2 ]\ntype = ext4\n")

@@ -23,6 +23,8 @@ from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
+pytestmark = pytest.mark.slow
+
 IDLE = {"mounted": [], "in_use_by": ""}
 ROWS = {"a": "1", "sub/b": "22", "sub/c": "333"}
 

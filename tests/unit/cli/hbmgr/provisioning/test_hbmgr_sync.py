@@ -37,6 +37,8 @@ from opensvc_hb.node.finding.encoding import decode_status, encode_status
 from opensvc_hb.node.finding.record import ERROR
 from opensvc_hb.node.paths import Root
 
+pytestmark = pytest.mark.slow  # they run rsync
+
 SSH = """#!/bin/sh
 while [ "$1" = -o ]; do shift 2; done
 [ "$1" = -- ] && shift
@@ -406,7 +408,6 @@ def test_image_that_a_digest_pins_is_pulled_by_the_spare_node(cluster):
     assert cluster.files("bin")["n2.image"] == "bbbb"
 
 
-@pytest.mark.patient
 def test_kill_after_any_system_call_leaves_whole_files_and_the_next_sync_finishes(cluster, monkeypatch):
     """A kill leaves what is on the disk at that moment, so each such state is copied, and then continued."""
     cluster.differ("conf/a")

@@ -9,6 +9,8 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.tracking import used_files
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
 
+pytestmark = pytest.mark.slow  # they run rsync
+
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):

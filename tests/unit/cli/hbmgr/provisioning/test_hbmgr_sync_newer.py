@@ -18,6 +18,8 @@ from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from tests.released import LAST
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_sync import NODES, Cluster
 
+pytestmark = pytest.mark.slow  # they run rsync
+
 IMAGE = "[container#1]\ntype = podman\nimage = localhost/shop:1"
 
 
@@ -61,7 +63,6 @@ def test_times_count_only_without_a_record(source_has_changed, receiver_has_chan
 
 
 @pytest.mark.parametrize("record", [Cluster.sync, Cluster.compare])
-@pytest.mark.slow
 def test_edit_that_a_takeover_has_left_behind_stays_and_the_advice_brings_it_back(cluster, record):
     record(cluster)
     os.utime(cluster.write("n1", "conf/a", "edited"), (1, 1))
@@ -195,7 +196,6 @@ def set_image(cluster, node, image_id, created_s):
     os.utime(cluster.write("bin", f"{node}.image", image_id), (created_s, created_s))
 
 
-@pytest.mark.slow
 def test_newer_image_of_the_spare_node_stays_and_can_be_fetched(cluster):
     cluster.configure(IMAGE)
     set_image(cluster, "n1", "aaaa", 1e9)
@@ -205,7 +205,6 @@ def test_newer_image_of_the_spare_node_stays_and_can_be_fetched(cluster):
     assert cluster.files("bin")["n1.image"] == cluster.files("bin")["n2.image"] == "bbbb"
 
 
-@pytest.mark.slow
 def test_return_to_an_older_image_is_sent_if_the_spare_node_is_unchanged(cluster):
     cluster.configure(IMAGE)
     for node in NODES:
@@ -233,7 +232,6 @@ print(json.dumps(local_client(Root(Path(sys.argv[1])), sys.argv[2])(json.load(sy
 """
 
 
-@pytest.mark.slow
 @pytest.mark.nightly
 @pytest.mark.parametrize("released_node", NODES)
 def test_node_of_the_last_release_neither_causes_nor_suffers_a_loss(cluster, source_of, released_node):
