@@ -15,6 +15,7 @@ from tests.lab.agent_lab import RealAgentLab
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import SUITE
 from tests.lab.lab import BaseLab, Lab
+from tests.lab.lease.resets import JUDGE
 
 LABS = pytest.StashKey()
 NODE_ROOTS = ("*", "*/changed", "cluster*/*")
@@ -79,6 +80,20 @@ def hanging_lab(workdir, needs_root, request):
     with Lab(workdir, hangable=["n1"]) as made:
         request.node.stash[LABS] = made
         yield made
+
+
+@pytest.fixture(autouse=True)
+def _no_resets_of_earlier_tests():
+    JUDGE.take_unexpected()
+    JUDGE.are_expected = False
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call():
+    """Fail a test in which a node was reset, or would have been; its nodes still have their evidence."""
+    unexpected = JUDGE.take_unexpected()
+    if unexpected:
+        pytest.fail("\n".join(["a reset that the test does not expect (`expect_reset`):", *unexpected]))
 
 
 @pytest.hookimpl(hookwrapper=True)

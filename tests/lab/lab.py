@@ -35,6 +35,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
 from tests.lab.lab_config import FIRST_PORT, ProbeService, monitor_text
+from tests.lab.lease.resets import JUDGE, refused_resets
 from tests.lab.machine import Machine, Process
 from tests.lab.probe_log import Overlap, Span, goes_on, overlaps, spans
 from tests.lab.programs import probe_service
@@ -105,10 +106,15 @@ class Node(ClusterNode):
 
     def kill(self) -> None:
         """Cut the power: every process is gone at once, and so are the mounts."""
+        JUDGE.forget(self)
         if self.machine.pid:
             self.machine.kill()
             self.unplug()
         self.daemon = None
+
+    def resets(self) -> list[str]:
+        happened = [f"it was reset (process {self.machine.pid})"] if self.machine.was_reset else []
+        return happened + refused_resets(self.root)
 
     def pause(self) -> None:
         """Stop every process where it stands."""
@@ -287,6 +293,8 @@ class BaseLab:
     def boot(self, name: str) -> None:
         """Turn a node on: what it held in memory is gone, its root directory is there."""
         node = self.node(name)
+        JUDGE.forget(node)  # the last boot may have ended in a reset
+        JUDGE.watch(node)
         shutil.rmtree(node.root / "run", ignore_errors=True)
         node.root.mkdir(exist_ok=True)
         node.machine.boot()

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
 from tests.lab.installed_lab import PATH, CleanSystem
+from tests.lab.lease.resets import JUDGE, refused_resets
 from tests.lab.programs.node_init import parents
 from tests.nodes import ClusterNode, Result
 
@@ -88,6 +89,7 @@ class SystemdNode(ClusterNode):
     def __enter__(self) -> SystemdNode:
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         self._outside = subprocess.Popen(_apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
+        JUDGE.watch(self)
         self.wait_for(lambda: self.pid, "process 1 is there")
         self.plug_in()
         self.wait_for(
@@ -104,7 +106,11 @@ class SystemdNode(ClusterNode):
     def kill(self) -> None:
         self._end_processes()
 
+    def resets(self) -> list[str]:
+        return refused_resets(self.system.root)
+
     def _end_processes(self) -> None:
+        JUDGE.forget(self)
         self._outside.kill()
         self._outside.wait()
         self.wait_for(lambda: not self._is_grouped(), "its control group is gone")

@@ -13,6 +13,7 @@ import pytest
 
 from tests.lab.lab import Lab
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease.resets import expect_reset
 from tests.lab.probe_log import overlaps, spans
 from tests.lab.random_use import has_lost_power
 from tests.nodes import LabError
@@ -307,6 +308,7 @@ def test_lab_closes_despite_hung_disk(workdir, needs_root):
 
 
 def test_lab_node_that_resets_itself_is_powered_off_and_can_boot_again(lab):
+    expect_reset()  # the test orders it
     node = lab.node("n1")
     assert "OPENSVC_HB_RESET=process1" in Path(f"/proc/{node.machine.pid}/environ").read_text().split("\0")
     node.spawn(python("import ctypes; ctypes.CDLL(None).reboot(0x01234567)"))
@@ -320,6 +322,7 @@ def test_lab_node_that_resets_itself_is_powered_off_and_can_boot_again(lab):
 
 def test_request_during_the_reset_of_a_lab_node_fails_as_a_loss_of_power(lab):
     """The judge of random use tells such a failure from a fault, at whatever moment the reset comes."""
+    expect_reset()  # the test orders it
     node = lab.node("n1")
     for _ in range(10):
         node.spawn(python("import ctypes; ctypes.CDLL(None).reboot(0x01234567)"))

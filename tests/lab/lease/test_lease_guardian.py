@@ -10,6 +10,7 @@ import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease.resets import expect_reset
 from tests.lab.lease_scene import (
     RELEASED_SHARE,
     alarms,
@@ -192,6 +193,7 @@ esac
 
 @pytest.mark.nightly
 def test_service_that_stops_slowly_after_brief_isolation_never_runs_on_two_nodes(lab):
+    expect_reset()  # the guardian cannot see what this script holds
     script = lab.workdir / "one-place"
     script.write_text(ONE_PLACE.format(held=lab.workdir / "held", stop_s=0.6 * LONG_TIMEOUT_S))
     script.chmod(0o755)
@@ -229,6 +231,7 @@ def make_it_busy(lab, node):
 
 
 def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(lab):
+    expect_reset()  # the kernel keeps the mount
     ready(lab, LONG_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")
     make_it_busy(lab, n1)
@@ -257,6 +260,7 @@ def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(la
 @pytest.mark.nightly
 def test_paused_node_that_cannot_unmount_file_system_resets_itself_on_resume(lab):
     """The guardian is paused too, so the overlap is outside the guarantee. The test only measures it."""
+    expect_reset()  # the kernel keeps the mount
     ready(lab, SHORT_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")
     make_it_busy(lab, n1)

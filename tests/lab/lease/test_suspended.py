@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests import released
+from tests.lab.lease.resets import expect_reset
 from tests.lab.lease_scene import alarms, now, places, ready, the_decision, wait_for_takeover
 
 pytestmark = pytest.mark.lab
@@ -33,6 +34,8 @@ def with_a_clock_of_its_own(lab, node):
 def test_suspended_node_stops_service_on_learning_that_peer_took_over(lab, resets):
     n1 = lab.node("n1")
     stood_still = with_a_clock_of_its_own(lab, n1)
+    if resets:
+        expect_reset()  # hb.conf orders it
     ready(lab, TIMEOUT_S, more="reset = process1\n" if resets else "")
     n1.pause()
     stopped_at = now()

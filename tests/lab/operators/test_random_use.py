@@ -21,6 +21,7 @@ import time
 import pytest
 
 from tests.lab.lab import LATE_S
+from tests.lab.lease.resets import expect_reset
 from tests.lab.random_plan import plan
 from tests.lab.random_use import MoodyService, Typed, User, has_lost_power
 from tests.nodes import LabError
@@ -254,6 +255,7 @@ class Judge:
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(SEED, SEED + ROUNDS))
 def test_after_random_operator_commands_each_service_runs_on_one_node_and_status_is_correct(lab, seed):
+    expect_reset()  # a paused node may wake with a mount that its peer has taken over
     services = [
         MoodyService("web", address="10.101.0.100"),
         MoodyService(

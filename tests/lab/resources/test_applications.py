@@ -18,6 +18,7 @@ from tests import released
 from tests.built_packages import put_debs
 from tests.lab.docker_node import LIMITS, write_image
 from tests.lab.installed_lab import CleanSystem
+from tests.lab.lease.resets import expect_reset
 from tests.lab.shared_disk import SharedDisk
 from tests.lab.systemd_node import SystemdNode
 
@@ -395,6 +396,7 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
         assert left == {line for line in others if name not in line}
         n1.run(f"hbmgr switch {name}", 200.0)
         site.all_run_on(n2, f"{name} is back")  # a unit is active before its container runs
+    expect_reset()  # the guardian cannot see untracked work
     n2.run("systemd-run --unit reset sh /srv/reset")
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")

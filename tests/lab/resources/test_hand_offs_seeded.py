@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.linux.kernel_files import text_of
+from tests.lab.lease.resets import expect_reset
 from tests.lab.resources.test_applications import FILES, GUARDIAN_LOG, Site
 from tests.lab.shared_disk import SharedDisk
 from tests.waiting import wait_for
@@ -241,6 +242,7 @@ def play(site, judge, names, ending):
 
 @pytest.mark.timeout(1500)
 def test_no_way_to_start_and_to_end_puts_a_file_system_or_an_address_on_two_nodes(workdir, needs_root):
+    expect_reset()  # the guardian cannot see the work of some services
     chance = random.Random(SEED)
     names = chance.sample(list(SECTIONS), len(SECTIONS))
     # The program of a start script would get the whole `stop_timeout` to end.
