@@ -27,6 +27,7 @@ LINES = st.one_of(
 TEXTS = st.lists(LINES, max_size=25).map("\n".join)
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_any_config_text_is_parsed_or_raises_configuration_error(text):
     assert all(isinstance(error, ConfigurationError) for error in complaints(text))

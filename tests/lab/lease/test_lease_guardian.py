@@ -149,6 +149,7 @@ def test_spare_node_without_a_guardian_is_not_ready(lab):
     assert len(lab.spans("web")) == 1
 
 
+@pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))

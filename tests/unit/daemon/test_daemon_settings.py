@@ -40,6 +40,7 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
         "metrics_directory = /var/lib/prometheus/node-exporter\n"
         "accept_unprotected = web, Mail db  # one node each\n"
         "health_warns_of = faults\n"
+        "fence_fallback = lease\n"
     )
     (tmp_path / "hb.conf").write_text(text)
     settings = read_settings(tmp_path)
@@ -50,6 +51,7 @@ def test_every_config_keyword_is_parsed_into_settings(tmp_path):
     assert settings.policies.heal is HealPolicy.STOP
     assert (settings.policies.restart_within_s, settings.policies.leave_within_s) == (30, 20)
     assert settings.policies.fence_delay_s == 7
+    assert settings.policies.fence_fallback.value == "lease"
     assert (settings.status_interval_s, settings.status_max_age_s) == (5, 9.5)
     assert settings.monitor_interval_s == 3
     assert settings.max_parallel == 4

@@ -18,7 +18,7 @@ from opensvc_hb.fencing.helpers import missing_helper_errors
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_ON, Result
 from opensvc_hb.node.paths import Root
-from tests.core_builders import make_config
+from tests.core_builders import make_config, make_node
 
 ABOUT = """<resource-agent name="fence_card" shortdesc="A card">
 <parameters>
@@ -219,10 +219,8 @@ def test_invalid_fence_section_leaves_other_devices_usable(tmp_path):
     ],
 )
 def test_fence_alarm_says_whether_takeover_is_at_risk(look, text):
-    reported = " ".join(
-        alarm.line
-        for alarm in fence_device_alarms(AlarmInput(None, 0.0, DaemonProblems(fences={"n2": look})))
-    )
+    inputs = AlarmInput(make_node(make_config()), 0.0, DaemonProblems(fences={"n2": look}))
+    reported = " ".join(alarm.line for alarm in fence_device_alarms(inputs))
     assert text in reported
     assert reported.endswith("hbmgr fence test n2") is bool(text)
 

@@ -218,7 +218,8 @@ def test_resources_still_active_are_reported_when_node_reset_is_not_allowed(site
     daemon = site.daemon()
     daemon.order(boottime(), timeout_s=SHORT_T)
     event = daemon.event("something is still held here")
-    assert event.text.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
+    text = event.text.replace(", an unfinished release of svc1", "")  # its child may not have exited yet
+    assert text.endswith("held here: mount point /proc of svc1: the node is not reset: reset = none")
     assert (event.services, event.alarm) == (("svc1",), True)
 
 

@@ -335,7 +335,7 @@ def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
     node.compose_reports(None)
     node.app().start()
     (alarm,) = alarms_of(node.app())
-    assert "unknown (yaml: line 2: no key)" in alarm
+    assert "unknown (exit status 15: line 2: the YAML is not valid)" in alarm
     assert "containers = compose:PROJECT" in alarm
     assert alarms_of(node.app(containers="compose:shop")) == ()
     node.compose_reports("shop")

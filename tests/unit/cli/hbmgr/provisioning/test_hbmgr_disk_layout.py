@@ -23,6 +23,8 @@ from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_data import ROWS, Killed, 
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_add_stacks import host
 from tests.unit.cli.hbmgr.provisioning.test_hbmgr_move_data import MORE, running
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["cluster", "host", "running"]
 OTHER_USER = 54321
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
