@@ -41,6 +41,7 @@ from ._peer_writes import PeerWrites, filter_rules, run_with_files
 from ._rsync import EXIT_VANISHED, FLAGS, TARGET_KINDS, RsyncCopy, require_success, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
+EXAMPLE_CHARS_MAX = 80
 KEPT_FILES_MAX = 5000  # with more, nothing is sent: rsync compares each file with each rule
 
 
@@ -210,7 +211,7 @@ class Rsync(RsyncCopy):
         peer_writes = PeerWrites(self.context, self.rid, node)
         kept = peer_writes.listed()
         if kept:
-            return [self._kept_text(node, len(kept), peer_writes.list_path)]
+            return [self._kept_text(node, kept, peer_writes.list_path)]
         is_unsettled = peer_writes.has_unexamined_run() and not peer_writes.has_sent_last_copy()
         if is_unsettled and self._is_first_since_start(node):
             return [f"{node} ran the service and made no last copy, so it may have newer files"]
@@ -231,7 +232,7 @@ class Rsync(RsyncCopy):
         is_empty = all(Path(path).is_dir() and not names_in(path) for path in source_paths)
         kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, self.transfer_limit_s)
         if len(kept) > KEPT_FILES_MAX:
-            self._fail_for_kept_files(peer.node, len(kept), peer_writes.list_path)
+            self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
         replaced = sorted(set(doomed).difference(kept))
         backup_note = self._back_up_replaced(peer, replaced) if options["keep_replaced"] else ""
         with tempfile.NamedTemporaryFile() as rules_file:
@@ -240,7 +241,7 @@ class Rsync(RsyncCopy):
             rules = [f"--filter=. {rules_file.name}"] if kept else []
             rsync_result = self.rsync([*rules, *flags], source_paths, f"{peer.node}:{options['dst']}")
         if kept:
-            self._fail_for_kept_files(peer.node, len(kept), peer_writes.list_path)
+            self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
         peer_writes.forget_lists()
         summary = transfer_summary(rsync_result)
         if rsync_result.status == EXIT_VANISHED:
@@ -256,28 +257,31 @@ class Rsync(RsyncCopy):
         require_success(dry_run)
         return listed_names(itemized)
 
-    def _fail_for_kept_files(self, node: str, count: int, list_path: Path) -> NoReturn:
+    def _fail_for_kept_files(self, node: str, kept: Sequence[bytes], list_path: Path) -> NoReturn:
         """The advice has a line of its own, because the answer to a switch would cut its commands short."""
-        self.context.warning(self._kept_text(node, count, list_path))
+        self.context.warning(self._kept_text(node, kept, list_path))
         raise ActionError(
             f"{node} keeps files that may be newer: see hbmgr status, or the warning in the log"
         )
 
-    def _kept_text(self, node: str, count: int, list_path: Path) -> str:
+    def _kept_text(self, node: str, kept: Sequence[bytes], list_path: Path) -> str:
         """Return what a node keeps, and the two ways to settle that."""
         sources = self.options["src"]
         roots = {source if source.endswith("/") else f"{source.rpartition('/')[0]}/" for source in sources}
         listed = shlex.quote(str(list_path))
-        fetch = f"copy those in {listed}"
+        # Between pairs of spaces, a command stays on one line of the screen.
+        give_up = f"  truncate -s 0 {listed}  "
+        advice = f"First copy the files in {listed} by hand, or run{give_up}to give them up"
         if len(roots) == 1 and not (len(sources) == 1 and Path(sources[0]).is_file()):
             backup = f"--backup-dir={self.context.var}/replaced/{self._backup_folder}/fetched"
             paths = shlex.join([backup, f"{node}:{self.options['dst'].rstrip('/')}/", *roots])
-            fetch = f"rsync -aub --files-from={listed} {paths}"
-        files = "1 file that is" if count == 1 else f"{count} files that are"
-        return (
-            f"{node} keeps {files} missing or different here, and may be the newer data. "
-            f"To fetch them: {fetch}  To give them up: truncate -s 0 {listed}"
-        )
+            advice = (
+                f"Run  rsync -aub --files-from={listed} {paths}  or{give_up}first. "
+                "The rsync line fetches each file that is not newer here, and truncate gives all up"
+            )
+        example = repr(kept[0].decode(errors="replace")[-EXAMPLE_CHARS_MAX:])
+        files = f"{len(kept)} files such as {example}, which are" if kept[1:] else f"{example}, which is"
+        return f"{node} keeps {files} missing or different here, and may be the newer data. {advice}"
 
     def _back_up_replaced(self, peer: Peer, names: Sequence[bytes]) -> str:
         context = self.context

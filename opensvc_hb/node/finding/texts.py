@@ -296,8 +296,7 @@ _SERVICES = {
         "now. Put the file back; or, if it has ended or has another name now:"
     ),
     "data-not-copied": (
-        "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; "
-        "to copy them now:"
+        "{subject}: its data differ between the nodes, or were not copied in time< ({reason})>; to copy them:"
     ),
     "standby-down": (
         "{subject}: down, but must stay up on this node without the service (always_on); to start it:"

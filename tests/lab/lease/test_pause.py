@@ -9,6 +9,7 @@ import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease.resets import expect_reset
 
 pytestmark = pytest.mark.lab
 
@@ -25,6 +26,8 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
     lab.start_daemons()
     lab.hand_over("web")
     n1 = lab.node("n1")
+    if address:
+        expect_reset()  # n1 wakes after all its deadlines, with an address that n2 has taken over
     n1.pause()
     paused_at = time.monotonic()
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")

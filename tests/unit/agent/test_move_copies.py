@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import time
 
@@ -16,6 +15,7 @@ from opensvc_hb.agent.resource import ActionError, Peer, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.cli.wrapping import wrap_sentence
 from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.daemon.alarms.services import resource_alarms
@@ -153,10 +153,12 @@ def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_f
     write(mover.here, {"later": "sent again"})
     error = mover.send()
     assert ("n2 keeps 4 files" in error, contents(mover.there)["later"]) == (True, "sent again")
-    assert mover.resource().status() is Status.WARN
-    fetch, give_up = re.fullmatch(r".*fetch them: (.*) To give them up: (.*)", error).groups()
+    resource = mover.resource()
+    assert resource.status() is Status.WARN
+    screen = wrap_sentence(resource.messages[0], 20)
+    fetch, give_up = (line for line in screen if line.startswith(("rsync -", "truncate -")))
     subprocess.run(["sh", "-c", fetch], check=True)
-    assert "n2 keeps 1 file " in mover.send()
+    assert "n2 keeps 'both', " in mover.send()
     subprocess.run(["sh", "-c", give_up], check=True)
     assert mover.send() is None
     assert contents(mover.there) == contents(mover.here) == {**own, **contents(mover.here), "both": "on n1"}
@@ -179,12 +181,12 @@ def test_node_that_missed_a_copy_does_not_remove_it_from_a_third_node(mover):
     write(mover.there, {"received": "2"})
     (mover.n2.root.var / "sync/n2").mkdir(parents=True)
     (mover.n2.root.var / "sync/n2/svc!sync#1").write_text("2026-01-01 00:00:00.000000 +0000\n")
-    assert "n2 keeps 1 file " in mover.send()
+    assert "n2 keeps '" in mover.send()
 
 
 def test_empty_source_empties_nothing(mover):
     write(mover.there, {"only": "copy"})
-    assert "n2 keeps 1 file " in mover.send()
+    assert "n2 keeps '" in mover.send()
     assert contents(mover.there) == {"only": "copy"}
 
 
