@@ -66,7 +66,7 @@ PROMISED = {
         13  daemon-start deb1
         50  daemon-stop deb1
         55  disk SPARE works
-        95  daemon-start deb1
+        90  daemon-start deb1
         """,
 }
 # svc1 stops on deb1 in each of these, and a spare node starts it.

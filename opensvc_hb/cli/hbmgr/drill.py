@@ -28,6 +28,7 @@ from opensvc_hb.cli.hbmgr.history.move_outcome import (
     POLL_S,
     RETURN_LIMIT_S,
     failed_start_lines,
+    is_bad_compose_file,
     is_started,
     is_under_way,
     states_text,
@@ -45,7 +46,7 @@ from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.linux.network.listeners import FIRST_RANDOM_PORT
-from opensvc_hb.node.findings import findings_of
+from opensvc_hb.node.findings import finding_lines, findings_of
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, states_of
 
@@ -128,6 +129,7 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
     ports: list[Sequence[str]] = []
     for member in members:
         ports += _check_target(root, status["node"], peer, status["services"][member]["service"], procedure)
+    _warn_of_bad_compose_files(query_status(root), members, procedure)
     if trip["group"][1:]:
         procedure.report(f"these services move with {name}: {', '.join(trip['group'][1:])}")
     tested = {port for port, _address in ports}
@@ -178,6 +180,15 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
             f"Try a client after: hbmgr switch {name} --to {peer}"
         )
     return ExitCode.DONE
+
+
+def _warn_of_bad_compose_files(status: NodeStatus, names: Sequence[str], procedure: Procedure) -> None:
+    findings = [finding for finding in findings_of(status) if finding["service"] in names]
+    lines = finding_lines(status, filter(is_bad_compose_file, findings))
+    for line in lines:
+        procedure.report(f"warning: {line}")
+    if lines:
+        procedure.report("warning: repair that first: after its stop, this stack may start on no node")
 
 
 def _require_recent_peer(root: Root, status: NodeStatus, node: str) -> None:

@@ -181,6 +181,7 @@ class Compose:
         reply = self.run(argv, LIMIT_S)
         if reply.status != 0:
             remedy = f"for its own text, run  docker compose config  in {self.folder}"
+            remedy += " (on the disk of a stopped service: first hbmgr off and hbmgr mount)"
             raise ComposeFileError(f"compose cannot use {self.file}: {refusal_cause(reply.stderr)}; {remedy}")
         return reply
 

@@ -69,11 +69,10 @@ def _warn_before_move(root: Root, instances: Mapping[str, Any]) -> None:
 
 
 def _matters_after_move(finding: FindingStatus) -> bool:
-    from opensvc_hb.agent.support.findings import FindingKind
+    from opensvc_hb.cli.hbmgr.history.move_outcome import is_bad_compose_file
 
     is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
-    is_bad_compose_file = finding.get("facts", {}).get("kind") == FindingKind.COMPOSE_FILE.value
-    return is_local_data or is_bad_compose_file or finding["id"] == "node-unlike"
+    return is_local_data or is_bad_compose_file(finding) or finding["id"] == "node-unlike"
 
 
 def _instances_after_startup(root: Root, names: Optional[list[str]]) -> dict[str, Any]:

@@ -9,6 +9,7 @@ import contextlib
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.findings import FindingKind
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
 from opensvc_hb.node.findings import finding_lines, findings_of
@@ -19,6 +20,11 @@ RETURN_LIMIT_S = 10.0  # after this time the states are shown as they are
 ALARM_LIMIT_S = 3.0  # the time for the other node's alarm to arrive
 POLL_S = 0.2
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
+
+
+def is_bad_compose_file(finding: FindingStatus) -> bool:
+    """Tell whether a finding is about a stack that may start on no node once it is stopped."""
+    return finding.get("facts", {}).get("kind") == FindingKind.COMPOSE_FILE.value
 
 
 def is_under_way(service: ServiceStatus) -> bool:

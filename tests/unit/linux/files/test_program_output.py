@@ -42,7 +42,7 @@ def test_script_that_calls_compose_passes_on_no_password(stderr: str) -> None:
 
 def test_unknown_refusal_is_left_out_and_the_error_says_how_to_read_it() -> None:
     compose = Compose(lambda argv, _limit_s: CommandResult(tuple(argv), 1, "", "odd Marker"), "/opt/a/c.yaml")
-    with pytest.raises(ComposeFileError, match=r"docker compose config  in /opt/a$") as raised:
+    with pytest.raises(ComposeFileError, match=r"docker compose config  in /opt/a ") as raised:
         compose.query("config")
     assert "Marker" not in str(raised.value)
 

@@ -175,6 +175,18 @@ def finding_on_n2(finding_id, subject, text):
     return {"id": finding_id, "service": "web", "node": "n2", "subject": subject, "text": text, "command": ""}
 
 
+def test_drill_warns_before_its_question_if_compose_refuses_the_files(place, monkeypatch):
+    daemon = Daemon(monkeypatch)
+    refusal = finding_on_n2("not-checked", "container#1", "compose cannot use its file")
+    daemon.findings.append({**refusal, "facts": {"kind": "compose-file"}})
+    lines = []
+    monkeypatch.setattr(daemon.run, "report", lines.append)
+    with pytest.raises(HbError, match="--yes"):
+        drill.run_drill("web", False, place, daemon.run)
+    assert daemon.switched == []
+    assert [line for line in lines if "compose cannot use its file" in line]
+
+
 def test_drill_moves_service_back_at_once_if_it_goes_down_after_its_start(place, monkeypatch):
     """The wait for its ports would lengthen the outage."""
     daemon = Daemon(monkeypatch)
