@@ -3,7 +3,9 @@
 After a takeover the running node has the older data. So once another node has run the service, the next copy
 asks it which files it has changed since its last copy. These stay in their place, and are listed here until
 they are equal or an operator empties the list. The daemon's epochs tell who has run the service, also of a
-node with an older release. Runs in: a child process of a sync action; a status.
+node with an older release. The first copy to a node replaces only what is older there.
+
+Runs in: a child process of a sync action; a status.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ import os
 import re
 import tempfile
 from pathlib import Path
-from typing import NamedTuple, Optional, Sequence
+from typing import Callable, Collection, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, ResourceContext, remote, synchronize
 from opensvc_hb.linux.kernel_files import text_of
@@ -79,7 +81,13 @@ class PeerWrites:
         return _text_of(path) == str(self._epoch)
 
     def files_to_keep(
-        self, peer: Peer, dst: str, doomed: Sequence[bytes], is_source_empty: bool, limit_s: float
+        self,
+        peer: Peer,
+        dst: str,
+        doomed: Sequence[bytes],
+        is_source_empty: bool,
+        files_not_older: Callable[[], Collection[bytes]],
+        limit_s: float,
     ) -> list[bytes]:
         """Return and record those of the `doomed` files that must stay; raises ActionError."""
         try:
@@ -90,6 +98,8 @@ class PeerWrites:
                 facts = self._ask(peer, dst, doomed, limit_s)
                 since = 0.0 if is_source_empty else self._own_writes_since(facts)
                 kept = [name for name, at in facts.changed_at.items() if since is not None and at > since]
+                if since is None and peer.has_stamps and not facts.stamp:  # no copy has brought these files
+                    kept = sorted(facts.changed_at.keys() & files_not_older())
             else:
                 kept = []
             self._folder.mkdir(parents=True, exist_ok=True)

@@ -13,6 +13,7 @@ import math
 import shlex
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 from typing import NoReturn, Sequence
 
@@ -228,9 +229,11 @@ class Rsync(RsyncCopy):
         if options["dstfs"]:
             self._require_mounted(peer, options["dstfs"])
         peer_writes = PeerWrites(self.context, self.rid, peer.node)
-        doomed = self._doomed_files(peer, flags, source_paths)
+        doomed = self._dry_run(peer, [*FLAGS, *flags], source_paths)
         is_empty = all(Path(path).is_dir() and not names_in(path) for path in source_paths)
-        kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, self.transfer_limit_s)
+        not_older = partial(self._files_not_older, peer, flags, source_paths)
+        limit_s = self.transfer_limit_s
+        kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, not_older, limit_s)
         if len(kept) > KEPT_FILES_MAX:
             self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
         replaced = sorted(set(doomed).difference(kept))
@@ -248,9 +251,16 @@ class Rsync(RsyncCopy):
             summary += " (some went away meanwhile)"
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
 
-    def _doomed_files(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> list[bytes]:
-        """Return the files that a copy would delete or replace on a peer."""
-        args = [*FLAGS, *(arg for arg in flags if arg not in ("-q", "--quiet"))]
+    def _files_not_older(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> set[bytes]:
+        """Return the files of a peer that are missing here, or differ and are not older than ours."""
+        differing = self._dry_run(peer, [*FLAGS, *flags, "--checksum"], source_paths)
+        deleting_nothing = [flag for flag in (*FLAGS, *flags) if not flag.startswith("--del")]
+        older = self._dry_run(peer, [*deleting_nothing, "--update"], source_paths)
+        return set(differing).difference(older)
+
+    def _dry_run(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> list[bytes]:
+        """Return the files that a copy with these options would delete or replace on a peer."""
+        args = [arg for arg in flags if arg not in ("-q", "--quiet")]
         args += ["--dry-run", "--existing", "--out-format=%i %n"]
         argv = remote.rsync_argv(args, source_paths, f"{peer.node}:{self.options['dst']}")
         dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)

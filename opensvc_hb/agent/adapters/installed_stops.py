@@ -103,11 +103,19 @@ class AgentsMoveCopy(MoveCopy):
         return _UnstampedRun(self._loader, service, self._log, Options(), True, lock_fd, Progress())
 
 
+class _AgentsPeer(Peer):
+    """A node that has got its earlier copies from the agent."""
+
+    @property
+    def has_stamps(self) -> bool:
+        return False
+
+
 class _UnstampedRun(SyncRun):
     """Only the transfers: the other node's `svcmgr` is the agent's."""
 
     def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:
-        return [Peer(node, str(self.loader.root.top)) for node in nodes]
+        return [_AgentsPeer(node, str(self.loader.root.top)) for node in nodes]
 
     def _finish_on_peers(self, reached_peers: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
         pass

@@ -170,7 +170,11 @@ def test_files_that_the_other_node_wrote_before_a_takeover_stay_until_they_are_f
 def test_node_keeps_its_files_only_if_it_may_have_run_without_a_last_copy(mover, epoch, last_copy, is_kept):
     write(mover.here, {"a": "1"})
     write(mover.there, {"line\nbreak": "2"})
-    (mover.n2.root.var / "sync/n2").mkdir(parents=True)
+    for site, node in ((mover.n1, "n1"), (mover.n2, "n2")):  # both have the stamp of an earlier copy
+        stamp = site.root.var / f"sync/{node}/svc!sync#1"
+        stamp.parent.mkdir(parents=True, exist_ok=True)
+        stamp.write_text("2026-01-01 00:00:00.000000 +0000\n")
+        os.utime(stamp, (1, 1))
     (mover.n2.root.var / "sync/n2/svc.last-copy").write_text(last_copy)
     mover.epochs.update(n2=epoch)
     assert (mover.send() is not None, (mover.there / "line\nbreak").exists()) == (is_kept, is_kept)
@@ -182,6 +186,15 @@ def test_node_that_missed_a_copy_does_not_remove_it_from_a_third_node(mover):
     (mover.n2.root.var / "sync/n2").mkdir(parents=True)
     (mover.n2.root.var / "sync/n2/svc!sync#1").write_text("2026-01-01 00:00:00.000000 +0000\n")
     assert "n2 keeps '" in mover.send()
+
+
+def test_first_copy_replaces_only_what_is_older_on_the_other_node(mover):
+    write(mover.there, {"older": "old", "newer": "only copy", "only there": "only copy", "equal": "same"})
+    write(mover.here, {"older": "new version", "newer": "old", "equal": "same", "only here": "new"})
+    for path in (mover.there / "older", mover.here / "newer", mover.here / "equal"):
+        os.utime(path, (1, 1))
+    assert "n2 keeps 2 files" in mover.send()
+    assert contents(mover.there) == {**contents(mover.here), "newer": "only copy", "only there": "only copy"}
 
 
 def test_empty_source_empties_nothing(mover):

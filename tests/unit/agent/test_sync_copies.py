@@ -307,6 +307,10 @@ def data(pair, more=""):
     (pair.n1.top / "list1").write_text("3")
     (pair.n2.top / "copy/data").mkdir(parents=True)
     (pair.n2.top / "copy/data/old").write_text("")
+    for site, node in ((pair.n1, "n1"), (pair.n2, "n2")):  # an earlier copy has brought that file
+        stamp = site.root.var / f"sync/{node}/svc!sync#1"
+        stamp.parent.mkdir(parents=True, exist_ok=True)
+        stamp.write_text("2026-01-01 00:00:00.000000 +0000\n")
 
 
 def test_data_sync_runs_triggers_before_and_after_copying(pair):
