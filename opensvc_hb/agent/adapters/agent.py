@@ -105,6 +105,18 @@ class Agent(abc.ABC):
         """Stop a service, and kill after `grace_s` all programs but the `_patient_rids`."""
         return self.stop(svcname, grace_s=grace_s)
 
+    def _complete_guardians_kill(self, svcname: str) -> bool:
+        """If the guardian has killed the service, end what no kill ends; tell whether nothing is left."""
+        if not started_flag.was_killed_by_guardian(self._root, svcname):
+            return False
+        try:
+            service = self.loader().running(svcname)
+            for application in belongings_of(service).values():
+                application.complete_kill()
+            return probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
+        except HbError:  # the probe that follows reports the error
+            return False
+
     def _move_copy(self, svcname: str, copy: DataCopy) -> MoveCopy:
         return MoveCopy(self.loader(), svcname, copy)
 

@@ -156,18 +156,6 @@ class EmbeddedAgent(Agent):
             self._clear_started_flag(svcname, last_lock_use)
         return replace(probe_result, document=None)  # it lacks the heartbeat and the alarms
 
-    def _complete_guardians_kill(self, svcname: str) -> bool:
-        """If the guardian has killed the service, end what no kill ends; tell whether nothing is left."""
-        if not started_flag.was_killed_by_guardian(self._root, svcname):
-            return False
-        try:
-            service = self.loader().running(svcname)
-            for application in belongings_of(service).values():
-                application.complete_kill()
-            return probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
-        except HbError:  # the probe that follows reports the error
-            return False
-
     def _status_to_verify(self, service: Service) -> dict[str, Any]:
         """Launchers are probed regardless of the hb status, because the daemon may wait for this result."""
         members = (member for member in service.members if member.group not in ("hb", "sync"))

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.adapters import address_proof, installed_commands, installed_recovery
-from opensvc_hb.agent.adapters.agent import VERIFY_PROBE_LIMIT_S, Agent
+from opensvc_hb.agent.adapters.agent import Agent
 from opensvc_hb.agent.adapters.declaration import Declarations, file_digest, read_timeout_s
 from opensvc_hb.agent.adapters.declare import valid_monitoring
 from opensvc_hb.agent.adapters.installed_commands import QUERY_TIMEOUT_S
@@ -32,7 +32,7 @@ from opensvc_hb.agent.monitoring.resource_monitor import ready_within_s, restart
 from opensvc_hb.agent.resource import ActionError, CommandResult, TimedOutError
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
-from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of
+from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support import saved_config
@@ -377,18 +377,6 @@ class InstalledAdapter(Agent):
             started_flag.clear_started(self._root, svcname)
             self._forget_start(svcname)
         return result
-
-    def _complete_guardians_kill(self, svcname: str) -> bool:
-        """If the guardian has killed the service, end what no kill ends; tell whether nothing is left."""
-        if not started_flag.was_killed_by_guardian(self._root, svcname):
-            return False
-        try:
-            service = self.loader().running(svcname)
-            for application in belongings_of(service).values():
-                application.complete_kill()
-            return probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN
-        except HbError:  # the probe that follows reports the error
-            return False
 
     def _status_to_verify(self, service: Service) -> dict[str, Any]:
         document = self._augment(service, self._status(service.name))
