@@ -29,6 +29,7 @@ FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 NEW = "[fs#4]\ntype = fake\nfile = FILE:d\n"
 KEPT = "var/lib/opensvc/replaced/svc.sync.1"
 POSTSYNC = "INFO SVC exec 'svcmgr -s svc --waitlock 3600 postsync' on node n2"
+EARLIER_STAMP = "2026-01-01 00:00:00.000000 +0000\n"
 NOT_UP = [
     "INFO SVC.SYNC#I0 won't sync this resource for a service not up",
     "INFO SVC nothing was sent: run this command on the node that runs the service",
@@ -310,7 +311,7 @@ def data(pair, more=""):
     for site, node in ((pair.n1, "n1"), (pair.n2, "n2")):  # an earlier copy has brought that file
         stamp = site.root.var / f"sync/{node}/svc!sync#1"
         stamp.parent.mkdir(parents=True, exist_ok=True)
-        stamp.write_text("2026-01-01 00:00:00.000000 +0000\n")
+        stamp.write_text(EARLIER_STAMP)
 
 
 def test_data_sync_runs_triggers_before_and_after_copying(pair):
@@ -401,7 +402,9 @@ def test_failed_rsync_transfer_is_reported_with_its_reason(pair, more, reason):
     assert lines[1].startswith(head + reason)
     assert lines[2:] == [POSTSYNC]
     assert not (top / "after").exists()
-    assert [path.name for path in (pair.n2.root.var / "sync/n2").iterdir()] == ["svc!sync#i0"]
+    stamps = pair.n2.root.var / "sync/n2"
+    assert (stamps / "svc!sync#i0").exists()
+    assert (stamps / "svc!sync#1").read_text() == EARLIER_STAMP
 
 
 def test_invalid_sync_sections_are_refused(pair):
