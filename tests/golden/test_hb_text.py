@@ -114,9 +114,17 @@ def test_short_status_page_still_shows_warnings_and_missing_split_brain_protecti
     )
 
 
-def test_hbmgr_without_arguments_lists_the_most_used_commands(capsys, check):
+def test_hbmgr_without_arguments_names_the_first_step_only_on_a_new_node(
+    capsys, check, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     assert run([]) == 2
-    check("help-daily.txt", capsys.readouterr().out)
+    on_new_node = capsys.readouterr().out
+    check("help-short.txt", on_new_node)
+    (tmp_path / "etc/opensvc/hb").mkdir(parents=True)
+    (tmp_path / "etc/opensvc/hb/nodes").write_text("n1\nn2\n")
+    assert run([]) == 2
+    assert capsys.readouterr().out.splitlines() == on_new_node.splitlines()[:-1]
 
 
 def test_the_status_page_puts_alarms_first(world, check):

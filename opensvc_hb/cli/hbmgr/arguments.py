@@ -14,7 +14,7 @@ from typing import Any, Callable, Collection, Mapping, NamedTuple, Optional, Seq
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.command_list import DAILY, OTHER_GROUPS, Groups, all_entries
+from opensvc_hb.cli.hbmgr.command_list import MAIN_GROUPS, OTHER_GROUPS, Groups, all_entries
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import Root
 
@@ -25,8 +25,8 @@ exit status:
 """
 
 STOP_VERBS_HELP = (
-    "Which word ends a service? off, on all nodes. freeze-stop: on this node alone. stop: here, and it may "
-    "start again at once. hold lets it run; force-stop, after a repair by hand, runs nothing."
+    "To stop a service for good, use off. freeze-stop stops it on this node, and another node takes it. "
+    "After stop, it may start again at once. hold and force-stop stop nothing."
 )
 
 # Maps command names known from other cluster software to our equivalent commands.
@@ -80,11 +80,15 @@ class HbmgrParser(argparse.ArgumentParser):
             "",
             "Show and control the services of the cluster from this node.",
         ]
-        lines += [*self._grouped(DAILY), "", *textwrap.wrap(STOP_VERBS_HELP, WIDTH, break_on_hyphens=False)]
-        return "\n".join([*lines, *self._grouped(OTHER_GROUPS), "", HELP_EPILOGUE])
+        lines += self._grouped(MAIN_GROUPS)
+        lines += ["", "The other commands are needed less often.", *self._grouped(OTHER_GROUPS), ""]
+        lines += textwrap.wrap(STOP_VERBS_HELP, WIDTH, break_on_hyphens=False)
+        return "\n".join([*lines, "", HELP_EPILOGUE])
 
-    def daily_help(self) -> str:
-        return "\n".join(["usage: hbmgr COMMAND", *self._grouped(DAILY), "", "All commands: hbmgr help"])
+    def short_help(self) -> str:
+        return "\n".join(
+            ["usage: hbmgr COMMAND", *self._grouped(MAIN_GROUPS), "", "All commands: hbmgr help"]
+        )
 
     def _grouped(self, groups: Groups) -> list[str]:
         lines = []

@@ -13,7 +13,7 @@ from typing import NoReturn, Optional, Sequence
 
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.cli.hbmgr.arguments import load_command, make_parser, reorder_arguments
-from opensvc_hb.cli.hbmgr.asking import NoCluster, is_unconfigured, print_json
+from opensvc_hb.cli.hbmgr.asking import NO_CLUSTER_TEXT, NoCluster, is_unconfigured, print_json
 from opensvc_hb.cli.hbmgr.command_list import all_entries
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.paths import root
@@ -27,7 +27,9 @@ def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
 def run(argv: Sequence[str]) -> ExitCode:
     """Run one command; return its exit code or raise an HbError."""
     if not argv:
-        print(make_parser(only=()).daily_help())
+        print(make_parser(only=()).short_help())
+        if is_unconfigured(root()):
+            print(NO_CLUSTER_TEXT)
         return ExitCode.USAGE
     options = _parse(argv)
     command = load_command(options.command)

@@ -18,53 +18,54 @@ class Entry(NamedTuple):
 
 Groups = Mapping[str, Sequence[Entry]]  # the commands by their heading in the help
 
-# The commands that most people need on most days.
-DAILY: Groups = {
-    "show the state": [
+# The commands that each user needs, in the order in which a new user needs them.
+MAIN_GROUPS: Groups = {
+    "first steps": [
+        Entry("demo", "demo", "watch a takeover between two temporary nodes on this machine"),
+        Entry("setup", "setup.run", "make two nodes a cluster, or add a node to one"),
+        Entry("add", "add.command", "make an application a service of the cluster; asks for details"),
+    ],
+    "see what happens": [
         Entry("status", "status.command", "show alarms, peers, links and services"),
-        Entry("links", "status.command", "show each line of the monitor file, with counters"),
         Entry("check", "commands.check", "report problems, and how to fix them"),
-        Entry("web", "web.command", "show the cluster as a page in a browser; it only reads"),
-    ],
-    "show the history": [
         Entry("events", "history.events", "show when a service moved, and why; without SVC, all decisions"),
-        Entry("report", "report.command", "write a page for a browser: where services ran, their outages"),
     ],
-    "run a service": [
-        Entry(
-            "add", "add.command", "write the file of a new service on all nodes; asks for what no option says"
-        ),
-        Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
+    "daily work": [
         Entry("sync", "add.sync", "give the other nodes the running node's files and images"),
-        Entry("retry", "commands.services", "try again what failed to start or stop, after its repair"),
-        Entry("remove", "add.remove", "stop a service on all nodes and remove its file; its data stay"),
-    ],
-    "move a service": [
-        Entry("switch", "commands.services", "move a service to another node; with --to NODE, on any node"),
-        Entry("giveback", "commands.services", "move a service to the first of its nodes that can take it"),
-        Entry("drill", "drill", "move a service to another node and back, and tell how long it was away"),
-    ],
-    "end a service, or work on it": [
-        Entry("off", "commands.services", "end a service wherever it runs, and keep it off on all nodes"),
-        Entry("hold", "commands.services", "leave a service as it is on all nodes while you work on it"),
-    ],
-    "work on this node": [
+        Entry("switch", "commands.services", "move a service to another node; --to NODE chooses that node"),
+        Entry("off", "commands.services", "stop a service wherever it runs, and keep it off on all nodes"),
+        Entry("on", "commands.services", "have a service run, also a new one, on any of its nodes"),
         Entry("standby", "commands.node", "move a node's services away; it starts none until online"),
         Entry("online", "commands.node", "end a node's standby"),
-        Entry("leave", "commands.node", "hand the services to the other nodes, and end the daemon"),
-        Entry("reload", "commands.node", "have the daemon read its files again"),
     ],
 }
 
 OTHER_GROUPS: Groups = {
-    "on this node alone": [
+    "work on a service": [
+        Entry("hold", "commands.services", "maintenance mode: leave a service as it is on all nodes"),
+        Entry("retry", "commands.services", "try again what failed to start or stop, after its repair"),
+        Entry("drill", "drill", "move a service to another node and back, and time its outage"),
+        Entry("giveback", "commands.services", "move a service to the first of its nodes that can take it"),
+        Entry("remove", "add.remove", "stop a service on all nodes and remove its file; its data stay"),
+    ],
+    "show more": [
+        Entry("links", "status.command", "show each line of the monitor file, with counters"),
+        Entry("web", "web.command", "show the cluster as a page in a browser; it only reads"),
+        Entry("report", "report.command", "write a page for a browser: where services ran, their outages"),
+    ],
+    "this node's daemon": [
+        Entry("reload", "commands.node", "have the daemon read its files again"),
+        Entry("leave", "commands.node", "hand the services to the other nodes, and end the daemon"),
+        Entry("daemon", "commands.node", "run the daemon in the foreground"),
+    ],
+    "a service on this node alone": [
         Entry("stop", "commands.services", "stop a service here; it may start again at once, here or there"),
         Entry("start", "commands.services", "start a service here, as far as the rules permit"),
         Entry("freeze-stop", "commands.services", "stop a service here, and keep it from starting here"),
         Entry(
             "freeze-start",
             "commands.services",
-            "keep a service as it runs here, daemon or no daemon: maintenance",
+            "keep a service running here, even without the daemon",
         ),
         Entry("unfreeze", "commands.services", "give a frozen service back to the heartbeat"),
     ],
@@ -85,15 +86,12 @@ OTHER_GROUPS: Groups = {
         Entry("fence", "fence", "show and test the devices that switch other nodes off"),
     ],
     "set up and inspect": [
-        Entry("setup", "setup.run", "make two nodes a cluster, or add a node to one"),
         Entry("keygen", "keygen", "make the cluster's key, or take the next step of its rotation"),
         Entry("config", "commands.check", "check nodes, monitor, key, hb.conf and the services' files"),
         Entry("clear-disk", "provisioning.heartbeat_disks", "erase a disk that the heartbeat will use"),
         Entry("agent", "agent", "tell which OpenSVC agent starts and stops the services"),
-        Entry("daemon", "commands.node", "run this node's daemon in the foreground"),
     ],
-    "try it out, or install it with pip": [
-        Entry("demo", "demo", "watch a takeover between two temporary nodes on this machine"),
+    "install with pip": [
         Entry("install", "installation", "after pip: install or renew the units, commands and manuals"),
         Entry("uninstall", "installation", "hand the services over, and remove the files of install"),
     ],
@@ -119,7 +117,7 @@ OTHER_GROUPS: Groups = {
 def all_entries() -> dict[str, Entry]:
     """Return each command's entry by its name."""
     entries = {}
-    for group in (*DAILY.values(), *OTHER_GROUPS.values()):
+    for group in (*MAIN_GROUPS.values(), *OTHER_GROUPS.values()):
         for entry in group:
             entries[entry.name] = entry
     return entries
