@@ -65,9 +65,8 @@ nav:
   - Explanations:
       - how-it-works.md
       - lease.md
-      - fencing-turns.md
       - safety.md
-      - verdict.md
+      - findings.md
   - "Reference: commands":
       - hbmgr.1.md
       - svcmgr.1.md
@@ -80,12 +79,10 @@ nav:
       - service-file.md
       - svc.env.5.md
       - cluster-files.md
-      - absent-node.md
       - hb.conf.5.md
   - "Reference: services":
       - application-types.md
       - containers.md
-      - stacks-reference.md
       - storage.md
       - copies.md
       - data.md
@@ -96,7 +93,6 @@ nav:
   - "Reference: status":
       - states.md
       - alarms.md
-      - findings.md
       - node-checks.md
       - outputs.md
   - "Reference: takeovers":

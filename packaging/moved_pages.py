@@ -1,4 +1,4 @@
-"""The pages that messages of earlier releases name, and that now only link to their subject.
+"""The pages that earlier releases had, and that now only link to their subject.
 
     python3 packaging/moved_pages.py FOLDER
 
@@ -9,6 +9,16 @@ import sys
 from pathlib import Path
 
 MOVED_PAGES = {
+    "absent-node.md": """\
+# Moved: a node was away
+
+See [If a node is down](sync.md#if-a-node-is-down).
+""",
+    "fencing-turns.md": """\
+# Moved: who fences whom
+
+See [Fence devices](fence-devices.md#who-fences-whom).
+""",
     "monitoring.md": """\
 # Moved: monitored resources
 
@@ -35,10 +45,20 @@ See [Troubleshooting](troubleshooting.md), or the tasks on [the first page](inde
 - [Change the timeout, links or key](change-cluster.md)
 - [Add, replace or remove a node](more-nodes.md)
 """,
+    "stacks-reference.md": """\
+# Moved: several stacks in one service
+
+See [Containers and compose](containers.md#several-stacks-in-one-service).
+""",
     "two-nodes.md": """\
 # Moved: two nodes
 
 See [the tutorial](tutorial.md).
+""",
+    "verdict.md": """\
+# Moved: what "all is well" means
+
+See [The verdict and its findings](findings.md).
 """,
     "vote.md": """\
 # Moved: etcd as a witness

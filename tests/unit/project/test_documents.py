@@ -54,6 +54,13 @@ def test_every_guide_that_a_release_names_still_exists(source_of, commit):
     assert gone <= MOVED_PAGES.keys()
 
 
+def test_every_page_of_the_last_release_keeps_its_address(source_of):
+    """People keep links to the site."""
+    pages = {page.name for page in source_of(released.LAST).glob("docs/*.md")}
+    assert pages
+    assert pages - {page.name for page in PAGES} <= MOVED_PAGES.keys()
+
+
 def test_the_navigation_of_the_site_lists_each_page_once():
     """`make site` fails otherwise, and `make test` does not run it."""
     listed = re.findall(r"[ /]([\w.-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
