@@ -83,7 +83,7 @@ def green_outputs(status):
         ({"relations": "app/parents/db", "nodes": 3}, "freeze-stop db on deb2", "protected", "all is well"),
         ({}, "off db on deb1", "protected", "all is well; 1 service is off"),
         ({}, "freeze-stop app on deb2", "chosen", "it is frozen on deb2; on deb2: hbmgr unfreeze app"),
-        ({}, "freeze-start app on deb1", "chosen", "it is frozen on deb1 (maintenance mode)"),
+        ({}, "freeze-start app on deb1", "chosen", "it is frozen on deb1 while it runs"),
         ({}, "hold app on deb1", "chosen", "it is held"),
         ({}, "standby deb2 on deb1 entering", "chosen", "2 services are not protected by choice"),
         ({"relations": "app/hard_anti_affinity/db"}, "calm", "chosen", "hard_anti_affinity = db keeps it"),

@@ -90,7 +90,7 @@ class SlotView:
     is_blank: bool = False  # the slot has never been written
     dead_node_tags: frozenset[int] = frozenset()  # the nodes that must not claim the writer's lease
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
-    maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in maintenance mode
+    maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in FROZEN_START
     heeds_promises: bool = False  # whether the writer's release obeys each restart promise in our slot
     has_lease_level: bool = False  # whether the writer's lease may stand in for its fence devices
 

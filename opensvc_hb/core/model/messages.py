@@ -189,7 +189,7 @@ class LeaseBlock:
     # lease against such a node, so that node must not claim it.
     dead_node_tags: frozenset[int] = frozenset()
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
-    # the `service_tag` of each service in maintenance mode. Such a service outlives the writer's lease.
+    # the `service_tag` of each service in FROZEN_START. Such a service outlives the writer's lease.
     maintenance_tags: frozenset[int] = frozenset()
     # whether the writer's release obeys each restart promise in a slot. 0.5.0 overlooks a promise if it still
     # has an older one of that node.
@@ -238,7 +238,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
 def notice_after(beat: Beat) -> Optional[Beat]:
     """Return the notice for a crash after this beat; None if such a crash is no restart."""
     # The notice reports no states and permits nothing. It keeps all that restrains a peer: the waivers, the
-    # services in maintenance mode, the timeout and the poison pills.
+    # services in FROZEN_START, the timeout and the poison pills.
     if not beat.crash_promise_s:
         return None
     return replace(

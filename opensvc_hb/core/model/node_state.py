@@ -259,7 +259,7 @@ class Peer:
     promise: RestartPromise = RestartPromise()  # the peer's restart grace period; stored before we ack it
     left_until: Optional[float] = None  # until when the peer's clean exit permits starts; None if not left
     has_left: bool = False  # whether the newest beat is the final one of a clean exit, however old it is
-    # the services that the peer runs in maintenance mode (FROZEN_START), or failed to stop when it left
+    # the services that the peer runs in FROZEN_START, or failed to stop when it left
     maintenance: frozenset[str] = frozenset()
     failed_to_stop: frozenset[str] = frozenset()  # the services that the peer failed to stop when it left
     confirmed_dead: bool = False  # whether an operator or fencing confirmed its death; a beat clears it

@@ -47,7 +47,7 @@ class StoredPeer:
 
     incarnation: int = 0  # the peer's highest accepted incarnation
     restarting_for_s: float = 0.0  # the peer's restart grace period, if still open, in seconds; 0 for none
-    # the services that the peer runs in maintenance mode, or failed to stop when it left
+    # the services that the peer runs in FROZEN_START, or failed to stop when it left
     maintenance: tuple[str, ...] = ()
     confirmed_dead: bool = False  # the peer was confirmed dead, and has not been heard since
     longest_timeout_s: float = 0.0  # the longest heartbeat timeout that the peer announced last; 0 if unknown

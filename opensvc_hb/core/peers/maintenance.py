@@ -40,7 +40,7 @@ def update_exemptions(turn: Turn) -> None:
 
 
 def on_slot_read(turn: Turn, event: LinkDrained) -> None:
-    """Record the services that a peer's slot shows in maintenance mode, unless its beats report on them."""
+    """Record the services that a peer's slot shows in FROZEN_START, unless its beats report on them."""
     slot = event.slot
     if slot is None or not slot.maintenance_tags:
         return

@@ -37,7 +37,7 @@ _BOOT_LEFTOVER_STATES = frozenset({State.STOP_FAILED, State.STOPPING})
 
 def needs_lease(state: NodeState, instance: Instance) -> bool:
     """Tell whether an instance may be active here and must be stopped when the lease expires."""
-    # A service in maintenance mode that every peer has acknowledged needs no lease, since no peer takes over.
+    # A service in FROZEN_START that every peer has acknowledged needs no lease, since no peer takes over.
     # Resources that the boot activated need none either, unless their stop failed: a reset would not help.
     if instance.health.after_boot and instance.state in _BOOT_LEFTOVER_STATES:
         return False

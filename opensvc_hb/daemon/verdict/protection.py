@@ -109,7 +109,7 @@ class ServiceJudge:
             held = dict.fromkeys(answers, chosen("it is held", f"hbmgr on {name}"))
             return replace(_concluded(Protection.CHOSEN, "held", command("hbmgr", "on", name)), answers=held)
         if state is State.FROZEN_START and not self.state.config.policies.takeover_frozen:
-            cause = f"it is frozen on {active_node} (maintenance mode), so no node would take it over"
+            cause = f"it is frozen on {active_node} while it runs, so no node would take it over"
             fix = self._unfreeze_fix(name, active_node)
             verdict = _concluded(Protection.CHOSEN, "frozen", fix, active=active_node)
             return replace(verdict, answers=dict.fromkeys(answers, chosen(cause)))

@@ -496,7 +496,7 @@ _VERDICT = {
     "protection-unknown/waiting": "it waits for its start",
     "unprotected-by-choice": "no node could take it over: " + _SPARES,
     "unprotected-by-choice/frozen": (
-        "it is frozen on {active} (maintenance mode), so no node would take it over; on {active}:"
+        "it is frozen on {active} while it runs, so no node would take it over; on {active}:"
     ),
     "unprotected-by-choice/frozen-everywhere": (
         "it runs on no node, because it is frozen on all; to start it:"

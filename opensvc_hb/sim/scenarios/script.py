@@ -152,7 +152,7 @@ class ScriptRunner:
         services: Optional[Mapping[str, Service]] = None,
         # whether operators respect the lease's assumptions: they confirm a node dead only when it is off,
         # heed the answer's warning, and erase a store only while its machine is off and the store is not the
-        # only record of a restart or of maintenance mode
+        # only record of a restart or of FROZEN_START
         is_honest: bool = False,
     ) -> None:
         self.world = world
