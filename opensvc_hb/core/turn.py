@@ -365,13 +365,16 @@ def plan_copy(turn: Turn, instance: Instance, purpose: Purpose, is_required: boo
     instance = pending_stop.with_copy_need(instance, CopyNeed.REQUIRED if is_required else CopyNeed.TRIED)
     if copy_of_stop(turn.current(), instance, purpose) is None:
         reason = "its disk has failed" if instance.health.has_lost_storage else "no other node can take them"
-        journal_uncopied_data(turn, instance, reason)
+        instance = report_uncopied_data(turn, instance, reason)
     return instance
 
 
-def journal_uncopied_data(turn: Turn, instance: Instance, reason: str) -> None:
+def report_uncopied_data(turn: Turn, instance: Instance, reason: str) -> Instance:
+    """Raise the alarm, and warn each operator who waits for the stop."""
     text = "the last copy of its data has failed: another node would start it with older data"
     turn.journal(instance.service, "alarm", text, reason, "B7")
+    warning = f"the last copy of its data has failed, so only {turn.config.node} has the newest files"
+    return replace(instance, pending=tuple(replace(waiter, warning=warning) for waiter in instance.pending))
 
 
 def order_stop(
@@ -495,7 +498,7 @@ def _reply_to_waiters(turn: Turn, instance: Instance, reason: str) -> Instance:
         elif waiter.verb is Verb.FREEZE_STOP and instance.state is State.FROZEN_STOP:
             why_down = outage_reason(turn.current(), instance.service)
             text += f"; nobody takes it now: {why_down}" if why_down else ""
-        turn.reply(waiter.command_id, code, text)
+        turn.reply(waiter.command_id, code, waiter.with_warning(text))
     return turn.put(replace(instance, pending=tuple(open_waiters)))
 
 

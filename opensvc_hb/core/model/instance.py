@@ -121,6 +121,10 @@ class Waiter:
     deadline: float = math.inf  # the time when the command is answered, whatever its outcome
     wanted_node: str = ""  # the node that a switch has named; set when the hand-over begins
     reply_after_probe: str = ""  # the reply if the service keeps its state until a probe has ended
+    warning: str = ""  # what went wrong without failing the command; added to the reply
+
+    def with_warning(self, reply_text: str) -> str:
+        return f"{reply_text}; warning: {self.warning}" if self.warning else reply_text
 
 
 @dataclass(frozen=True)

@@ -277,8 +277,10 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     if was_refused and recover_failed_stop(turn, instance, action, event):
         return
     has_failed_copy = action.copies_data and event.exit_status == NOT_COPIED and not was_skipped
-    if has_failed_copy and recover_failed_copy(turn, instance, action, event):
-        return
+    if has_failed_copy:
+        if recover_failed_copy(turn, instance, action, event):
+            return
+        instance = turn.instances[instance.service]
     # If the stop's worker died, repeat the stop, but only once.
     if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:
         _repeat_stop(turn, instance, action)

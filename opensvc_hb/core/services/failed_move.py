@@ -20,7 +20,7 @@ from opensvc_hb.core.rules.situation import LeaseLoss
 from opensvc_hb.core.services.resource_monitor import begin_by
 from opensvc_hb.core.services.switchover import is_up_on_peer
 from opensvc_hb.core.storage import reservations
-from opensvc_hb.core.turn import Turn, change_state, journal_uncopied_data, stop_verb
+from opensvc_hb.core.turn import Turn, change_state, report_uncopied_data, stop_verb
 from opensvc_hb.core.writers import next_start, pending_stop
 from opensvc_hb.errors import NEEDS_A_PERSON, NOT_COPIED, ExitCode
 
@@ -82,7 +82,7 @@ def recover_failed_copy(turn: Turn, instance: Instance, action: RunningAction, e
     if is_required and has_lease and not was_killed and _may_start_again(turn, instance, may_stay=False):
         _start_here_again(turn, instance, "B6", event.detail)
         return True
-    journal_uncopied_data(turn, instance, event.detail)
+    instance = turn.put(report_uncopied_data(turn, instance, event.detail))
     if not is_required:
         return False
     # The action has ended after the programs, and has left the storage up.

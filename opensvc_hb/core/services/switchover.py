@@ -297,7 +297,8 @@ def _end_move(
             is_wrong_node = bool(runs_on and waiter.note) and waiter.wanted_node not in runs_on
             exit_code = ExitCode.FAILED if is_wrong_node else code
             note_suffix = f", but {waiter.note}" if is_wrong_node else ""
-            turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{note_suffix}")
+            reply_text = f"{instance.service}: {text}{note_suffix}"
+            turn.reply(waiter.command_id, exit_code, waiter.with_warning(reply_text))
     others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
     failure = "" if code is ExitCode.DONE else text

@@ -95,6 +95,19 @@ def test_shutdown_goes_on_with_an_alarm_and_leaves_time_for_the_stop():
     assert (state.instances["svc1"].state, rules(effects, "alarm")) == (State.STOPPED, ["B7"])
 
 
+def test_operator_who_waits_for_a_stop_is_warned_of_its_failed_last_copy():
+    _, effects = fail_copy(command(node(), Verb.FREEZE_STOP)[0])
+    (reply,) = answers(effects)
+    assert reply.code is ExitCode.DONE
+    assert "only deb1 has the newest files" in reply.text
+
+
+def test_forced_switch_keeps_the_warning_of_a_failed_last_copy_for_its_answer():
+    state, _ = fail_copy(command(node(), Verb.SWITCH, force=True)[0])
+    (waiter,) = state.instances["svc1"].pending
+    assert "only deb1 has the newest files" in waiter.with_warning("")
+
+
 def test_shutdown_does_not_wait_for_a_copy_to_a_node_that_has_left():
     _, effects = shut_down(node(liveness=Liveness.LEFT))
     assert [stop.copy for stop in only(effects, fx.RunAction)] == [None]
