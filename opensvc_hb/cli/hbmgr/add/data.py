@@ -41,8 +41,20 @@ class Holders(NamedTuple):
         return False
 
     @property
+    def conflicts_with_disk(self) -> list[str]:
+        """The directories that have other files on the disk than on this node."""
+        conflicts = []
+        for directory, stats in self.contents[self.node].items():
+            on_disk = self.contents[DISK][directory]
+            if stats.files and on_disk.files and (stats.digest or self.node) != on_disk.digest:
+                conflicts.append(directory)
+        return conflicts
+
+    @property
     def default_source(self) -> str:
-        """This node, if it has more data than any other holder; else ""."""
+        """This node, if it has more data than any other holder and its data can be used; else ""."""
+        if self.conflicts_with_disk:
+            return ""
         other_sizes = [self._total_bytes(location) for location in self.contents if location != self.node]
         return self.node if self._total_bytes(self.node) > max(other_sizes) else ""
 
@@ -77,17 +89,13 @@ class Holders(NamedTuple):
             raise SetupRefused(f"the data of {source} can only be copied there: run this command on {source}")
         if source == DISK and DISK not in self.holders():
             raise SetupRefused(f"{device} has no data: name a node with --data-from")
-        to_copy = {}
-        for directory, summary in self.contents[self.node].items():
-            on_disk = self.contents[DISK][directory]
-            if not on_disk.files:
-                to_copy[directory] = summary
-            elif source == self.node and summary.files and (summary.digest or self.node) != on_disk.digest:
-                raise SetupRefused(
-                    f"{device} has other files of {directory}. To use those: --data-from disk. To use the "
-                    f"files of {self.node}, name a blank disk, or erase this one: see docs/disks.md"
-                )
-        return to_copy
+        if source == self.node and self.conflicts_with_disk:
+            raise SetupRefused(
+                f"{device} has other files of {self.conflicts_with_disk[0]}, which may be the only copy. "
+                f"To use those: --data-from disk. To use the files of {self.node}, name a blank disk"
+            )
+        own_contents = self.contents[self.node]
+        return {path: stats for path, stats in own_contents.items() if not self.contents[DISK][path].files}
 
 
 def total_content(dir_stats: Collection[DirStats]) -> DirStats:

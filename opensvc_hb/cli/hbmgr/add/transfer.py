@@ -66,6 +66,9 @@ class Transfer:
                 f"Choose the node on which the application was used; if on none, choose {self._node}."
             )
             lines.append("The files of the other nodes are renamed, not deleted.")
+        if data.conflicts_with_disk:
+            lines.append(f"If you choose {DISK}, the files of the nodes are renamed, not deleted.")
+            lines.append(f"The disk's files are never replaced: the data of {self._node} need a blank disk.")
         self._procedure.report("\n".join(lines))
         holders = list(dict.fromkeys((self._node, *data.holders())))
         if not self._procedure.is_interactive:

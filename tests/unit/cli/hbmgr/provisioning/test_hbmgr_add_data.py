@@ -10,6 +10,7 @@ import pytest
 from opensvc_hb.agent.monitoring import disk_layout
 from opensvc_hb.cli import before_stop
 from opensvc_hb.cli.hbmgr.add import data_disk, remove
+from opensvc_hb.cli.hbmgr.add.data import DISK, Holders
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_judgement, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats
@@ -272,6 +273,14 @@ def test_existing_files_on_shared_disk_are_used_only_on_request_and_never_overwr
             cluster.add_all(*words)
     cluster.add_all("--data-from", "disk")
     assert (files_in(cluster.disk), files_in(cluster.data)) == ({"other": "rows"}, {})
+
+
+def test_enter_proposes_no_node_whose_data_the_disk_would_refuse():
+    larger = {"/srv/a": DirStats(9, 900)}
+    smaller = {"/srv/a": DirStats(1, 100)}
+    empty = {"/srv/a": DirStats()}
+    assert Holders("n1", {"n1": larger, "n2": smaller, DISK: empty}).default_source == "n1"
+    assert Holders("n1", {"n1": larger, "n2": empty, DISK: smaller}).default_source == ""
 
 
 def test_too_small_disk_is_detected_before_application_is_stopped(cluster, monkeypatch):
