@@ -37,12 +37,12 @@ from opensvc_hb.node.comparison_records import (
 )
 from opensvc_hb.node.finding.checks import fetch_fix, sync_fix
 from opensvc_hb.node.finding.record import Finding
+from opensvc_hb.node.finding.texts import BY_FETCH
 from opensvc_hb.node.ownership import HoldingKind, names_of
 
 DIFFS_MAX = 5  # the most differences that one warning lists
 _DISK_IDENTITY_KINDS = ("UUID of", "sectors of")
 _OWN_FILE_ORIGIN = "own file"  # its facts are only remembered; their names are relative to `etc/opensvc`
-_BY_FETCH = ". If {owner} is right, leave out --fetch-from. To give {owner} what is newer on {node}:"
 _GUESS_ADVICE = "a user of the service can choose this path, so sync sends it only if config_paths names it"
 
 
@@ -289,7 +289,7 @@ class NodeComparison(ServiceFacts):
         node = self._loader.node
         if finding.fix != fetch_fix(self.config.svcname, node):
             return finding
-        return finding._replace(quoted=finding.cause + _BY_FETCH.format(owner=owner, node=node))
+        return finding._replace(quoted=finding.cause + BY_FETCH.format(peer=owner, subject=node))
 
     def _joined(self, kind: Finding, differences: Sequence[Finding]) -> Finding:
         """A fetch comes first: a plain sync would only ask whether to replace the newer versions."""
