@@ -257,7 +257,13 @@ class _ChangeFinder:
 
     def _is_provably_older(self, path: Path, ours: Entry) -> bool:
         """If the source has deleted a file, its directory there has changed later than the file here."""
-        if self._tree_of(path) is None or path.parent not in self._leading_to_files:
+        tree = self._tree_of(path)
+        if tree is None or path.parent not in self._offered:
+            return False
+        # An empty directory may be a stand-in. A link has no content to lose, and is often the only entry
+        # of its directory, as in sites-enabled.
+        must_have_files = self._scope.etc / tree if ours.type is FileType.LINK else path.parent
+        if must_have_files not in self._leading_to_files:
             return False
         return ours.mtime_ns < self._offered[path.parent].mtime_ns
 

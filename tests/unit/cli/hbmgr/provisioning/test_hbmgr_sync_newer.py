@@ -143,6 +143,20 @@ def test_empty_or_missing_directory_empties_nothing_even_with_consent(cluster, h
     assert cluster.files("n1") == cluster.files("n2")
 
 
+def test_without_a_record_an_emptied_subdirectory_loses_only_its_older_link(cluster):
+    cluster.write("n2", "conf/media/film", "film")
+    (cluster.top / "n2/conf/enabled").mkdir()
+    (cluster.top / "n2/conf/enabled/default").symlink_to("../a")
+    for path in ("conf/media/film", "conf/enabled/default"):
+        os.utime(cluster.top / "n2" / path, (1, 1), follow_symlinks=False)
+    (cluster.top / "n1/conf/enabled").mkdir()
+    (cluster.top / "n1/conf/media").mkdir()
+    assert cluster.sync() is ExitCode.REFUSED
+    (cluster.top / "n2/conf/media/film").unlink()
+    assert cluster.sync() is ExitCode.DONE
+    assert not list((cluster.top / "n2/conf/enabled").iterdir())
+
+
 def test_script_that_the_running_node_lacks_is_fetched(cluster):
     cluster.configure("[app#1]\nstart = 1\nscript = DISK/run")
     cluster.write("n2", "run", "script")
