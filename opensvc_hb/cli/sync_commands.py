@@ -42,7 +42,7 @@ def handlers(
             tags=line.items("tags"),
             wait_lock_s=parse_seconds(line.options.get("waitlock"), 0.0),
         )
-        service = loader.service(svcname, cluster)
+        service = loader.service(svcname, cluster, options.force)
         if service.of_group("hb") and not options.dry_run:
             make_heartbeat_command(loader.root, svcname)
         if options.force:

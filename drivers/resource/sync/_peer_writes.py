@@ -112,6 +112,12 @@ class PeerWrites:
             raise ActionError(f"{error.filename}: {error.strerror}") from None
         return kept
 
+    def change_times(
+        self, peer: Peer, dst: str, names: Sequence[bytes], limit_s: float
+    ) -> dict[bytes, float]:
+        """Return when each of these files was last changed on the node; raises ActionError."""
+        return self._ask(peer, dst, names, limit_s).changed_at
+
     def forget_lists(self) -> None:
         """After a complete copy."""
         for path in self._folder.glob(f"{self._prefix}.kept-*"):

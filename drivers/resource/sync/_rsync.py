@@ -7,10 +7,14 @@ clock times, since two nodes compare them.
 from __future__ import annotations
 
 import re
+import tempfile
 import time
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncResource, remote, synchronize
+
+from ._peer_backup import listed_names
+from ._peer_writes import filter_rules, run_with_files
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
 TARGET_KINDS = ("nodes", "drpnodes")
@@ -110,6 +114,32 @@ class RsyncCopy(SyncResource):
         result = self.context.run(argv, self.transfer_limit_s)
         require_success(result)
         return result
+
+    def rsync_without(
+        self, kept: Sequence[bytes], options: Sequence[str], sources: Sequence[str], destination: str
+    ) -> CommandResult:
+        """The same, but the `kept` files are neither sent nor deleted."""
+        with tempfile.NamedTemporaryFile() as rules_file:
+            rules_file.write(filter_rules(kept))
+            rules_file.flush()
+            rules = [f"--filter=. {rules_file.name}"] if kept else []
+            return self.rsync([*rules, *options], sources, destination)
+
+    def files_not_older(self, options: Sequence[str], sources: Sequence[str], destination: str) -> set[bytes]:
+        """Return the files of a peer that are missing here, or differ and are not older than ours."""
+        differing = self.doomed_files([*FLAGS, *options, "--checksum"], sources, destination)
+        deleting_nothing = [flag for flag in (*FLAGS, *options) if not flag.startswith("--del")]
+        older = self.doomed_files([*deleting_nothing, "--update"], sources, destination)
+        return set(differing).difference(older)
+
+    def doomed_files(self, flags: Sequence[str], sources: Sequence[str], destination: str) -> list[bytes]:
+        """Return the files that a copy with only these options would delete or replace on a peer."""
+        args = [arg for arg in flags if arg not in ("-q", "--quiet")]
+        args += ["--dry-run", "--existing", "--out-format=%i %n"]
+        argv = remote.rsync_argv(args, sources, destination)
+        dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)
+        require_success(dry_run)
+        return listed_names(itemized)
 
 
 def require_success(result: CommandResult) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import glob
 import math
 import shlex
-import tempfile
 import time
 from functools import partial
 from pathlib import Path
@@ -37,9 +36,9 @@ from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.tracking.started_flag import started_at
 
 from .._keywords import argument_list, word_list
-from ._peer_backup import FIRST_COPY_SUFFIX, back_up, listed_names
-from ._peer_writes import PeerWrites, filter_rules, run_with_files
-from ._rsync import EXIT_VANISHED, FLAGS, TARGET_KINDS, RsyncCopy, require_success, transfer_summary
+from ._peer_backup import FIRST_COPY_SUFFIX, back_up
+from ._peer_writes import PeerWrites
+from ._rsync import EXIT_VANISHED, FLAGS, TARGET_KINDS, RsyncCopy, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # the most characters of `src` that the status label shows
 EXAMPLE_CHARS_MAX = 80
@@ -229,20 +228,17 @@ class Rsync(RsyncCopy):
         if options["dstfs"]:
             self._require_mounted(peer, options["dstfs"])
         peer_writes = PeerWrites(self.context, self.rid, peer.node)
-        doomed = self._dry_run(peer, [*FLAGS, *flags], source_paths)
+        destination = f"{peer.node}:{options['dst']}"
+        doomed = self.doomed_files([*FLAGS, *flags], source_paths, destination)
         is_empty = all(Path(path).is_dir() and not names_in(path) for path in source_paths)
-        not_older = partial(self._files_not_older, peer, flags, source_paths)
+        not_older = partial(self.files_not_older, flags, source_paths, destination)
         limit_s = self.transfer_limit_s
         kept = peer_writes.files_to_keep(peer, options["dst"], doomed, is_empty, not_older, limit_s)
         if len(kept) > KEPT_FILES_MAX:
             self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
         replaced = sorted(set(doomed).difference(kept))
         backup_note = self._back_up_replaced(peer, replaced) if options["keep_replaced"] else ""
-        with tempfile.NamedTemporaryFile() as rules_file:
-            rules_file.write(filter_rules(kept))
-            rules_file.flush()
-            rules = [f"--filter=. {rules_file.name}"] if kept else []
-            rsync_result = self.rsync([*rules, *flags], source_paths, f"{peer.node}:{options['dst']}")
+        rsync_result = self.rsync_without(kept, flags, source_paths, destination)
         if kept:
             self._fail_for_kept_files(peer.node, kept, peer_writes.list_path)
         peer_writes.forget_lists()
@@ -250,22 +246,6 @@ class Rsync(RsyncCopy):
         if rsync_result.status == EXIT_VANISHED:
             summary += " (some went away meanwhile)"
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
-
-    def _files_not_older(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> set[bytes]:
-        """Return the files of a peer that are missing here, or differ and are not older than ours."""
-        differing = self._dry_run(peer, [*FLAGS, *flags, "--checksum"], source_paths)
-        deleting_nothing = [flag for flag in (*FLAGS, *flags) if not flag.startswith("--del")]
-        older = self._dry_run(peer, [*deleting_nothing, "--update"], source_paths)
-        return set(differing).difference(older)
-
-    def _dry_run(self, peer: Peer, flags: Sequence[str], source_paths: Sequence[str]) -> list[bytes]:
-        """Return the files that a copy with these options would delete or replace on a peer."""
-        args = [arg for arg in flags if arg not in ("-q", "--quiet")]
-        args += ["--dry-run", "--existing", "--out-format=%i %n"]
-        argv = remote.rsync_argv(args, source_paths, f"{peer.node}:{self.options['dst']}")
-        dry_run, itemized = run_with_files(self.context, argv, b"", self.transfer_limit_s)
-        require_success(dry_run)
-        return listed_names(itemized)
 
     def _fail_for_kept_files(self, node: str, kept: Sequence[bytes], list_path: Path) -> NoReturn:
         """The advice has a line of its own, because the answer to a switch would cut its commands short."""

@@ -3,8 +3,8 @@
 The agent adds these resources to every service of two nodes or more; a section [sync#i0] may carry options.
 The service's files get the same path on the other node, the system's are kept apart, for people to look up.
 
-What is replaced there is kept: `--force` sends files over newer ones, and their author has them
-still. Directories above what is sent keep their permissions.
+Only `--force` sends a script over a newer one. What is replaced on the other node is kept there.
+Directories above what is sent keep their permissions.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from opensvc_hb.agent.resource import (
 )
 
 from .._keywords import argument_list
+from ._peer_writes import PeerWrites
 from ._rsync import RsyncCopy
 
 DIR_EXTS = (".dir", ".d")
@@ -124,13 +125,41 @@ class InternalSync(RsyncCopy):
         options += ("--out-format=%i %n",)  # list the changed files, so that replaced ones can be reported
         own = self._service_files()
         extra = self._driver_files()
+        newer_scripts = [] if self.context.force else self._newer_scripts(peer, f"{peer_root}/")
         if not self.top and not peer_root:
-            rsync_output = self.rsync(options, [*own, *extra], f"{peer.node}:/")
+            rsync_output = self.rsync_without(newer_scripts, options, [*own, *extra], f"{peer.node}:/")
             return _backup_note(peer.node, backup, suffix, rsync_output)
-        result = self.rsync(options, own, f"{peer.node}:{peer_root}/")
+        result = self.rsync_without(newer_scripts, options, own, f"{peer.node}:{peer_root}/")
         if extra:
             self.rsync(options, extra, f"{peer.node}:/")
         return _backup_note(peer.node, backup, suffix, result)
+
+    def _newer_scripts(self, peer: Peer, peer_root: str) -> list[bytes]:
+        """Return the scripts that may be newer on a peer, as after a takeover, and warn of them."""
+        folders = [path for path in self._service_files() if path.endswith(DIR_EXTS)]
+        if not folders:
+            return []
+        options = (*RELATIVE_FLAGS, *self.options["options"])
+        not_older = sorted(self.files_not_older(options, folders, f"{peer.node}:{peer_root}"))
+        if not not_older:
+            return []
+        peer_writes = PeerWrites(self.context, self.rid, peer.node)
+        changed_at = peer_writes.change_times(peer, peer_root, not_older, self.transfer_limit_s)
+        newer = [name for name in changed_at if not self._was_deleted_after(name, changed_at[name])]
+        if newer:
+            names = ", ".join(f"/{name.decode(errors='replace')}" for name in newer)
+            self.context.warning(
+                f"{peer.node} keeps {names}, which may be newer there. --force replaces or removes that. "
+                f"To fetch it: hbmgr sync {self.context.svcname} --fetch-from {peer.node}"
+            )
+        return newer
+
+    def _was_deleted_after(self, name: bytes, moment: float) -> bool:
+        """If this node has deleted a file, the directory above it has changed since."""
+        path = Path(f"{self.top}/{os.fsdecode(name)}")
+        if os.path.lexists(path):
+            return False
+        return next(folder for folder in path.parents if folder.exists()).stat().st_mtime > moment
 
     def _service_files(self) -> list[str]:
         """Return the service's files as rsync sources; the part after `/./` is the peer's path."""

@@ -67,7 +67,7 @@ def run_sync(
     loader: Loader,
     service: Service,
     action: str,
-    options: Options,  # `options.force` overrides only the schedule
+    options: Options,  # `options.force` overrides the schedule, and replaces newer files
     is_quiet: bool = False,  # for a scheduler: do not log the syncs that are skipped
     progress: Optional[Progress] = None,
 ) -> int:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.agent.config.sync_schedule import DAY_NAMES
+from opensvc_hb.agent.config.sync_schedule import DAY_NAMES, last_sent_name
 from opensvc_hb.node import unsent_files
 from tests.unit.agent_site import BASE, Site
 from tests.waiting import LIMIT_S, wait_for
@@ -594,6 +594,36 @@ def test_replaced_file_is_backed_up_on_remote_node(pair):
     assert "a night's work" in Path(found.group(1)).read_text()
     assert there.read_text() == (pair.n1.root.etc / "svc.env").read_text()
     assert not any("another" in line for line in pair.sync()[1])
+
+
+def test_only_a_forced_copy_replaces_or_removes_a_script_that_the_other_node_has_written(pair):
+    def sync_when_due():
+        (pair.n1.root.var / last_sent_name("svc", "sync#i0")).unlink()
+        return pair.sync("syncnodes")
+
+    pair.n1.service("svc", BASE + "sync_schedule = @121\n" + FS)
+    here = pair.n1.root.etc / "svc.dir"
+    there = pair.n2.root.etc / "svc.dir"
+    here.mkdir()
+    for name in ("edited-here", "edited-there", "deleted-here"):
+        (here / name).write_text("old")
+        os.utime(here / name, (1, 1))
+    assert pair.sync()[0] == 0
+    (here / "deleted-here").unlink()
+    for path in (here / "edited-here", there / "edited-there", there / "made-there"):
+        path.write_text("new")
+    code, lines = sync_when_due()
+    assert code == 0
+    assert any("--fetch-from n2" in line for line in lines)
+    expected = {"edited-here": "new", "edited-there": "new", "made-there": "new"}
+    for _ in range(2):  # the stamp of the first copy does not make them old
+        assert {path.name: path.read_text() for path in there.iterdir()} == expected
+        assert sync_when_due()[0] == 0
+    assert pair.sync()[0] == 0
+    assert {path.name: path.read_text() for path in there.iterdir()} == {
+        "edited-here": "new",
+        "edited-there": "old",
+    }
 
 
 def test_missed_file_is_sent_later_unless_it_was_edited_again(pair):
