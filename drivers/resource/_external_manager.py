@@ -67,7 +67,9 @@ class ExternallyManagedResource(Resource):
         may_have_leftovers = reply.state is ReportedState.DOWN and not self.managed.has_parts
         orphans = self.managed.processes() if may_have_leftovers else ()
         if orphans:
-            self.say(f"{external_manager.pid_list(orphans)} is left of it: the next start or stop ends that")
+            self.say(
+                f"{external_manager.pid_list(orphans)} is still running: the next start or stop ends that"
+            )
         return self._run_check_command(_STATUSES[reply.state])
 
     def wait_limit_s(self) -> float:

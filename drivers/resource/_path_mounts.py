@@ -108,7 +108,7 @@ def hidden_files_warning(mnt: str) -> str:
     if not names:
         return ""
     files = min(names) + (f" and {len(names) - 1} more" if len(names) > 1 else "")
-    return f"{mnt} hides what lies in the directory itself ({files}): move that away while it is not mounted"
+    return f"{mnt} hides the files below its mount point ({files}): move them away while it is not mounted"
 
 
 def _is_empty_dir(entry: os.DirEntry[str]) -> bool:

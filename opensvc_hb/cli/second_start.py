@@ -95,5 +95,5 @@ def risk_without_daemon(loader: Loader, svcname: str) -> str:
     return (
         f"no daemon answers here: {who} may run it, or take it over, and it would run twice: systemctl start "
         f"opensvc-hb, then hbmgr on {service.name}; "
-        "only if nobody runs it, and no daemon there would: --force"
+        "only if no other node runs it or could start it: --force"
     )

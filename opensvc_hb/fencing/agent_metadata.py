@@ -137,14 +137,12 @@ def option_errors(device: Device, description: Description) -> list[str]:
     errors += _missing_option_errors(settings, description)
     if description.leaves_running:
         errors.append(
-            f"{device.agent} cuts a node off and leaves it running, with its addresses and programs: name "
-            "what switches its power off (reservations of disks: docs/disks.md)"
+            f"{device.agent} cuts a node off and leaves it running, with its addresses and programs: use an "
+            "agent that switches the power off (reservations of disks: docs/disks.md)"
         )
     missing = sorted(_NEEDED_ACTIONS - set(description.actions))
     if missing:
-        errors.append(
-            f"{device.agent} knows no {' and no '.join(missing)}: a node cannot be proven off by it"
-        )
+        errors.append(f"{device.agent} lacks {' and '.join(missing)}, so it cannot prove that a node is off")
     defaults = {name: parameter.default for name, parameter in parameters.items()}
     errors += missing_helper_errors({**defaults, **settings})
     return [device.error_line(error) for error in errors if error]
@@ -200,8 +198,8 @@ def off_errors(device: Device, run_agent: Callable[..., Result] = run) -> list[s
         return []
     if run_agent(argv, stdin, device.within_s).status != IS_ON:
         return []  # the node may really be off: a local hypervisor answers without a network
-    problem_text = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
-    return [device.error_line(f"{problem_text}: name what switches its power off")]
+    problem_text = f"{device.agent} reports a running node as off whenever it cannot reach it"
+    return [device.error_line(f"{problem_text}: use an agent that switches the power off")]
 
 
 def _value_error(parameter: AgentParameter, value: str) -> str:

@@ -112,7 +112,9 @@ class FenceLog:
         for device in devices:
             is_off = power.says.get(device.name)
             if is_off and is_node_alive:
-                text = f"calls {device.node} off, which is heard: another one's plug, address or name?"
+                text = (
+                    f"reports {device.node} as off, but that node is heard: check the plug, address and name"
+                )
                 self._write_fact(device, "lie", text)
             elif is_off is False:
                 self._write_fact(device, "lie", "")

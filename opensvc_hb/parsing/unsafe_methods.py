@@ -18,11 +18,11 @@ _TIE_BREAKER_NAMES = frozenset(
     | {"tie_breaker", "tiebreaker", "witness"}
 )
 _UNSAFE_FENCE_AGENTS = {
-    "fence_crosslink": "only pings, and a node that does not answer may run on: name what powers it off",
+    "fence_crosslink": "only pings, and a silent node may still run: use an agent that powers it off",
     "fence_dummy": "switches nothing off: it is there for tests",
     "fence_evacuate": "has OpenStack start machines elsewhere, and switches no node off",
-    "fence_sbd": "calls a node off once its message is written, also where nobody reads it: on a shared disk "
-    "the lease does what it is for (docs/lease.md)",
+    "fence_sbd": "reports a node as off even if that node has not read its message: with a shared disk, "
+    "use the lease instead (docs/lease.md)",
 }
 _UNSAFE_OPTIONS = {
     "missing_as_off": "a machine that its hypervisor does not know, since it was moved, would count as off",

@@ -181,7 +181,7 @@ def _word_error(word: str, kind: Optional[Kind]) -> str:
         return f"'{word}' is longer than a path can be"
     variable = _VARIABLE.search(word) if kind in (*_PATH_KINDS, Kind.PATHS, Kind.WORD, Kind.ADDRESS) else None
     if variable is not None:
-        return f"'{word}': {variable[0]} stands for nothing here: {_REFERENCE_HINT}"
+        return f"'{word}': {variable[0]} is not expanded here: {_REFERENCE_HINT}"
     return ""
 
 
@@ -203,7 +203,7 @@ def _path_error(path: str, value_kind: Optional[Kind]) -> str:
     if _FSTAB_BLANK_ESCAPE.search(path):
         return f"'{path}' is written as in fstab: put the path in quotes, with the blank itself"
     if "*" in path:
-        return f"'{path}': * stands for nothing here: write the whole path, in quotes if it has such a name"
+        return f"'{path}': * is not expanded here: write the whole path, in quotes if its name contains a *"
     return ""
 
 
@@ -223,7 +223,7 @@ def parse_number(text: str, unit: str) -> float:
     if _DOTTED_THOUSANDS.fullmatch(text.strip()):
         as_decimal = text.strip().partition(".")[0]
         as_thousands = text.strip().replace(".", "")
-        raise ValueError(f"'{text}' is {as_decimal} to some and {as_thousands} to others: write one of these")
+        raise ValueError(f"'{text}' may mean {as_decimal} or {as_thousands}: write one of these")
     try:
         if "_" not in text:  # float() would accept 1_000
             return float(text)

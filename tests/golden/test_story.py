@@ -198,7 +198,7 @@ def test_journal_file_given_to_explain_replaces_stored_copy_of_that_nodes_journa
 
 def test_explain_reports_no_move_for_service_that_never_moved():
     cluster = Cluster()
-    with pytest.raises(NothingToExplain, match="web: no journal tells that it came from another node"):
+    with pytest.raises(NothingToExplain, match="web: no journal records a move from another node"):
         cluster.story("n1", "n2")
 
 

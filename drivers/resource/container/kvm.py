@@ -293,7 +293,7 @@ class KvmMachine(ExternallyManagedResource):
                     yield f"{path} is not here, without which {machine.name} may not boot: {sync_hint}"
         has_both_xmls = self._xml_copy.exists() and machine.definition.exists() and not machine.processes()
         if has_both_xmls and self._xml_copy.read_bytes() != machine.definition.read_bytes():
-            yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._xml_copy}"
+            yield f"{machine.name} had another definition where it last ran: virsh define {self._xml_copy}"
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
         yield from super().findings(occasion)

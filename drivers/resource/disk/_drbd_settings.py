@@ -86,5 +86,5 @@ def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iter
         problem_text = "opening the device is enough to get it (auto-promote)"
         yield f"{path}: {problem_text}: options {{ auto-promote no; }}", False
     if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:
-        problem_text = "writes wait for ten seconds when the other node dies, and for one with"
+        problem_text = "writes wait for ten seconds when the other node dies; to make that one second, write"
         yield f"{path}: {problem_text} net {{ ping-int 1; timeout 9; }}", False

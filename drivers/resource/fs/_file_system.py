@@ -81,7 +81,7 @@ def parse_device(text: str) -> str:
     if folder in ("/dev/disk/by-uuid", "/dev/disk/by-partuuid"):
         return f"{folder}/{_normalise_uuid(name)}"
     if not text.startswith("/") or text.endswith("/"):
-        hint = f"an absolute path is, or {', '.join(_DEV_TAGS)} with =. Other things have types of their own"
+        hint = f"write an absolute path, or {', '.join(_DEV_TAGS)} with =. Other sources have their own types"
         raise ValueError(f"'{text}' is no device: {hint}, such as nfs and bind")
     return text
 

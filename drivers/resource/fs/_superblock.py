@@ -42,10 +42,12 @@ class Superblock(NamedTuple):
         if self.has_errors:
             return "the kernel has found errors in it"
         if self.mounts >= self.mounts_max > 0:
-            return f"it was mounted {self.mounts} times without (none any more: tune2fs -c 0)"
+            return (
+                f"it was mounted {self.mounts} times since its last check (to end such checks: tune2fs -c 0)"
+            )
         if self.period_s and self.last_check_s + self.period_s <= now_s:
             days_unchecked = int((now_s - self.last_check_s) / 86400)
-            return f"the last time was {days_unchecked} days ago (never any more: tune2fs -i 0)"
+            return f"its last check was {days_unchecked} days ago (to end such checks: tune2fs -i 0)"
         return ""
 
 

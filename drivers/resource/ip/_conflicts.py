@@ -51,7 +51,9 @@ def find_conflict(
     owner = mac_owners.get(rival.name)
     if owner is not None and owner.is_gone:
         dead_macs = frozenset(mac for mac, node in mac_owners.items() if node.is_gone)
-        context.info(f"that is {owner.name}, which is gone: its card may answer on, and has no right to it")
+        context.info(
+            f"that is {owner.name}, which is gone: its network card may still answer, and is ignored"
+        )
         rival = network.other_host(state, interface, address, dead_macs)
         if rival is None:
             return ""

@@ -190,7 +190,7 @@ class Agent(abc.ABC):
         with contextlib.suppress(HbError):  # a service without a readable file is no copy
             if not is_started and not after_stop and is_duplicate(loader, service):
                 return ProbeResult(
-                    Avail.DOWN, "what is up here is another service's, of which this one is a copy"
+                    Avail.DOWN, "it is a copy of another service, and what is up here belongs to that one"
                 )
         for app in belongings_of(service).values():
             app.adopt(svcname)

@@ -27,7 +27,7 @@ def _word_set(text: str) -> frozenset[str]:
 
 
 NO_EFFECT_TEXT = "accepted, without effect"
-_NEEDS_NEWER_AGENT = "only agents after 1.8 know it: with that agent installed, it runs the service"
+_NEEDS_NEWER_AGENT = "only agents after 1.8 know it: install such an agent, which then runs the service"
 
 # For each kind of section: the keywords that the OpenSVC agents know, and that have no effect here.
 IGNORED_KEYS: Mapping[str, frozenset[str]] = {
@@ -160,7 +160,7 @@ UNSUPPORTED_TYPES: Mapping[str, frozenset[str]] = {
     ),
 }
 
-_NO_DRIVER_TEXT = "has no driver here: with the OpenSVC agent installed, which has one, that runs the service"
+_NO_DRIVER_TEXT = "has no driver here: install the OpenSVC agent, which has one and then runs the service"
 
 # The reason why the agents' type `ilo` of [stonith#N] is refused.
 ILO_REFUSAL = (

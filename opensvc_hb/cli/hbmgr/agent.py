@@ -42,7 +42,7 @@ def agent_text(agent_info: dict[str, Any]) -> str:
             hb_note if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install",
         ]
     else:
-        lines.append("nobody starts or stops services but those of scripts alone (the services file)")
+        lines.append("only the entries of /etc/opensvc/hb/services are started and stopped, by their scripts")
     return "\n".join(lines) + "\n"
 
 

@@ -161,8 +161,8 @@ def run_drill(name: str, is_confirmed: bool, root: Root, procedure: Procedure) -
     procedure.show_plan(steps)
     if not is_confirmed:
         if not sys.stdin.isatty():
-            raise WrongInvocation(f"drill: {name} is away for a moment, twice: --yes if that may be now")
-        if not questions.confirm(f"{name} is away for a moment, twice. Do this now?"):
+            raise WrongInvocation(f"drill: {name} will have two short outages: add --yes to accept them")
+        if not questions.confirm(f"{name} will have two short outages. Do this now?"):
             return ExitCode.DONE
     drill_began_s = time.time()
     try:

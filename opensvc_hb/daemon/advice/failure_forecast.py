@@ -89,7 +89,7 @@ def _guarded(config: Config) -> tuple[ProtectedGroup, ...]:
     if config.policies.takeover is TakeoverPolicy.ASK:
         mechanisms.append("a person who decides (takeover = ask)")
     guard_text = f"runs on one node at most, by {' and '.join(mechanisms)}" if mechanisms else ""
-    disk_text = "its disks take writes of one node alone (reservation), and the other node ends it at once"
+    disk_text = "its reserved disks accept only one node's writes, and the other node stops it at once"
     service_groups = (
         ProtectedGroup(tuple(unreserved_names), guard_text or "NOTHING keeps it from running twice"),
         ProtectedGroup(tuple(reserved_svcnames), f"{guard_text}; {disk_text}" if guard_text else disk_text),

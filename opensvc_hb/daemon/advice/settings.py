@@ -70,8 +70,8 @@ def safety_notes(config: Config) -> list[str]:
     reserved = sorted(service.svcname for service in config.shared_services if service.reserves)
     if reserved:
         notes.append(
-            f"reserved disks ({', '.join(reserved)}): a start takes its service's disks first, and a node "
-            "that lost them ends it at once"
+            f"reserved disks ({', '.join(reserved)}): a start first reserves the service's disks, and a "
+            "node that has lost them stops the service at once"
         )
     if is_guarded:
         return notes
@@ -95,12 +95,12 @@ def _fencing_note(config: Config) -> str:
     nodes = " and ".join(sorted(config.fenced))
     if config.has_lease_level:
         return (
-            f"{nodes} is powered off before what ran there starts here: if its device does not answer, its "
+            f"{nodes} is powered off before its services start here: if its device does not answer, its "
             "expired lease permits the takeover (fence_fallback in hb.conf)"
         )
     note = (
-        f"{nodes} must be off before what ran there starts here: where its device does not answer, nothing "
-        "is taken over ([fence#N] in hb.conf)"
+        f"{nodes} must be off before its services start here: if its device does not answer, nothing is "
+        "taken over ([fence#N] in hb.conf)"
     )
     if config.lease_links:
         return f"{note}; with fence_fallback = lease, the lease would then decide"

@@ -65,7 +65,7 @@ def separate_from_agent(root: Root) -> Root:
         why = f"{error.filename}: {error.strerror}"
         text = f"an OpenSVC agent is installed, and our files cannot be moved out of its directories: {why}"
         raise HbError(text) from error
-    log.info("an OpenSVC agent is installed: what is ours is in %s and its likes now", own_dir)
+    log.info("an OpenSVC agent is installed: our files are now in %s and in similar directories", own_dir)
     return root.pinned()
 
 
@@ -87,8 +87,10 @@ def unread_notes(root: Root) -> tuple[Finding, ...]:
     if not differing_files:
         return ()
     file_names = ", ".join(str(path.relative_to(unused_dir)) for path in differing_files)
-    problem = f"not read, since {root.hb} is in force, and otherwise there: {file_names}"
-    message = f"{unused_dir}: {problem}; move there what is meant, then: rm -r {unused_dir}; hbmgr reload"
+    problem = f"not read, since {root.hb} is in force; these files differ: {file_names}"
+    message = (
+        f"{unused_dir}: {problem}; move those that you need there, then: rm -r {unused_dir}; hbmgr reload"
+    )
     return (file_error(str(unused_dir), message),)
 
 

@@ -37,7 +37,7 @@ def lost_protections(
         if new_links < old_link_count:
             lost.append(f"{node} would be heard on {new_links} instead of {old_link_count} paths (monitor)")
     if old_keys.cluster_id != new_keys.cluster_id or old_keys.sealing_key not in new_keys.keys:
-        lost.append("the key that seals the beats now would be lost: no node would hear the other (key)")
+        lost.append("the key that the heartbeats use now would be lost: no node would hear the other (key)")
     elif keyless_peers:
         remedy = "copy the key file there, and reload there, first (key)"
         lost.append(f"{', '.join(keyless_peers)} would not hear this node: {remedy}")

@@ -115,7 +115,7 @@ def _merge_service(
         text = f"{', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: it stays on {', '.join(old.nodes)}"
         problems.append(service_error(service.svcname, f"DEFAULT.nodes: {text}"))
     elif lost_nodes:
-        text = f"DEFAULT.nodes has no {', '.join(lost_nodes)} any more, which may run it: it stays its node"
+        text = f"DEFAULT.nodes drops {', '.join(lost_nodes)}, which may still run it: that change is ignored"
         problems.append(service_error(service.svcname, f"{text}; {_FORCE_HINT}"))
     if unknown_nodes or lost_nodes:
         service = replace(service, nodes=old.nodes)

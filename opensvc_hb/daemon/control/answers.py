@@ -131,7 +131,9 @@ class RequestHandler:
         if req_type in _COMMANDS:
             if not self._rights.may_command(client):
                 user = user_name(client.uid)
-                refusal = f"{user} may look, not act: that is for root and control_admin_group (hb.conf)"
+                refusal = (
+                    f"{user} may read the status, but orders are for root and control_admin_group (hb.conf)"
+                )
                 raise _Refused(ExitCode.REFUSED, refusal)
             _COMMANDS[req_type](self, request, client, reply)
         elif req_type in _QUERY_HANDLERS:

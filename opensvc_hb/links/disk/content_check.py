@@ -32,7 +32,7 @@ class ForeignDataError(OSError):
 
     def __init__(self, device: str, content: str) -> None:
         self.problem = f"{device} holds {content}"
-        remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"
+        remedy = f"If it is the right disk, and its content may be erased: hbmgr clear-disk {device}"
         super().__init__(errno.EMEDIUMTYPE, f"{self.problem}: nothing is written there. {remedy}")
 
 

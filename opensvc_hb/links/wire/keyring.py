@@ -60,8 +60,8 @@ class RotationStage(enum.Enum):
     """The stage of a key rotation; the value is shown to users."""
 
     ONE_KEY = "step 3 of 3: the old key is dropped"
-    NEW_KEY_ADDED = "step 1 of 3: a second key opens; the first still seals"
-    NEW_SEALS = "step 2 of 3: the new key seals; the old one still opens"
+    NEW_KEY_ADDED = "step 1 of 3: the new key is accepted; heartbeats still use the old one"
+    NEW_SEALS = "step 2 of 3: heartbeats use the new key; the old one is still accepted"
 
 
 @dataclass(frozen=True)

@@ -23,7 +23,7 @@ RECHECK_FIRST_S = 0.2
 RECHECK_BACKOFF = 1.5
 RECHECK_MAX_S = 2.0
 READY_PROBE_LIMIT_S = 60.0  # the time limit of one readiness probe
-PERMIT_EXPIRED_TEXT = "not begun: the leave to start had run out while it waited"
+PERMIT_EXPIRED_TEXT = "not begun: its permission to start had expired while it waited"
 
 
 class Job:

@@ -153,7 +153,7 @@ def test_nodes_with_differing_config_files_run_service_on_one_node_only_and_repo
     n3.write("etc/opensvc/all.env", alone)
     monitor = (n3.root / "etc/opensvc/hb/monitor").read_text()
     n3.write("etc/opensvc/hb/monitor", monitor.replace(f" {TIMEOUT_S:g}\n", f" {TIMEOUT_S + 1:g}\n"))
-    assert "it stays its node" in n3.hbmgr("reload").err, "the old nodes hold on"
+    assert "that change is ignored" in n3.hbmgr("reload").err, "the old nodes hold on"
     n3.hbmgr("reload", "--force").check()
     trio.wait(lambda: "n3 has a newer version of all.env" in alarms(n1), "n1 names the service's file")
     assert "n3 has other files in /etc/opensvc/hb" in alarms(n1)

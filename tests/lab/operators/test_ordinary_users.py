@@ -39,7 +39,7 @@ def test_unix_groups_grant_read_or_control_access_and_journal_records_user(lab):
         assert "no right to talk to the hb daemon" in as_somebody(n1, OTHERS, *words).err
     refused = as_somebody(n1, LOOKS, "switch", "web")
     assert refused.status == ExitCode.REFUSED
-    assert "nobody may look, not act" in refused.err
+    assert "nobody may read the status, but" in refused.err
     as_somebody(n1, ACTS, "off", "web", "--reason", "night shift").check()
     lab.wait(lambda: not lab.living("web"), "it is stopped")
     as_somebody(n1, ACTS, "reload").check()

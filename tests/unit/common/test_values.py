@@ -72,14 +72,14 @@ def test_value_with_ambiguous_comment_sign_gives_notice(written, kind, notice):
         ("/srv/web\nmnt_otp = rw", "is that line indented by mistake"),
         ('"/srv/web', "a quote is missing"),
         ("/srv/w\u00a0eb", "no-break space"),
-        ("/srv/$SVC", "$SVC stands for nothing here: write {svcname}"),
-        ("/srv/{{ svcname }}", "{ stands for nothing"),
-        ("/srv/%(svcname)s", "%(svcname) stands for nothing"),
-        ("/srv/<svcname>", "<svcname> stands for nothing"),
+        ("/srv/$SVC", "$SVC is not expanded here: write {svcname}"),
+        ("/srv/{{ svcname }}", "{ is not expanded"),
+        ("/srv/%(svcname)s", "%(svcname) is not expanded"),
+        ("/srv/<svcname>", "<svcname> is not expanded"),
         ("/srv/a /srv/b", "more than one path"),
         ("/srv/a, /srv/b", "more than one path"),
         ("/srv/web;", "ends with ;"),
-        ("/srv/*/web", "* stands for nothing"),
+        ("/srv/*/web", "* is not expanded"),
     ],
 )
 def test_invalid_path_value_is_refused_with_reason(text, says):
@@ -100,7 +100,7 @@ def test_path_with_space_is_refused_in_path_list():
 
 def test_number_with_possible_thousands_separator_is_refused():
     assert parse_number("1.5", "seconds") == 1.5
-    with pytest.raises(ValueError, match=r"'1\.000' is 1 to some and 1000 to others"):
+    with pytest.raises(ValueError, match=r"'1\.000' may mean 1 or 1000"):
         parse_number("1.000", "seconds")
     with pytest.raises(ValueError, match="'1_000' is not a number of seconds"):
         parse_number("1_000", "seconds")

@@ -72,4 +72,4 @@ def test_documented_config_path_still_works_after_directories_are_moved(tmp_path
     separate_from_agent(Root(tmp_path))
     [line] = [finding.line for finding in unread_notes(moved)]
     assert f"{documented}: not read, since {moved.hb} is in force" in line
-    assert "otherwise there: monitor; " in line
+    assert "these files differ: monitor; " in line

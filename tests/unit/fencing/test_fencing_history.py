@@ -66,10 +66,10 @@ def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
     with Site(monkeypatch) as site:
         site.power = SAYS_OFF
         wait_for(lambda: "n2" in site.fences.statuses and not site.fences.statuses["n2"].is_healthy, "a lie")
-        assert "calls n2 off, which is heard: another one's plug" in site.fences.statuses["n2"].text
+        assert "reports n2 as off, but that node is heard" in site.fences.statuses["n2"].text
         site.heard_at = 0.0  # whatever it says of a node that is silent proves nothing
         reported = site.order()
-        assert (reported.is_off, "another one's plug" in reported.detail) == (False, True)
+        assert (reported.is_off, "check the plug" in reported.detail) == (False, True)
         assert "off" not in site.done
         site.power = SAYS_ON
         wait_for(lambda: site.fences.statuses["n2"].is_healthy, "a device that answers again")

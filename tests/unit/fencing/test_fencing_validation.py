@@ -53,7 +53,7 @@ def card(tmp_path, more=""):
     [
         ("agent = fence_dummy\n", "fence_dummy switches nothing off"),
         ("agent = fence_crosslink\ncrosscableip = 10.0.0.2\n", "fence_crosslink only pings"),
-        ("agent = fence_sbd\ndevices = /dev/sdb\n", "also where nobody reads it"),
+        ("agent = fence_sbd\ndevices = /dev/sdb\n", "has not read its message"),
         (
             "agent = fence_virsh\nplug = n2\nmissing_as_off = 1\n",
             "missing_as_off: a machine that its hypervisor",
@@ -85,7 +85,7 @@ def test_fence_agent_that_reports_unreachable_node_as_off_is_detected(tmp_path, 
     found = agent_metadata.off_errors(
         card(tmp_path), lambda argv, *_: Result(dark if "--net" in argv else seen)
     )
-    assert ["as a ping does" in line for line in found] == [True] * is_guess
+    assert ["whenever it cannot reach it" in line for line in found] == [True] * is_guess
 
 
 def test_node_without_fence_device_is_reported(tmp_path):

@@ -426,7 +426,7 @@ class AddCommand:
         for folder in plan.directories:
             if folder in copied and program.startswith(f"{folder}/") and not os.path.exists(program):  # noqa: PTH110
                 raise SetupRefused(
-                    f"{program} is nowhere: {plan.device} is empty, and {folder} does not have it either"
+                    f"{program} does not exist: {plan.device} is empty, and {folder} does not have it either"
                 )
 
     def _format_disk(self) -> None:

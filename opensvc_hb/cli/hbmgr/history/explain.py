@@ -63,7 +63,7 @@ def read_journals(
 def explain(journals: Journals, names: Sequence[str]) -> Story:
     move_story = last_move(journals.entries, names)
     if move_story is None:
-        problem = f"{names[0]}: no journal tells that it came from another node: see hbmgr events {names[0]}"
+        problem = f"{names[0]}: no journal records a move from another node: see hbmgr events {names[0]}"
         raise NothingToExplain("; ".join([problem, *journals.missing]))
     return move_story._replace(remarks=[*move_story.remarks, *journals.missing])
 

@@ -119,7 +119,9 @@ def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> No
         more_count_text = f" and {len(programs) - 1} more" if len(programs) > 1 else ""
         remedy = f"end its daemons, not its services, with '{plan.source.kill_command}', then import at once"
         if plan.freeze_commands:
-            message = "first freeze what the other node would start as soon as it does not hear this one:"
+            message = (
+                "the other node would start these services when this one falls silent; first freeze them:"
+            )
             remedy = "\n".join((message, *plan.freeze_commands))
         raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more_count_text}): {remedy}")
     if is_locked(str(root.lock)):

@@ -45,7 +45,10 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         openha_processes = job.programs()
         if MONITOR in (name for _, name in openha_processes):
             return _remaining_steps(job)
-        job.report("neither OpenHA nor opensvc-hb runs here: our daemon says first where the services stand")
+        job.report(
+            "neither OpenHA nor opensvc-hb runs here: our daemon is started first, to find out which "
+            "services run"
+        )
         migrate.stop_openha(openha_processes, job.programs)
         _restore_our_daemon(job)
         wait_until(lambda: not _silent_peers(job.status()), migrate.PEER_WAIT_S)

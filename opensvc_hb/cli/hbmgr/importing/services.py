@@ -65,7 +65,9 @@ def _is_state_before_boot(import_draft: ImportDraft, line: ServiceLine, svcname:
     written_at = path.stat().st_mtime
     if written_at > booted_at() - CLOCK_SLACK_S:
         return False
-    stale_text = f"{line.name} is said to run here since {date_text(written_at)}, before this node booted"
+    stale_text = (
+        f"{line.name} is recorded as running here since {date_text(written_at)}, before this node booted"
+    )
     if svcname is None:
         import_draft.error(path, 0, "", f"{stale_text}: {_force_state_advice(import_draft, line)}")
     else:
@@ -153,6 +155,6 @@ def _own_state(import_draft: ImportDraft, line: ServiceLine) -> Optional[State]:
 def _force_state_advice(import_draft: ImportDraft, line: ServiceLine) -> str:
     command = f"{import_draft.source.service_command} -A {line.name}"
     return (
-        f"say where it stands, with OpenHA's own {command} force-start (it runs) or "
+        f"declare its state with OpenHA's own {command} force-start (it runs) or "
         f"{command} force-stop (it does not), and import again"
     )

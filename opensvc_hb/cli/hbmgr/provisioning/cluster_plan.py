@@ -158,7 +158,7 @@ def _monitor_text(cluster: WantedCluster) -> str:
     timeout = f"{cluster.timeout_s:g}"
     lines = [
         "# The paths of the beats: on each line one node sends, and the other listens.",
-        f"# Who is silent on all of them for {timeout} s, the last column, is taken for dead.",
+        f"# A node that is silent on all of them for {timeout} s (last column) counts as dead.",
     ]
     for number, network in enumerate(cluster.networks):
         address_by_node = {cluster.here: network.here, cluster.there: network.there}
@@ -171,8 +171,8 @@ def _monitor_text(cluster: WantedCluster) -> str:
     if cluster.disk:
         lines += [
             "",
-            "# The disk that both see. Who reaches neither it nor the other node stops its",
-            "# services before the other starts them. Behind the name: a place, in blocks.",
+            "# The shared disk. A node that reaches neither it nor the other node stops its",
+            "# services before the other starts them. After the device: an offset in blocks.",
             *align(
                 [
                     (name, "dio", cluster.disk, str(lba), timeout)
@@ -185,8 +185,8 @@ def _monitor_text(cluster: WantedCluster) -> str:
         urls = cluster.etcd.urls
         lines += [
             "",
-            "# The etcd on a third machine. Who reaches neither it nor the other node stops",
-            "# its services before the other starts them. Behind the URL: a key of its own.",
+            "# The etcd on a third machine. A node that reaches neither it nor its peer stops",
+            "# its services before the peer starts them. After the URL: the node's own key.",
             *align([(node, "etcd", urls, f"{key_prefix}/{node}", timeout) for node in _nodes(cluster)]),
         ]
     return "\n".join(lines) + "\n"

@@ -76,7 +76,7 @@ def choose_nets(
 
 def choose_guard(has_disks: bool) -> int:
     """Ask which guard will distinguish a dead node from an isolated one."""
-    print("\nWhat tells a node that is dead from one that is only unreachable?")
+    print("\nHow is the cluster to tell a dead node from one that is only unreachable?")
     return choose_one(GUARD_CHOICES, "Number", GUARD_DISK if has_disks else 0)
 
 

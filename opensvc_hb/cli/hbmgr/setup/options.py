@@ -21,7 +21,7 @@ from opensvc_hb.parsing.text_file import MAX_BYTES
 
 GUARD_OPTIONS = ("disk", "etcd", "card", "networks_alone")
 _NO_GUARD_ERROR = (
-    "setup: say what tells a dead node from one that is unreachable: --disk DEVICE, --etcd URL, "
+    "setup: choose how to tell a dead node from an unreachable one: --disk DEVICE, --etcd URL, "
     "--card NODE=ADDRESS; or --networks-alone: then both run the services when all networks are cut"
 )
 

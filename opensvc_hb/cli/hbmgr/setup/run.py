@@ -226,8 +226,8 @@ class Setup:
         flag = conflict(self._options, self._facts[own_node], self._facts[source]["files"])
         if flag:
             raise SetupRefused(
-                f"{source} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
-                "option out, or see docs/change-cluster.md"
+                f"{source} is set up already, and its settings differ from {flag}: nothing was changed; "
+                "leave the option out, or see docs/change-cluster.md"
             )
 
     def _files_with_new_node(self, source: str, new: str) -> list[File]:

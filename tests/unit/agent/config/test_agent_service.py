@@ -156,7 +156,7 @@ def test_each_config_error_names_file_line_section_and_keyword(site):
         "svc.env:8: fs#1.nosuch: unknown keyword",
         "svc.env:9: fs#one.file: file must be set in section fs#one",
         f"svc.env:12: fs#2.type: no driver for type 'fakee' (have {types})",
-        "svc.env:14: vmdg#1: has no driver here: with the OpenSVC agent installed, which has one, that runs "
+        "svc.env:14: vmdg#1: has no driver here: install the OpenSVC agent, which has one and then runs "
         "the service",
         "svc.env:16: fs#3.dev: dev must be set in section fs#3",
         "svc.env:16: fs#3.mnt: mnt must be set in section fs#3",

@@ -119,7 +119,10 @@ def test_section_header_may_be_indented_and_in_any_letter_case():
         ("mountpoint = /srv", "unknown keyword: did you mean mnt?"),
         ("zone = z1", "zones are of Solaris"),
         ("start_requires = ip#1(up)", "conditions between resources are not available"),
-        ("standby = true", "only agents after 1.8 know it: with that agent installed, it runs the service"),
+        (
+            "standby = true",
+            "only agents after 1.8 know it: install such an agent, which then runs the service",
+        ),
     ],
 )
 def test_misspelt_keyword_gives_error_with_suggestion(site, line, says):

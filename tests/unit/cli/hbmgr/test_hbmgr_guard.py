@@ -175,7 +175,12 @@ def test_lease_check_gives_up_on_hung_disk_after_timeout(node, monkeypatch):
     [
         (SAYS_ON, True, "PASSES", f"n2 is on; {NEVER}"),
         (SAYS_OFF, False, "PASSES", f"n2 is off; {NEVER}"),
-        (SAYS_OFF, True, "FAILS", "it calls n2 off, which is heard: another one's plug, address or name?"),
+        (
+            SAYS_OFF,
+            True,
+            "FAILS",
+            "it reports n2 as off, but that node is heard: check the plug, address and name",
+        ),
         (NO_ROUTE, True, "FAILS", "no route"),
         (PowerState(False, NO_IP, is_known=False), True, "FAILS", NO_IP),
     ],

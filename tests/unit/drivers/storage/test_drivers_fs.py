@@ -844,7 +844,7 @@ def test_files_hidden_below_mount_point_are_reported(machine, image, tmp_path):
         (mnt / name).touch()
     recorder = Recorder([(f"mount -t xfs -o loop {image} {mnt}", (0, "", ""))])
     made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=str(mnt))
-    message = f"{mnt} hides what lies in the directory itself (backup.tar and 1 more): "
+    message = f"{mnt} hides the files below its mount point (backup.tar and 1 more): "
     assert any(str(line).startswith(message) for line in checked(made))
     made.start()
     assert recorder.texts("WARNING")[0].startswith(message)
@@ -867,9 +867,9 @@ DAY = 86400
     [
         ({}, 4000, ""),
         ({"mounts": 29, "mounts_max": 30}, 0, ""),
-        ({"mounts": 30, "mounts_max": 30}, 0, "it was mounted 30 times without"),
+        ({"mounts": 30, "mounts_max": 30}, 0, "it was mounted 30 times since its last check"),
         ({"period_s": 180 * DAY}, 179, ""),
-        ({"period_s": 180 * DAY}, 181, "the last time was 181 days ago"),
+        ({"period_s": 180 * DAY}, 181, "its last check was 181 days ago"),
         ({"state": 3}, 0, "the kernel has found errors in it"),
     ],
 )

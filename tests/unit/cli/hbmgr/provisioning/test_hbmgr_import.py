@@ -620,9 +620,9 @@ def test_import_distrusts_openha_state_written_before_last_boot(field):
         field.state(service, "n1", b"2\0")
         os.utime(field.states / service / "STATE.n1", (1_000_000_000, 1_000_000_000))
     (error,) = field.errors()
-    assert "registry is said to run here since 2001-09-09" in error
+    assert "registry is recorded as running here since 2001-09-09" in error
     assert "$EZ_BIN/service -A registry force-start" in error
-    assert any("web is said to run here since 2001-09-09" in note for note in field.notes())
+    assert any("web is recorded as running here since 2001-09-09" in note for note in field.notes())
     field.state("registry", "n1", b"2\0")
     field.do()
     assert not started_flag.is_started(field.root, "web")

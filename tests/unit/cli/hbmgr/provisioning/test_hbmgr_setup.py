@@ -139,7 +139,7 @@ def test_good_setup_shows_only_its_steps_and_the_result(pair, disk, golden):
 def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
     pair.set_up("--networks-alone")
     files = pair.files("n1")
-    with pytest.raises(SetupRefused, match="set up already, and otherwise"):
+    with pytest.raises(SetupRefused, match="set up already, and its settings differ"):
         pair.set_up("--disk", str(disk))
     (pair.roots["n2"].hb / "monitor").write_text("n1 net eth0 239.1.1.1 5010 10\n")
     with pytest.raises(SetupRefused, match="do not have the same monitor"):
@@ -233,7 +233,7 @@ def test_killed_setup_is_completed_by_next_run(pair):
 def test_setup_dry_run_writes_nothing_and_explains_each_line(pair, disk):
     code, output = pair.set_up("--disk", str(disk), "--dry-run")
     assert code is ExitCode.DONE
-    assert "The disk that both see" in output
+    assert "The shared disk" in output
     assert (pair.files("n1"), pair.files("n2")) == ({}, {})
     with pytest.raises(SetupRefused, match=r"n1: /dev/nowhere: does not exist.*part of one$"):
         pair.set_up("--disk", "/dev/nowhere", "--dry-run")
@@ -256,7 +256,7 @@ def test_setup_detects_when_same_device_name_is_a_different_disk_on_each_node(pa
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        ((), "say what tells a dead node from one that is unreachable"),
+        ((), "choose how to tell a dead node from an unreachable one"),
         (("--networks", "eth7", "--networks-alone"), r"eth7: n1 shares no network there with n2 \(have lo\)"),
         (("--networks-alone", "--disk", "/dev/sdb"), "goes with none of"),
         (("--card", "n1=192.0.2.1"), "--card n1=ADDRESS --card n2=ADDRESS"),
@@ -333,7 +333,7 @@ def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
     assert first["written"] == {node: ["key", "nodes", "monitor"] for node in LOOPBACK}
     refused = typed("--timeout", "9")
     assert (refused["code"], refused["changed"]) == (ExitCode.REFUSED, False)
-    assert "otherwise than --timeout says" in refused["error"]
+    assert "differ from --timeout" in refused["error"]
 
 
 @pytest.mark.slow
@@ -613,7 +613,7 @@ def test_without_a_terminal_the_watchdog_is_named_but_not_used(pair, disk):
     _, output = pair.set_up("--disk", str(disk))
     assert "Each node has a watchdog (iTCO_wdt on n1, iTCO_wdt on n2)" in output
     assert not read_cluster_files(pair.roots["n1"], "n1").settings.watchdog
-    with pytest.raises(SetupRefused, match="otherwise than --watchdog says"):
+    with pytest.raises(SetupRefused, match="differ from --watchdog"):
         pair.set_up("--disk", str(disk), "--watchdog")
 
 
