@@ -129,7 +129,7 @@ class _InspectionBuilder(ServiceBuilder):
             return []
         reservation = Unchecked(f"{member.rid}pr", {}, member.resource.context)
         reservation.keyword = keyword.name
-        unwatched = member._replace(monitor=False, restarts_in_place=False, triggers={})
+        unwatched = member._replace(monitor=False, restart_count_max=0, triggers={})
         return [unwatched._replace(resource=reservation, set_name=reservation.type_name)]
 
     def _build_resource(self, section: str) -> Optional[ServiceResource]:
@@ -190,7 +190,6 @@ class _InspectionBuilder(ServiceBuilder):
             standby=standby,
             monitor=monitor,
             restart_count_max=restart_count,
-            restarts_in_place=restart_count > 0 and not monitor and not standby,
             ready_limit_s=member.ready_limit_s if has_limit else READY_TIMEOUT_S,
             tags=tags_of(config, section),
         )
@@ -422,7 +421,7 @@ class InstalledLoader(Loader):
         members = []
         for member in builder.assemble().members:
             member.resource.rid = f"{user.rid}/{member.rid}"
-            unwatched = member._replace(monitor=False, restarts_in_place=False)
+            unwatched = member._replace(monitor=False, restart_count_max=0)
             members.append(
                 unwatched._replace(
                     optional=member.optional or user.optional, standby=member.standby or stays_up

@@ -21,6 +21,7 @@ from opensvc_hb.agent.adapters.script_services import find_script_service, scrip
 from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
+from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import finds_own_shell, run_checks
 from opensvc_hb.agent.monitoring.disk_layout import layout_findings
@@ -267,6 +268,8 @@ class _ServiceChecker:
             yield from self._check_results()
             for notice in permission_notices(self._service, self._config.file):
                 yield check_finding(self._service.name, "permissions", Severity.ADVICE, str(notice))
+            for notice in tag_notices(self._config):
+                yield check_finding(self._service.name, notice.where, Severity.ADVICE, str(notice))
         else:  # `hbmgr check` examines these commands with the other fencing devices
             yield from self._of_fence_commands()
 
@@ -278,7 +281,7 @@ class _ServiceChecker:
             if finding.severity is Severity.DANGER and member.standby:
                 continue
             if finding.keyword == "monitor":
-                if not member.monitor and self._service.of_group("hb"):
+                if not (member.monitor or member.restarts_in_place) and self._service.of_group("hb"):
                     yield as_advice(located, is_hint=True)
             elif member.optional and located.prevents:
                 yield as_advice(located)  # the file says that it may fail

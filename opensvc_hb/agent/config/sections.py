@@ -297,7 +297,13 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
         "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/restarts.md."
     ),
     _nodes_key("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
-    scoped("restart", "Restarts of a monitored resource before the monitor action.", integer, default=0),
+    scoped(
+        "restart",
+        "Restarts of a monitored resource before the monitor action. If the service cannot move, or without "
+        "monitor, the restarts go on. A stated 0 forbids them.",
+        integer,
+        default=0,
+    ),
     scoped(
         "ready_timeout",
         "Seconds after the end of a start in which the resource must be up; otherwise the start has failed.",

@@ -12,7 +12,11 @@ from typing import Any
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.checks import status_checks
 from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources, mark_unhealthy_containers
-from opensvc_hb.agent.monitoring.resource_monitor import auto_restart_resources, is_svc_busy
+from opensvc_hb.agent.monitoring.resource_monitor import (
+    auto_restart_resources,
+    is_svc_busy,
+    monitored_resources,
+)
 from opensvc_hb.agent.monitoring.unmonitored_disks import unmonitored_disks
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import protect, service_holdings
@@ -75,7 +79,8 @@ def complete_status(document: dict[str, Any], loader: Loader, service: Service, 
 def holdings_fields(service: Service) -> DaemonKeys:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
     with contextlib.suppress(*DRIVER_ERRORS):  # the status itself reports a failing driver or manager
-        restarted_rids = [resource.rid for resource in auto_restart_resources(service)]
+        restarted_rids = [member.rid for member in monitored_resources(service) if not member.monitor]
+        restarted_rids += [member.rid for member in auto_restart_resources(service)]
         if any(not member.monitor for member in service.of_group("fs")):
             restarted_rids += unmonitored_disks(service.config)
         return {"holds": comparable_names(service_holdings(service)), "restarted": restarted_rids}

@@ -15,6 +15,7 @@ from typing import Callable, Iterator, Optional, Sequence
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.config.sections import is_stated
 from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.settings import read_monitoring
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
@@ -64,9 +65,8 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     ]
     if query_managers:
         for member in auto_restart_resources(service):
-            resources.append(
-                Monitored(member.rid, member.restart_count_max or CONTAINER_RESTARTS, moves=False)
-            )
+            count_max = 0 if is_stated(service.config, member.rid, "restart") else CONTAINER_RESTARTS
+            resources.append(Monitored(member.rid, count_max, moves=False))
     return read_monitoring(service.config, resources)
 
 
@@ -258,7 +258,7 @@ class ResourceMonitorCommand:
             if restart_resource(self._loader, service, member.rid, attempt_text, self._sleep) == 0:
                 return 0
         action = MonitorAction(service.defaults["monitor_action"])
-        if action is MonitorAction.NONE:
+        if action is MonitorAction.NONE or not member.monitor:
             log.info("Would TOC but no (or unknown) resource monitor action set.")
             return 0
         message_text = f" ({', '.join(probed_status.messages)})" if probed_status.messages else ""

@@ -14,7 +14,7 @@ from opensvc_hb.parsing.ini import DEFAULT
 
 def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> Monitoring:
     """Raises ConfigurationError."""
-    by_rid = {resource.rid: _with_link_wait(config, resource) for resource in resources}
+    by_rid = {each.rid: _with_retries(config, _with_link_wait(config, each)) for each in resources}
     for rid in unmonitored_disks(config):
         by_rid[rid] = replace(by_rid.get(rid, Monitored(rid, moves=False)), moves_if_given_up=True)
     has_grace = is_stated(config, DEFAULT, "recovery_stop_timeout")
@@ -32,8 +32,19 @@ def read_monitoring(config: ResolvedConfig, resources: Iterable[Monitored]) -> M
     )
 
 
+def _with_retries(config: ResolvedConfig, resource: Monitored) -> Monitored:
+    """Decide whether a resource is restarted beyond `restart` while its service cannot move."""
+    if resource.moves and read_setting(config, DEFAULT, "monitor_action") == MonitorAction.NONE.value:
+        return resource
+    if resource.restart_count_max > 0:
+        return replace(resource, is_retried=True)
+    # Storage is mounted again under a running application only if the file asks for it.
+    is_harmless = resource.is_program or resource.is_address
+    return replace(resource, is_retried=is_harmless and not is_stated(config, resource.rid, "restart"))
+
+
 def _with_link_wait(config: ResolvedConfig, resource: Monitored) -> Monitored:
-    if not resource.rid.startswith("ip") or not is_stated(config, resource.rid, "ready_timeout"):
+    if not resource.is_address or not is_stated(config, resource.rid, "ready_timeout"):
         return resource
     ready_limit_s = float(read_setting(config, resource.rid, "ready_timeout"))
     return replace(resource, link_wait_s=ready_limit_s * resource.restart_count_max)

@@ -17,6 +17,7 @@ from opensvc_hb.agent.config.node_config import NodeConfiguration, read_node_con
 from opensvc_hb.agent.config.own_disks import has_disk_on_each_node, own_disks_line
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, format_fault
 from opensvc_hb.agent.resource import CommandResult, Resource, ResourceContext
 from opensvc_hb.agent.service.builder import ServiceBuilder
@@ -219,7 +220,8 @@ class Loader:
 
         file = self.file(svcname)
         errors = [*result.errors, *limit_errors(file, result.service, self.cluster_nodes)]
-        return errors, [*result.notices, *permission_notices(result.service, file)]
+        notices = [*result.notices, *tag_notices(result.service.config)]
+        return errors, [*notices, *permission_notices(result.service, file)]
 
     def check_file(self, svcname: str, file: Optional[Configuration] = None) -> ValidationResult:
         """Validate a service's file for each of its nodes, and keep the service; `file` saves a read."""

@@ -10,13 +10,13 @@ from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.parsing.ini import section_name
 
 # The resource type of SCSI reservations. Each action handles them in a step apart from the other disks.
 SCSIRESERV_TYPE = "disk.scsireserv"
-INDEPENDENT_TAG = "independent"  # a word of `tags`, which each release accepts
 
 
 class NotManagedHereError(HbError):
@@ -44,7 +44,6 @@ class ServiceResource(NamedTuple):
     with_alarms: bool = True  # False if a probe need not search for the dangers that a status reports
     # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
     triggers: Mapping[str, tuple[str, ...]] = MappingProxyType({})
-    restarts_in_place: bool = False  # True if it is restarted without `monitor`, and never moves its service
 
     @property
     def rid(self) -> str:
@@ -53,6 +52,12 @@ class ServiceResource(NamedTuple):
     @property
     def group(self) -> str:
         return self.resource.group
+
+    @property
+    def restarts_in_place(self) -> bool:
+        """Whether it is restarted without `monitor`, and never moves its service."""
+        is_left_alone = self.standby or self.removed or "noaction" in self.tags
+        return self.restart_count_max > 0 and not self.monitor and not is_left_alone
 
     @property
     def is_independent(self) -> bool:

@@ -142,6 +142,15 @@ class Monitored:
     moves: bool = True  # whether a failure may move the service; False: the resource is only restarted
     moves_if_given_up: bool = False  # whether a failure of its disk moves the service in spite of `moves`
     link_wait_s: float = 0.0  # how long an address waits for its link, if the file states that
+    is_retried: bool = False  # whether it is restarted without a limit while the service cannot move
+
+    @property
+    def is_program(self) -> bool:
+        return self.rid.startswith(("app", "container"))
+
+    @property
+    def is_address(self) -> bool:
+        return self.rid.startswith("ip")
 
 
 @dataclass(frozen=True)

@@ -173,6 +173,7 @@ class ResourceReport:
     status: ProbeStatus
     detail: str = ""
     cause: Optional[Cause] = None  # why the resource is down, if that is known
+    manager_restarts: Optional[int] = None  # how often its own manager has restarted it, if that one counts
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,28 @@ RESOURCE_UP_RULE = "M1"  # the ID of the monitor rule that matches a resource th
 
 UPGRADE_LIMIT_S = 900.0  # the longest wait for a package manager, which may hang at a prompt
 
+# By default, systemd gives up after five starts in ten seconds. We then only try less often.
+QUICK_FAILURES_MAX = 5
+QUICK_FAILURE_S = 2.0
+SLOW_RETRY_S = 30.0
+# Restarts belong to one series until the resource has run for STABLE_S. Only the first ones are journaled.
+STABLE_S = 60.0
+JOURNALED_RESTARTS = 5
+
+
+@dataclass(frozen=True)
+class RestartSeries:
+    """The restarts of a resource since it last ran for a while."""
+
+    count: int = 0
+    quick_failures: int = 0  # the latest restarts in a row, after which it has not run for QUICK_FAILURE_S
+    up_since: Optional[float] = None
+    retry_at: Optional[float] = None  # no further try is made before a probe at this time
+
+    @property
+    def is_loop(self) -> bool:
+        return self.count > JOURNALED_RESTARTS
+
 
 @dataclass(frozen=True)
 class WatchedResource:
@@ -28,7 +50,9 @@ class WatchedResource:
     detail: str = ""  # the resource's own message, one line
     # times of the recent restarts, clock seconds, oldest first
     restarts: tuple[float, ...] = ()
-    restarts_spent: bool = False  # whether the reporter has already restarted the resource without success
+    restarts_spent: bool = False  # whether the reporter or its manager has restarted it without success
+    series: RestartSeries = RestartSeries()
+    manager_restarts: Optional[int] = None  # the last count of its manager; None before the first one
     rule_id: str = ""  # the monitor rule that matched last, kept so that only changes are journaled
     upgrading_since: Optional[float] = None  # when the resource was found stopped for a package upgrade
     awaits_start: bool = False  # whether the resource was stopped cleanly, and no restart has ended since
@@ -61,6 +85,16 @@ class MonitoredResources:
             resource.status in (None, ProbeStatus.UP) and resource.rule_id in ("", RESOURCE_UP_RULE)
             for resource in self.resources
         )
+
+    @property
+    def has_loop(self) -> bool:
+        return any(resource.series.is_loop for resource in self.resources)
+
+    @property
+    def pause_ends(self) -> tuple[float, ...]:
+        """The times at which a restart may become due."""
+        times = (self.paused_until, *(resource.series.retry_at for resource in self.resources))
+        return tuple(at for at in times if at is not None)
 
     def resource(self, rid: str) -> WatchedResource:
         return next((record for record in self.resources if record.rid == rid), WatchedResource(rid))
@@ -120,9 +154,51 @@ def within_upgrade_limit(
     return replace(resource, upgrading_since=upgrade_start), ProbeStatus.STOPPED if is_past_limit else status
 
 
-def record_restart_end(resource: WatchedResource) -> WatchedResource:
-    """Record that a restart has run to its end."""
-    return replace(resource, awaits_start=False)
+def record_series(resource: WatchedResource, now: float) -> WatchedResource:
+    """After a probe, end the pause that is over, and the series of a resource that has run long enough."""
+    series = resource.series
+    if series == RestartSeries():
+        return resource
+    ran_for_s = 0.0 if series.up_since is None else now - series.up_since
+    if ran_for_s >= STABLE_S and resource.status is ProbeStatus.UP:
+        return replace(resource, series=RestartSeries())
+    if ran_for_s >= QUICK_FAILURE_S:
+        series = replace(series, quick_failures=0, retry_at=None)
+    if series.retry_at is not None and now >= series.retry_at:
+        series = replace(series, retry_at=None)
+    if resource.status is not ProbeStatus.UP:
+        series = replace(series, up_since=None)
+    elif series.up_since is None:
+        series = replace(series, up_since=now)
+    return replace(resource, series=series)
+
+
+def record_restart(resource: WatchedResource, window_s: float, now: float, count: int = 1) -> WatchedResource:
+    """Count restarts that have just begun."""
+    restarts = (*within_window(resource.restarts, window_s, now), *[now] * count)
+    series = replace(resource.series, count=resource.series.count + count, up_since=None)
+    return replace(resource, restarts=restarts, series=series)
+
+
+def record_restart_end(resource: WatchedResource, is_up: bool, now: float) -> WatchedResource:
+    """Record that a restart has run to its end. It counts as a quick failure until a probe disproves that."""
+    quick_failures = resource.series.quick_failures + 1
+    retry_at = now + SLOW_RETRY_S if quick_failures >= QUICK_FAILURES_MAX else None
+    series = RestartSeries(resource.series.count, quick_failures, now if is_up else None, retry_at)
+    manager_restarts = None if resource.manager_restarts is None else 0  # our start resets that count
+    return replace(resource, awaits_start=False, series=series, manager_restarts=manager_restarts)
+
+
+def new_manager_restarts(resource: WatchedResource, count: Optional[int]) -> int:
+    """Return how often a manager has restarted a resource since the last probe."""
+    if count is None or resource.manager_restarts is None:
+        return 0
+    return count - resource.manager_restarts if count >= resource.manager_restarts else count
+
+
+def record_manager_gave_up(resource: WatchedResource, now: float) -> WatchedResource:
+    series = replace(resource.series, quick_failures=QUICK_FAILURES_MAX, retry_at=now + SLOW_RETRY_S)
+    return replace(resource, restarts_spent=True, series=series)
 
 
 def forget_restart(resource: WatchedResource, at: float) -> WatchedResource:

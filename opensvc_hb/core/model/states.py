@@ -128,6 +128,7 @@ class Cause(enum.Enum):
     GIVEN_UP = "given up"  # the kernel has shut a file system down after an error
     STOPPED = "stopped"  # somebody has stopped the resource cleanly
     UPGRADING = "upgrading"  # the resource was stopped cleanly while a package manager runs
+    RESTARTING = "restarting"  # the program has ended, and its own manager restarts it
 
 
 # No restart repairs these faults, and the kernel shows when they are over.

@@ -183,7 +183,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,
         "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
-        "pausing": instance.monitored.paused_until is not None or instance.monitored.spare_since is not None,
+        "pausing": instance.monitored.pause_ends or instance.monitored.spare_since is not None,
         "moving": instance.move,
         "moved": instance.monitored.moves,
         "watched": service is not None

@@ -7,14 +7,14 @@ the service. Rows are tried in order; the first that matches decides. The table 
 
 Source: the agents' resource monitor (restart, then the monitor action). Ours: an answer "unknown"
 never moves a service, nor does a clean stop; nothing moves before a second look, nor to a node that cannot
-take it, nor again and again.
+take it, nor again and again. The counters decide only where the next try is: what cannot move is tried here.
 """
 
 from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Optional
+from typing import Any, Optional
 
 from opensvc_hb.core.model.config import MonitorAction
 from opensvc_hb.core.model.states import ProbeStatus
@@ -26,21 +26,22 @@ class MonitorVerdict(enum.IntEnum):
 
     REST = 1  # nothing is wrong
     HOLD = 2  # change nothing until the situation changes
-    WAIT = 3  # change nothing until the pause between restarts, or the wait for a link, is over
-    LOOK = 4  # probe the resource again at once
-    RESTART = 5  # restart the resource here
-    PREPARE = 6  # run the service's `pre_monitor_action` first
-    FREEZE_STOP = 7  # stop the service here and freeze it
-    SWITCH = 8  # stop the service here and leave it to the other node
-    REBOOT = 9
-    CRASH = 10
+    STAY = 3  # the service cannot move: restart the resource here, as often as it takes
+    WAIT = 4  # change nothing until the pause between restarts, or the wait for a link, is over
+    LOOK = 5  # probe the resource again at once
+    RESTART = 6  # restart the resource here
+    PREPARE = 7  # run the service's `pre_monitor_action` first
+    FREEZE_STOP = 8  # stop the service here and freeze it
+    SWITCH = 9  # stop the service here and leave it to the other node
+    REBOOT = 10
+    CRASH = 11
 
 
 class RestartBudget(enum.Enum):
-    """May the resource be restarted?"""
+    """Is the resource restarted before its service may move?"""
 
     LEFT = "left"
-    PAUSED = "paused"  # the last restart is too recent
+    PAUSED = "paused"  # the last restart is too recent, or the resource's manager is about to restart it
     SPENT = "spent"  # the resource's section allows no further restart
 
 
@@ -76,8 +77,9 @@ class MonitorRule:
 
     @property
     def alarm(self) -> bool:
-        """Whether an operator should look: the fault stays as it is, or the service is moved."""
-        return self.verdict is MonitorVerdict.HOLD or self.verdict >= MonitorVerdict.PREPARE
+        """Whether an operator should look: the fault has outlasted its restarts, or cannot be handled."""
+        is_stuck = self.verdict in (MonitorVerdict.HOLD, MonitorVerdict.STAY)
+        return is_stuck or self.verdict >= MonitorVerdict.PREPARE
 
     def matches(self, situation: MonitorSituation) -> bool:
         return (
@@ -90,6 +92,15 @@ class MonitorRule:
             and (self.unprepared is None or situation.unprepared is self.unprepared)
             and (self.awaits_link is None or situation.awaits_link is self.awaits_link)
         )
+
+
+def _stays(rule_id: str, reason: str, **conditions: Any) -> MonitorRule:
+    sentence = f"the monitored resource is down, and {reason}: the service stays here"
+    return MonitorRule(rule_id, MonitorVerdict.STAY, sentence, **conditions)
+
+
+def _takers(*names: str) -> frozenset[TakeoverReadiness]:
+    return frozenset(TakeoverReadiness[name] for name in names)
 
 
 MONITOR_RULES: tuple[MonitorRule, ...] = (
@@ -117,7 +128,7 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
     MonitorRule(
         "M3",
         MonitorVerdict.WAIT,
-        "the monitored resource is down: it is restarted again one second after the last restart",
+        "the monitored resource is down: it is restarted here after a pause",
         tries=RestartBudget.PAUSED,
     ),
     MonitorRule(
@@ -135,54 +146,13 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         confirmed=False,
         awaits_link=False,
     ),
-    MonitorRule(
-        "M6",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and monitor or monitor_action allows no move: repair it, or "
-        "switch the service",
-        action=MonitorAction.NONE,
-    ),
-    MonitorRule(
-        "M7",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and no other node may run the service: repair it here",
-        taker=frozenset({TakeoverReadiness.NOBODY}),
-    ),
-    MonitorRule(
-        "M8",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and no other node is heard in both directions, so none can take the "
-        "service: repair the resource, or another node",
-        taker=frozenset({TakeoverReadiness.UNHEARD}),
-    ),
-    MonitorRule(
-        "M9",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and the service is frozen where it could go: repair the resource, "
-        "or unfreeze the service there",
-        taker=frozenset({TakeoverReadiness.FROZEN}),
-    ),
-    MonitorRule(
-        "M10",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and the service has failed where it could go: an operator must act "
-        "on both",
-        taker=frozenset({TakeoverReadiness.FAILED}),
-    ),
-    MonitorRule(
-        "M11",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and no other node can start the service, or reports it "
-        "as stopped: repair the resource, or what is wrong there",
-        taker=frozenset(TakeoverReadiness[name] for name in ("BUSY", "UNABLE", "UNFIT", "EXCLUDED")),
-    ),
-    MonitorRule(
-        "M12",
-        MonitorVerdict.HOLD,
-        "the monitored resource is down, and the monitor has moved the service as often as max_moves allows: "
-        "it stays until an operator moves it, or the window has passed",
-        moved_often=True,
-    ),
+    _stays("M6", "monitor or monitor_action allows no move", action=MonitorAction.NONE),
+    _stays("M7", "no other node may run the service", taker=_takers("NOBODY")),
+    _stays("M8", "no other node is heard in both directions", taker=_takers("UNHEARD")),
+    _stays("M9", "the service is frozen where it could go", taker=_takers("FROZEN")),
+    _stays("M10", "the service has failed where it could go", taker=_takers("FAILED")),
+    _stays("M11", "no other node can start it", taker=_takers("BUSY", "UNABLE", "UNFIT", "EXCLUDED")),
+    _stays("M12", "the monitor has moved the service as often as max_moves allows", moved_often=True),
     MonitorRule(
         "M20",
         MonitorVerdict.WAIT,

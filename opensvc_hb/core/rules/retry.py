@@ -11,6 +11,7 @@ The table then decides as for a stopped service. A new daemon begins with the fi
 from __future__ import annotations
 
 from opensvc_hb.core.model.instance import Instance, StartFailure, obstacle
+from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S
 from opensvc_hb.core.model.node_state import OVERDUE_OR_LEFT, Liveness, NodeState
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import UP, Avail, State
@@ -19,9 +20,9 @@ from opensvc_hb.core.rules.situation import RetryTiming
 from opensvc_hb.core.writers.next_start import with_failure, with_last_error
 from opensvc_hb.errors import NEEDS_A_PERSON
 
-# The pause after each consecutive failure; the last one repeats. If the cause is fixed within ten minutes,
-# the next try comes within a minute.
-BACKOFF_S = (5.0, 10.0, 20.0, 40.0, *[60.0] * 10, 120.0, 300.0)
+# The pause after each consecutive failure; the last one repeats. For a quarter of an hour, a start is tried
+# as often as a program that keeps failing. It involves all resources and nodes, so it then becomes rarer.
+BACKOFF_S = (5.0, 10.0, 20.0, *[SLOW_RETRY_S] * 30, 60.0, 120.0, 300.0)
 
 
 def note_failure(state: NodeState, instance: Instance, now: float, exit_status: int = 0) -> Instance:

@@ -56,7 +56,8 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     instance = instance_health.note_detail(instance, old_detail or event.detail)
     instance = turn.put(replace(pending_stop.mark_restart_cancel(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
-    if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
+    is_in_loop = action.verb is ActionVerb.RESTART and instance.monitored.resource(action.rid).series.is_loop
+    if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE) and not is_in_loop:
         _journal_result(turn, action, event, was_cancelled)
     if action.purpose is Purpose.REPAIR:
         if not _stop_on_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
@@ -175,7 +176,8 @@ def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
             turn.send()  # a quick restart may be over before the next regular heartbeat
         instance = instance_health.note_lost_storage(instance, event.has_lost_storage)
         instance = turn.put(instance_health.note_failures(instance, event.failed, event.all_up))
-    if previous is not instance.resources and instance.state is State.STARTED:
+    has_changed = previous is not instance.resources
+    if has_changed and instance.state is State.STARTED and not instance.monitored.has_loop:
         turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
     if instance.health.force_started and event.avail is Avail.UP:
         instance = turn.put(instance_health.note_forced_start(instance, False))

@@ -7,6 +7,9 @@ a double start or a stopping daemon come first, and a frozen service is left alo
 A restart is an action like any other; the end of the service or an operator's command cancels it. A move
 works like an operator's freeze-stop or switch: the other node starts the service by its own rules.
 
+If the service cannot move, the resource is restarted here without a limit, but less often after quick
+failures. The restarts of a resource's own manager count like ours.
+
 Each node stores the moves that its own monitor began, and announces their number. `max_moves` limits the sum.
 """
 
@@ -21,13 +24,18 @@ from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourceR
 from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.monitored_resources import (
+    STABLE_S,
     WatchedResource,
     clear_probes,
     forget_restart,
+    new_manager_restarts,
     record_link,
+    record_manager_gave_up,
     record_move,
     record_probe,
+    record_restart,
     record_restart_end,
+    record_series,
     within_upgrade_limit,
     within_window,
 )
@@ -55,7 +63,12 @@ FROZEN_BY_MONITOR = "resource monitor"
 
 RESTART_PAUSE_S = 1.0  # the pause between two restarts of a resource, the same as in the OpenSVC agent
 
+_RESTART_RULE = "M4"
+
 PRE_ACTION_LIMIT_S = 60.0  # seconds that `pre_monitor_action` may take
+
+_UNREPAIRABLE = NODE_FAULTS | STORAGE_FAULTS
+_LOOP_NOTE = f"it keeps failing: further restarts are not journaled until it has run for {STABLE_S:g} s"
 
 
 def is_monitored(state: NodeState, instance: Instance) -> bool:
@@ -76,11 +89,40 @@ def on_resource_report(turn: Turn, instance: Instance, event: ResourcesReported)
         report = reports.get(monitored.rid, ResourceReport(monitored.rid, ProbeStatus.UNKNOWN))
         record, status = within_upgrade_limit(records.resource(monitored.rid), report.status, turn.now)
         record = record_probe(record, status, report.detail, event.restarts_spent, report.cause)
-        records = records.with_resource(record_link(record, turn.now))
+        record = _count_manager_restarts(turn, instance, monitored, record, report.manager_restarts)
+        if monitored.is_address and record.status is ProbeStatus.UP:
+            record = replace(record, restarts=())  # each restart of the network removes a healthy address
+        records = records.with_resource(record_series(record_link(record, turn.now), turn.now))
     if all(resource.status is ProbeStatus.UP for resource in records.resources):
         records = replace(records, is_prepared=False)
     if records != instance.monitored:
         turn.put(replace(instance, monitored=records))
+
+
+def _count_manager_restarts(
+    turn: Turn, instance: Instance, resource: Monitored, record: WatchedResource, total: Optional[int]
+) -> WatchedResource:
+    """Count the restarts that a resource's own manager has made since the last probe."""
+    count = new_manager_restarts(record, total)
+    record = record if total is None else replace(record, manager_restarts=total)
+    if not count:
+        return record
+    service = turn.config.services[instance.service]
+    was_loop = record.series.is_loop
+    record = record_restart(record, service.monitoring.restart_window_s, turn.now, count)
+    if not was_loop:
+        text = f"{resource.rid} has failed, and its manager has restarted it"
+        attempt_text = _attempt_text(resource, len(record.restarts))
+        reason = _LOOP_NOTE if record.series.is_loop else ""
+        turn.journal(instance.service, "action", f"{text}: restart {attempt_text}", reason)
+    if record.status is ProbeStatus.DOWN and record.cause is None:
+        return record_manager_gave_up(record, turn.now)
+    if len(record.restarts) <= resource.restart_count_max or not resource.moves:
+        return record
+    # The manager is quicker than our probes, so its count stands for the failure that they have missed.
+    _probe(turn, instance)
+    detail = "it has failed again, and its manager has restarted it"
+    return replace(record, status=ProbeStatus.DOWN, downs_count=2, detail=detail, cause=Cause.RESTARTING)
 
 
 # -- the inputs of the monitor's rules -----------------------------------------------------------
@@ -135,20 +177,39 @@ def _action_for(monitoring: Monitoring, resource: Monitored, record: WatchedReso
 
 
 def _is_counted(monitoring: Monitoring, record: WatchedResource) -> bool:
-    """`max_moves` ends the loop of a fault that moves with its service. The link of a node stays behind."""
-    return record.cause is not Cause.NO_LINK or monitoring.is_moves_max_stated
+    """`max_moves` ends the loop of a fault that moves with its service. A node's faults stay behind."""
+    return record.cause not in NODE_FAULTS or monitoring.is_moves_max_stated
 
 
 def _restart_budget(
     instance: Instance, record: WatchedResource, resource: Monitored, monitor_config: Monitoring, now: float
 ) -> RestartBudget:
-    if record.cause in NODE_FAULTS:
+    if record.cause in NODE_FAULTS or (resource.is_program and _lacks_disk(instance)):
         return RestartBudget.SPENT
     recent_restarts = within_window(record.restarts, monitor_config.restart_window_s, now)
     if record.restarts_spent or len(recent_restarts) >= resource.restart_count_max:
         return RestartBudget.SPENT
+    return RestartBudget.PAUSED if _must_pause(instance, record, now) else RestartBudget.LEFT
+
+
+def _lacks_disk(instance: Instance) -> bool:
+    return any(record.cause in NODE_FAULTS & STORAGE_FAULTS for record in instance.monitored.resources)
+
+
+def _must_pause(instance: Instance, record: WatchedResource, now: float) -> bool:
     paused_until = instance.monitored.paused_until
-    return RestartBudget.PAUSED if paused_until is not None and now < paused_until else RestartBudget.LEFT
+    return record.cause is Cause.RESTARTING or (paused_until is not None and now < paused_until)
+
+
+def is_retried(state: NodeState, instance: Instance, resource: Monitored) -> bool:
+    """Tell whether a resource whose service stays is restarted. No program is, while its base is down."""
+    resources = state.config.services[instance.service].monitoring.resources
+    base = [other for other in resources if resource.is_program and not other.is_program]
+    for each in (resource, *base):
+        record = instance.monitored.resource(each.rid)
+        if record.status is ProbeStatus.DOWN and (not each.is_retried or record.cause in _UNREPAIRABLE):
+            return False
+    return True
 
 
 def matched_rules(state: NodeState, instance: Instance, now: float) -> list[tuple[Monitored, MonitorRule]]:
@@ -180,9 +241,12 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     instance = link_wait.update(turn, instance)
     if instance.monitored.is_all_up or instance.action is not None or turn.state.phase is not Phase.RUNNING:
         return
+    records = instance.monitored.resources
     paused_until = instance.monitored.paused_until
     if paused_until is not None and turn.now >= paused_until:
         instance = turn.put_quiet(replace(instance, monitored=replace(instance.monitored, paused_until=None)))
+    if any(turn.state.step_at < (record.series.retry_at or 0.0) <= turn.now for record in records):
+        _probe(turn, instance)  # somebody may have started the resource during the pause
     state = turn.current()
     if not matching_rule(state, instance, turn.now).allows_changes:
         return
@@ -192,15 +256,30 @@ def apply_monitor_rules(turn: Turn, name: str) -> None:
     for resource, rule in matches:
         instance = _journal_new_rule(turn, instance, resource, rule)
     culprit, rule = max(matches, key=lambda match: _precedence(instance, *match))
-    handler = _VERDICT_HANDLERS.get(rule.verdict)
-    if handler is not None:
-        handler(turn, instance, culprit, rule)
+    if rule.verdict is MonitorVerdict.STAY:
+        _retry_here(turn, instance, matches)
+    elif rule.verdict in _VERDICT_HANDLERS:
+        _VERDICT_HANDLERS[rule.verdict](turn, instance, culprit, rule)
+
+
+def _probe(turn: Turn, instance: Instance) -> None:
+    turn.effects.append(fx.ProbeService(instance.service, turn.config.services[instance.service].svcname))
+
+
+def _retry_here(turn: Turn, instance: Instance, matches: list[tuple[Monitored, MonitorRule]]) -> None:
+    """Restart the first resource whose service stays, and whose pause is over."""
+    for resource, rule in matches:
+        record = instance.monitored.resource(resource.rid)
+        is_due = record.series.retry_at is None and not _must_pause(instance, record, turn.now)
+        if rule.verdict is MonitorVerdict.STAY and is_due and is_retried(turn.state, instance, resource):
+            _restart_resource(turn, instance, resource, rule)
+            return
 
 
 def _precedence(instance: Instance, resource: Monitored, rule: MonitorRule) -> tuple[bool, MonitorVerdict]:
     """A move for a fault of the node goes first: other resources may be down only because of that fault."""
     is_node_fault = instance.monitored.resource(resource.rid).cause in NODE_FAULTS
-    return is_node_fault and rule.verdict is not MonitorVerdict.HOLD, rule.verdict
+    return is_node_fault and rule.verdict > MonitorVerdict.STAY, rule.verdict
 
 
 def has_expired_move(state: NodeState, instance: Instance, now: float) -> bool:
@@ -223,19 +302,21 @@ def moves_count(state: NodeState, instance: Instance, now: float) -> int:
 
 
 def _journal_new_rule(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> Instance:
-    """Journal a row when it first matches a resource."""
+    """Journal a row when it first matches a resource, except in a loop of failures."""
     record = instance.monitored.resource(resource.rid)
-    if record.rule_id == rule.id:
+    is_loop = record.series.is_loop
+    # The journal calls a resource up only at the end of its loop.
+    rule_id = _RESTART_RULE if is_loop and rule.verdict is MonitorVerdict.REST else rule.id
+    if record.rule_id == rule_id:
         return instance
-    watch_state = instance.monitored.with_resource(replace(record, rule_id=rule.id))
+    watch_state = instance.monitored.with_resource(replace(record, rule_id=rule_id))
     instance = turn.put_quiet(replace(instance, monitored=watch_state))
     assert record.status is not None, "a row was found for it"
-    if rule.verdict is MonitorVerdict.REST and not record.rule_id:
-        return instance
     if rule.verdict is MonitorVerdict.LOOK:
-        svcname = turn.config.services[instance.service].svcname
-        turn.effects.append(fx.ProbeService(instance.service, svcname))
-    if rule.awaits_link or rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD, MonitorVerdict.LOOK):
+        _probe(turn, instance)
+    if is_loop or (rule.verdict is MonitorVerdict.REST and not record.rule_id):
+        return instance
+    if rule.awaits_link or rule.verdict <= MonitorVerdict.STAY or rule.verdict is MonitorVerdict.LOOK:
         message = f"{resource.rid} is {record.status.value}{_detail_suffix(record)}"
         _journal(turn, instance, resource, rule, message, "alarm" if rule.alarm else "monitor", record.status)
     return instance
@@ -274,20 +355,24 @@ def begin_by(turn: Turn, instance: Instance) -> Optional[float]:
     return renewal.deadline(turn.state) if is_shared(turn.current(), instance.service) else None
 
 
+def _attempt_text(resource: Monitored, number: int) -> str:
+    return f"{number}/{resource.restart_count_max}" if number <= resource.restart_count_max else str(number)
+
+
 def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     service = turn.config.services[instance.service]
     record = instance.monitored.resource(resource.rid)
     assert record.status is not None, "a row was found for it"
-    restart_times = within_window(record.restarts, service.monitoring.restart_window_s, turn.now)
-    attempt_text = f"{len(restart_times) + 1}/{resource.restart_count_max}"
-    status_text = record.status.value
-    if record.status is ProbeStatus.STOPPED:
-        attempt_text = "1/1"
-        record = replace(record, status=None)  # a clean stop uses up no restart
-    else:
-        record = replace(record, status=None, restarts=(*restart_times, turn.now))  # the last probe is stale
-    message = f"{resource.rid} is {status_text}{_detail_suffix(record)}: restart {attempt_text}"
-    _journal(turn, instance, resource, rule, message, "monitor")
+    message = f"{resource.rid} is {record.status.value}{_detail_suffix(record)}"
+    was_loop = record.series.is_loop
+    attempt_text = "1/1"
+    if record.status is not ProbeStatus.STOPPED:  # a clean stop uses up no restart
+        record = record_restart(record, service.monitoring.restart_window_s, turn.now)
+        attempt_text = _attempt_text(resource, len(record.restarts))
+    if not was_loop:
+        note = f"; {_LOOP_NOTE}" if record.series.is_loop else ""
+        _journal(turn, instance, resource, rule, f"{message}: restart {attempt_text}{note}", "monitor")
+    record = replace(record, status=None)  # the last probe is stale
     watch_state = replace(instance.monitored.with_resource(record), paused_until=None)
     instance = replace(instance, monitored=watch_state)
     limit_s = service.start_limit_s
@@ -306,7 +391,10 @@ def on_attempt_finished(
         watch_state = replace(watch_state, is_prepared=has_run)
     else:
         record = watch_state.resource(action.rid)
-        record = record_restart_end(record) if has_run else forget_restart(record, action.started_at)
+        if has_run:
+            record = record_restart_end(record, event.outcome is ActionResult.DONE, turn.now)
+        else:
+            record = forget_restart(record, action.started_at)
         watch_state = replace(watch_state.with_resource(record), paused_until=turn.now + RESTART_PAUSE_S)
     turn.put(replace(instance, monitored=watch_state))
 

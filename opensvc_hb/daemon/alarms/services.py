@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.config import Monitored, Service
 from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S
 from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.relations import NEEDS
-from opensvc_hb.core.model.states import UP, Avail, ProbeStatus, State
+from opensvc_hb.core.model.states import NODE_FAULTS, UP, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import (
     CHECK_RESULTS,
@@ -25,7 +26,7 @@ from opensvc_hb.core.rules.retry import failed_lately
 from opensvc_hb.core.rules.running import RETRY_LATER_ID
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import retry_blocker, unmonitored_problems
-from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, matched_rules
+from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, is_retried, matched_rules
 from opensvc_hb.core.services.split_brain import BY_SPLIT_BRAIN
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.commands import with_rule_advice
@@ -123,9 +124,14 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
                 detail=record.detail,
             )
     for resource, rule in matched_rules(state, instance, now):
-        if rule.verdict is MonitorVerdict.REST:
-            continue
         record = instance.monitored.resource(resource.rid)
+        if rule.verdict is MonitorVerdict.REST:
+            if record.series.is_loop:
+                subject = f"{resource.rid} {record.rule_id}"
+                yield Finding.of(
+                    "resource-failed/loop", WARNING, service=name, subject=subject, rid=resource.rid
+                )
+            continue
         obstacles = []
         if rule.taker is not None:
             obstacles = [candidate.why for candidate in candidates(state, name) if candidate.why]
@@ -139,7 +145,17 @@ def _monitored_resource_alarms(state: NodeState, instance: Instance, now: float)
             detail=record.detail,
             decision=rule.sentence,
             obstacles="; ".join(obstacles),
+            outlook=_outlook(state, instance, resource) if rule.verdict is MonitorVerdict.STAY else "",
         )
+
+
+def _outlook(state: NodeState, instance: Instance, resource: Monitored) -> str:
+    """Return what happens next to a resource whose service stays."""
+    if is_retried(state, instance, resource):
+        return f"it is tried again, every {SLOW_RETRY_S:g} s if it keeps failing at once"
+    if resource.is_retried or instance.monitored.resource(resource.rid).cause in NODE_FAULTS:
+        return "no restart helps until the cause is repaired"
+    return f"its file allows no further restart: repair it, then  hbmgr retry {instance.service}"
 
 
 def _is_retrying(instance: Instance, rule: Rule, now: float) -> bool:

@@ -19,6 +19,8 @@ from opensvc_hb.daemon.notifications.selection import (
 from opensvc_hb.node.finding.record import Finding
 
 INHERITED_S = 60.0  # a new daemon has found a lasting problem again within this time
+# If a resource fails again this soon after its alarm was over, the new alarm ends only after as long a calm.
+RELAPSE_S = 600.0
 
 
 class Inherited(NamedTuple):
@@ -50,6 +52,7 @@ class _Case:
     is_hidden: bool = False  # whether the last check could not tell if it holds
     is_missing: bool = False  # whether the last check has found it over
     kept_until: float = 0.0  # the earliest time of its end
+    calm_s: float = 0.0  # how long it must be absent before it is over
 
 
 class FindingChanges:
@@ -57,6 +60,7 @@ class FindingChanges:
 
     def __init__(self, node: str, inherited: Inherited = NOTHING_INHERITED, now: float = 0.0) -> None:
         self._node = node
+        self._recovered_at: dict[object, float] = {}  # when the alarms of failed resources have lately ended
         self._cases = [
             _Case(
                 finding,
@@ -96,7 +100,7 @@ class FindingChanges:
             case.latest = finding
             case.is_missing = False
             case.is_hidden = False
-            case.kept_until = 0.0
+            case.kept_until = now + case.calm_s if case.calm_s else 0.0
             if not case.is_raised and now >= case.seen_at + must_last_s(finding):
                 case.counts = True
                 case.is_raised = True
@@ -109,8 +113,17 @@ class FindingChanges:
                 case.is_hidden = case in held
                 case.is_missing = case not in held
                 self._cases.append(case)
-        self._cases += [_Case(finding, finding, now) for finding in new_findings]
+        self._note_recoveries(ended, now)
+        for finding in new_findings:
+            calm_s = RELAPSE_S if _identity(finding) in self._recovered_at else 0.0
+            self._cases.append(_Case(finding, finding, now, calm_s=calm_s))
         return Changes(self._sent_here(raised), self._sent_here(ended))
+
+    def _note_recoveries(self, ended: Sequence[Finding], now: float) -> None:
+        self._recovered_at = {key: at for key, at in self._recovered_at.items() if now - at < RELAPSE_S}
+        for finding in ended:
+            if finding.id == "resource-failed":
+                self._recovered_at[_identity(finding)] = now
 
     def _sent_here(self, findings: Sequence[Finding]) -> list[Finding]:
         return [finding for finding in findings if is_sent_by(self._node, finding)]
@@ -153,4 +166,6 @@ def _identity(finding: Finding) -> object:
         return finding.id, finding.service
     if finding.id in ("cannot-start", "resource-danger"):  # a status finds it, then a check names its line
         return finding.node, finding.id, finding.service
+    if finding.id == "resource-failed":  # the subject is a resource and a rule, which each restart changes
+        return finding.node, finding.id, finding.service, finding.subject.partition(" ")[0]
     return finding.key

@@ -265,7 +265,10 @@ _SERVICES = {
     "cannot-start/status": "it could not start here: {reason}",
     "check-failed": "{subject} {result} here ({detail})<; if only this node lacks its program: {sync}>",
     "frozen-after-split-brain": "both nodes ran it, and it was stopped here: check its data, then run here:",
-    "frozen-by-monitor": "{reason}, so the resource monitor stopped it: repair that, then run here:",
+    "frozen-by-monitor": (
+        "{reason}, so the resource monitor stopped it (to move without a freeze, write  "
+        "monitor_action = switch  into [DEFAULT]): repair that, then run here:"
+    ),
     "frozen-everywhere": "its target is on, but it is frozen on all its nodes; to start it here:",
     "peer-start-failed-earlier": (
         "its last start on {subject} failed (see hbmgr status there), so a takeover may fail; after the "
@@ -284,7 +287,8 @@ _SERVICES = {
         "a relation is ignored: no node has a heartbeat service {subject}: correct the name"
     ),
     "resource-danger": "{subject}: {reason}",
-    "resource-failed": "{rid} is {status}< ({detail})>: {decision}< ({obstacles})>",
+    "resource-failed": "{rid} is {status}< ({detail})>: {decision}< ({obstacles})><; {outlook}>",
+    "resource-failed/loop": "{rid} has failed again and again, and has been up for less than a minute",
     "resource-failed/restarting": "{rid} is down< ({detail})>: it is being restarted here",
     "service-file-unreadable": (
         "it ran here when this daemon started, and its file cannot be read: the guardian stops it when the "

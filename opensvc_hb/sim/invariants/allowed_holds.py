@@ -97,7 +97,8 @@ OUTAGES_WITHOUT_PEER: Mapping[str, Hold] = {
     "K4": Hold("the other node has its disks", _CONFIRM_DEAD, Excuses.has_peer_the_disks),
 }
 
-# The resource monitor's rows for a service that has died, and may neither be restarted nor moved.
+# The resource monitor's rows for a service that has died, and cannot move. They keep it down only if its file
+# forbids further restarts.
 REPAIRS: Mapping[str, Fact] = {
     "M6": Excuses.may_not_move,
     "M7": Excuses.has_one_node,
@@ -140,6 +141,8 @@ def is_left_to_repair(excuses: Excuses) -> bool:
     service = excuses.name
     instance = host.core.instances.get(service) if host.core is not None else None
     if instance is None or instance.state is not State.STARTED or service in host.running:
+        return False
+    if not excuses.may_not_be_retried():
         return False
     rule_ids = {resource.rule_id for resource in instance.monitored.resources} & REPAIRS.keys()
     alarms = tuple(f"{service} [alarm {rule_id}]" for rule_id in rule_ids if REPAIRS[rule_id](excuses))

@@ -456,6 +456,11 @@ class Checker:
         probe_results = self.world.hosts[node].probes.get(name, ())
         is_down = probe_results[-1:] in ((ProbeStatus.DOWN,), (ProbeStatus.STOPPED,))
         self.must(is_down, f"{node} restarts what it was told is {probe_results}", "restart")
+        monitoring = core_state.config.services[name].monitoring
+        for resource in monitoring.resources:
+            count = len(instance.monitored.resource(resource.rid).restarts)
+            is_allowed = resource.is_retried or count <= resource.restart_count_max
+            self.must(is_allowed, f"{node} restarts {name} more often than its file allows", "restart")
 
     def _check_move(self, node: str, core: NodeState, name: str) -> None:
         """Check that the monitor moves only a service seen down twice, to a ready node, and not too often."""

@@ -169,6 +169,9 @@ class Excuses:
 
     # -- why the resource monitor moves nothing ----------------------------------------------
 
+    def may_not_be_retried(self) -> bool:
+        return not all(resource.is_retried for resource in self._service.monitoring.resources)
+
     def may_not_move(self) -> bool:
         return self._service.monitoring.action is MonitorAction.NONE
 

@@ -133,8 +133,9 @@ class Spec:
         return services
 
     def _monitoring(self) -> Monitoring:
+        is_retried = self.restarts > 0 and self.monitor != "none"  # as in a file that states both keywords
         return Monitoring(
-            resources=(Monitored("app#1", self.restarts),) if self.monitor else (),
+            resources=(Monitored("app#1", self.restarts, is_retried=is_retried),) if self.monitor else (),
             action=model.MonitorAction(self.monitor or "freezestop"),
             restart_window_s=self.move_window_s / 2,
             moves_max=self.max_moves,

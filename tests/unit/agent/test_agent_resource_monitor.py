@@ -6,6 +6,8 @@ import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.config.tags import tag_notices
+from opensvc_hb.agent.monitoring.background_status import holdings_fields
 from opensvc_hb.agent.monitoring.resource_monitor import (
     ResourceMonitorCommand,
     is_svc_busy,
@@ -59,6 +61,47 @@ class Asked:
 
 # -- what is declared -----------------------------------------------------------------------------
 
+APP = "[app#1]\nscript = /bin/true\nstart = 10\nstop = 10\n"
+
+
+@pytest.mark.parametrize(
+    ("default", "section", "moves", "is_retried"),
+    [
+        ("", APP + "monitor = true\n", True, True),
+        ("", APP + "monitor = true\nrestart = 0\n", True, False),
+        ("restart = 0\n", APP + "monitor = true\n", True, False),
+        ("monitor_action = none\n", APP + "monitor = true\nrestart = 2\n", True, False),
+        ("monitor_action = none\n", APP + "restart = 2\n", False, True),
+        ("", APP + "optional = true\nrestart = 2\n", False, True),
+        ("", RESOURCE, True, False),
+        ("", RESOURCE + "restart = 1\n", True, True),
+    ],
+)
+def test_file_decides_whether_a_resource_moves_and_is_retried(site, default, section, moves, is_retried):
+    site.service("svc", BASE + default + section)
+    [resource] = monitoring_of(site.loader.service("svc")).resources
+    assert (resource.moves, resource.is_retried) == (moves, is_retried)
+
+
+def test_status_names_a_resource_with_restart_and_without_monitor_as_watched(site):
+    site.service("svc", BASE + APP + "restart = 2\n")
+    assert holdings_fields(site.loader.service("svc"))["restarted"] == ["app#1"]
+
+
+@pytest.mark.parametrize(
+    ("tags", "meant"),
+    [
+        ("restart-on-hang", ["restart_on_hang"]),
+        ("Independant no_action", ["independent", "noaction"]),
+        ("restart_on_hang,web", ["restart_on_hang"]),
+        ("restart_on_hang dependent restart web", []),
+    ],
+)
+def test_near_miss_of_one_of_our_tags_gets_a_note(site, tags, meant):
+    site.service("svc", f"{BASE}{APP}tags = {tags}\n")
+    notices = tag_notices(site.loader.service("svc").config)
+    assert [notice.what.rstrip("?").split()[-1] for notice in notices] == meant
+
 
 def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
     site.service(
@@ -72,7 +115,7 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
         + "[fs#4]\ntype = fake\nfile = FILE:d\nmonitor_on = n2\n",
     )
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
-        (Monitored("fs#2", 2), Monitored("container#1", 0)),
+        (Monitored("fs#2", 2, is_retried=True), Monitored("container#1", 0, is_retried=True)),
         MonitorAction.SWITCH,
         30.0,
         3,
@@ -82,7 +125,10 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
         is_moves_max_stated=True,
     )
     [declared] = EmbeddedAgent(site.root, "n1", site.loader).declare().services
-    assert declared.monitoring.resources == (Monitored("fs#2", 2), Monitored("container#1", 0))
+    assert declared.monitoring.resources == (
+        Monitored("fs#2", 2, is_retried=True),
+        Monitored("container#1", 0, is_retried=True),
+    )
 
 
 def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
@@ -90,7 +136,7 @@ def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
         "svc", BASE + "monitor = true\nrestart = 1\n" + HEARTBEAT + RESOURCE.replace("monitor = true\n", "")
     )
     monitoring = monitoring_of(site.loader.service("svc"))
-    assert monitoring.resources == (Monitored("fs#1", 1),)
+    assert monitoring.resources == (Monitored("fs#1", 1, is_retried=True),)
     assert monitoring.action is MonitorAction.FREEZE_STOP
 
 
@@ -271,7 +317,7 @@ def test_container_whose_restart_policy_we_removed_is_restarted_but_never_causes
     app = "[app#{}]\nscript = /srv/launcher\nstart = 1\n"
     site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
     (declared,) = EmbeddedAgent(site.root, "n1", site.loader).declare().services
-    assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False),)
+    assert declared.monitoring.resources == (Monitored("app#1", 5, moves=False, is_retried=True),)
 
 
 @pytest.mark.parametrize(("more", "wait_s"), [("", 0.0), ("ready_timeout = 60\n", 120.0)])
@@ -280,7 +326,7 @@ def test_address_waits_longer_for_its_link_only_if_the_file_states_a_time(site, 
     address = "[ip#1]\ntype = fake\nfile = FILE:up\nmonitor = true\nrestart = 2\n"
     site.service("svc", BASE + HEARTBEAT + address + more)
     assert monitoring_of(site.loader.service("svc")) == Monitoring(
-        (Monitored("ip#1", 2, link_wait_s=wait_s),)
+        (Monitored("ip#1", 2, link_wait_s=wait_s, is_retried=True),)
     )
 
 

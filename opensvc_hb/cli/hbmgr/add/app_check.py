@@ -9,7 +9,7 @@ from typing import Iterator
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.agent.config.sections import KEYS
-from opensvc_hb.agent.service.model import INDEPENDENT_TAG
+from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.linux.process.table import SYSTEM_PATH

@@ -11,9 +11,9 @@ import pwd
 from pathlib import Path
 from typing import Iterator, Sequence
 
+from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.local_data import covered_paths, node_local_data, service_pids, top_paths
-from opensvc_hb.agent.service.model import INDEPENDENT_TAG
 from opensvc_hb.agent.service.node_named_data import named_data_finder, running_since
 from opensvc_hb.cli.hbmgr.provisioning import containers, inventory
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService

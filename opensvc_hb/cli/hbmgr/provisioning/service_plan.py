@@ -45,6 +45,7 @@ PROGRAM_KINDS: Mapping[str, ProgramKind] = {
     "vm": ProgramKind("virtual machine", "container", {"type": "kvm", "name": "{}"}),
 }
 _MONITOR_KEYWORDS = {"monitor": "true", "restart": "2"}
+_ACTION_LINE = "monitor_action = switch"  # the default would freeze the node that a service leaves
 _MOUNTABLE_NODE_FOLDERS = ("/srv", "/opt", "/mnt", "/media")  # never proposed, but a node boots without them
 
 
@@ -77,7 +78,7 @@ def file_text(spec: ServiceSpec) -> str:
         stop_timeout_line = f"\nstop_timeout = {math.ceil(spec.stop_limit_s / 0.9) + 20}"
     monitor_lines = "\n".join(map(" = ".join, _MONITOR_KEYWORDS.items()))
     blocks = [
-        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{stop_timeout_line}",
+        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}\n{_ACTION_LINE}{stop_timeout_line}",
         f"[hb#0]\ntype = {'openha' if spec.dialect in header_by_dialect else 'OpenHA'}",
     ]
     for number, (address, nic_by_node) in enumerate(spec.interfaces.items(), 1):

@@ -10,8 +10,8 @@ from typing import Mapping, Sequence
 
 from opensvc_hb.agent.config.edit_text import delete_sections
 from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.monitoring.resource_monitor import CONTAINER_RESTARTS
-from opensvc_hb.agent.service.model import INDEPENDENT_TAG
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import quoted
 from opensvc_hb.linux.hangs.record import RESTART_TAG
 from opensvc_hb.parsing.ini import parse

@@ -54,8 +54,8 @@ def test_failed_start_is_retried_with_growing_backoff():
         state = step(state, Ticked(), now)[0]
         assert state.instances["svc1"].state is State.STARTING
     assert rests == [*BACKOFF_S, BACKOFF_S[-1], BACKOFF_S[-1]]
-    assert max(rests[:13]) <= 60.0
-    assert sum(rests[:13]) >= 600.0
+    assert max(rests[:33]) <= 30.0
+    assert sum(rests[:33]) >= 900.0
 
 
 def test_start_retry_backoff_is_reset_after_success():

@@ -130,6 +130,21 @@ def test_alarm_whose_text_changes_is_notified_only_once():
     assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
 
 
+def failed(rule):
+    return alarm(rule, kind="resource-failed", subject=f"app#1 {rule}")
+
+
+def test_program_that_keeps_dying_is_notified_twice_and_over_after_a_calm():
+    tracker = FindingChanges("n2")
+    counts = []
+    rounds = [[failed("M4")], [failed("M8")], []] * 20
+    for minute, alarms in (*enumerate(rounds), (75, [])):
+        for second in (0, 2):
+            changes = tracker.update(Sight(status(*alarms)), 60.0 * minute + second)
+            counts += [ALARM] * len(changes.raised) + [ALARM_OVER_EVENT] * len(changes.ended)
+    assert counts == [ALARM, ALARM_OVER_EVENT] * 2
+
+
 def test_alarms_with_equal_text_but_other_id_or_subject_are_notified_separately():
     alarms = [alarm("x"), alarm("x", subject="n3"), alarm("x", kind="peer-dead")]
     assert [event["event"] for event in announced(alarms[:1], alarms)] == [ALARM] * 3

@@ -28,6 +28,7 @@ FILE = """\
 [DEFAULT]
 service_type = TST
 nodes = n1 n2
+monitor_action = switch
 
 [hb#0]
 type = OpenHA

@@ -1,0 +1,205 @@
+"""A resource whose service cannot move is restarted here without a limit, and without filling the journal."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Monitored, Monitoring
+from opensvc_hb.core.model.events import (
+    ActionFinished,
+    ActionResult,
+    ResourceReport,
+    ResourcesReported,
+    Ticked,
+)
+from opensvc_hb.core.model.monitored_resources import SLOW_RETRY_S, STABLE_S, MonitoredResources
+from opensvc_hb.core.model.states import ActionVerb, Avail, Cause, State
+from opensvc_hb.core.step import step
+from tests.core_builders import NOW, make_config, only
+from tests.unit.core.services.test_core_monitoring import DOWN, STOPPED, UP, running_node
+
+APP = Monitored("app#1", 2, is_retried=True)
+
+
+class Node:
+    """A node that runs the service, and keeps hearing its peer; it records its actions and its journal."""
+
+    def __init__(self, *resources, peer_state=State.FROZEN_STOP, **instance_fields):
+        config = make_config(links=("net",))
+        service = replace(config.services["svc1"], monitoring=Monitoring(resources))
+        self.peer_state = peer_state
+        self.state = running_node(replace(config, services={"svc1": service}), peer_state, **instance_fields)
+        self.now = NOW
+        self.actions = []
+        self.journal = []
+
+    def give(self, event, after_s=0.1):
+        self.now += after_s
+        fresh = running_node(self.state.config, self.peer_state, self.now)
+        fresh = replace(fresh, instances=self.state.instances, step_at=self.now - min(after_s, 0.1))
+        self.state, effects = step(fresh, event, self.now)
+        self.actions += [(self.now, action.verb) for action in only(effects, fx.RunAction)]
+        self.journal += [entry for entry in only(effects, fx.Journal) if entry.service]
+        return effects
+
+    def report(self, *reports, after_s=0.1):
+        avail = Avail.UP if all(report.status is UP for report in reports) else Avail.MIXED
+        self.give(ResourcesReported("svc1", avail, reports), after_s)
+
+    def see(self, status, after_s=0.1, **fields):
+        self.report(ResourceReport("app#1", status, **fields), after_s=after_s)
+
+    def finish(self, outcome=ActionResult.DONE):
+        action = self.state.instances["svc1"].action
+        if action is not None:
+            self.give(ActionFinished("svc1", action.action_id, action.verb, outcome, Avail.UNKNOWN))
+
+    def crash_after(self, seconds):
+        self.see(UP)
+        self.see(DOWN, seconds)
+        if self.state.instances["svc1"].action is None:
+            self.see(DOWN)
+        self.finish()
+
+    def fail_each_start(self, seconds):
+        end = self.now + seconds
+        while self.now < end:
+            self.see(DOWN, 1.0)
+            self.finish(ActionResult.FAILED)
+
+    @property
+    def verbs(self):
+        return [verb for _at, verb in self.actions]
+
+
+@pytest.mark.parametrize(
+    ("peer_state", "moves"), [(State.FROZEN_STOP, ()), (State.START_FAILED, ()), (State.STOPPED, (NOW, NOW))]
+)
+def test_program_that_cannot_move_is_restarted_at_once_after_each_crash(peer_state, moves):
+    node = Node(APP, peer_state=peer_state, monitored=MonitoredResources(moves=moves))
+    for _ in range(12):
+        node.crash_after(5.0)
+    assert node.verbs == [ActionVerb.RESTART] * 12
+
+
+def test_program_without_monitor_is_restarted_beyond_its_count_and_never_moves():
+    node = Node(replace(APP, moves=False), peer_state=State.STOPPED)
+    for _ in range(4):
+        node.crash_after(5.0)
+    assert node.verbs == [ActionVerb.RESTART] * 4
+    assert "M6" in [entry.rule for entry in node.journal if entry.kind == "alarm"]
+
+
+def test_program_that_fails_at_once_is_tried_five_times_and_then_twice_a_minute():
+    node = Node(APP)
+    node.fail_each_start(110.0)
+    times = [at for at, _verb in node.actions]
+    pauses = [round(later - earlier) for earlier, later in zip(times, times[1:])]
+    assert pauses == pytest.approx([1] * 4 + [SLOW_RETRY_S] * 3, abs=1.5)
+
+
+def test_slow_retry_looks_first_and_spares_what_somebody_has_started():
+    node = Node(APP)
+    node.fail_each_start(15.0)
+    retry_at = node.state.instances["svc1"].monitored.resource("app#1").series.retry_at
+    assert only(node.give(Ticked(), retry_at + 0.05 - node.now), fx.ProbeService)
+    node.see(UP)
+    assert len(node.actions) == 5
+
+
+def test_service_moves_as_soon_as_a_node_can_take_it():
+    node = Node(APP)
+    node.fail_each_start(15.0)
+    node.peer_state = State.STOPPED
+    node.see(DOWN)
+    assert node.verbs[-1] is ActionVerb.STOP
+
+
+def test_loop_of_failures_leaves_the_journal_alone_until_it_is_over():
+    node = Node(APP)
+    for _ in range(6):
+        node.crash_after(5.0)
+    node.journal.clear()
+    for _ in range(10):
+        node.crash_after(5.0)
+    node.see(UP)
+    assert node.journal == []
+    node.see(UP, STABLE_S)
+    assert [entry.rule for entry in node.journal] == ["M1"]
+
+
+def test_file_that_forbids_restarts_is_obeyed():
+    node = Node(Monitored("app#1", 0))
+    node.fail_each_start(40.0)
+    assert node.verbs == []
+
+
+def test_clean_stops_never_slow_a_later_restart_down():
+    node = Node(replace(APP, restart_count_max=0))
+    for _ in range(6):
+        node.see(STOPPED)
+        node.finish()
+        node.see(UP, 5.0)
+    node.crash_after(5.0)
+    assert len(node.actions) == 7
+
+
+@pytest.mark.parametrize(("cause", "count"), [(Cause.DISK_LOST, 0), (Cause.GIVEN_UP, 2), (None, 2)])
+def test_program_is_not_retried_without_its_file_system(cause, count):
+    node = Node(Monitored("fs#1"), APP)
+    for _ in range(6):
+        node.report(ResourceReport("fs#1", DOWN, "", cause), ResourceReport("app#1", DOWN), after_s=2.0)
+        node.finish(ActionResult.FAILED)
+    assert len(node.actions) == count
+
+
+def test_restored_address_uses_up_no_restart():
+    node = Node(Monitored("ip#1", 2, is_retried=True), peer_state=State.STOPPED)
+    for _ in range(5):
+        node.report(ResourceReport("ip#1", DOWN), after_s=3.0)
+        node.finish()
+        node.report(ResourceReport("ip#1", UP))
+    assert node.verbs == [ActionVerb.RESTART] * 5
+
+
+def test_lost_disk_moves_its_service_in_spite_of_earlier_moves_and_is_not_counted():
+    node = Node(Monitored("fs#1"), peer_state=State.STOPPED, monitored=MonitoredResources(moves=(NOW, NOW)))
+    for _ in range(2):
+        node.report(ResourceReport("fs#1", DOWN, "", Cause.DISK_LOST))
+    assert node.verbs == [ActionVerb.STOP]
+    assert node.state.instances["svc1"].monitored.moves == (NOW, NOW)
+
+
+# -- a manager that restarts its program ------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("peer_state", "verbs"), [(State.STOPPED, [ActionVerb.STOP]), (State.FROZEN_STOP, [])]
+)
+def test_restarts_of_the_manager_count_even_if_no_probe_finds_the_program_down(peer_state, verbs):
+    node = Node(APP, peer_state=peer_state)
+    for total in (7, 8, 9):  # the first count may be weeks old
+        node.see(UP, 5.0, manager_restarts=total)
+    assert node.verbs == []
+    node.see(UP, 5.0, manager_restarts=10)
+    assert node.verbs == verbs
+
+
+def test_restart_is_left_to_a_manager_that_is_about_to_make_it():
+    node = Node(APP, peer_state=State.STOPPED)
+    for _ in range(5):
+        node.see(DOWN, 2.0, cause=Cause.RESTARTING, manager_restarts=0)
+    assert node.verbs == []
+
+
+def test_program_that_its_manager_has_given_up_is_tried_after_the_long_pause():
+    node = Node(replace(APP, restart_count_max=9))
+    node.see(UP, manager_restarts=0)
+    for after_s in (1.0, 1.0, SLOW_RETRY_S - 2):
+        node.see(DOWN, after_s, manager_restarts=3)
+    assert node.verbs == []
+    node.see(DOWN, 2.0, manager_restarts=3)
+    assert node.verbs == [ActionVerb.RESTART]
