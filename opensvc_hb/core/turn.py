@@ -198,7 +198,7 @@ class Turn:
         action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
         copy = None
         if verb is ActionVerb.STOP:
-            action_fields["grace_s"] = _stop_grace_s(self, instance, ok_state)
+            action_fields.setdefault("grace_s", _stop_grace_s(self, instance, ok_state))
             action_fields["failed_rids"] = _failed_rids(instance, ok_state)
             copy = action_fields["copy"] = copy_of_stop(self.current(), instance, purpose)
         if copy is not None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from itertools import chain
-from typing import Optional, Sequence
+from typing import Sequence
 
 from opensvc_hb.agent.actions import sequences
 from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceStep
@@ -35,6 +35,7 @@ from opensvc_hb.node.services_table import may_list, services_path
 # The share of an action's time limit in which programs may exit by themselves. The remainder is for killing
 # them, and for stopping the resources below them.
 EXIT_SHARE = 0.9
+LATE_SHARE = 0.03  # the share for each program whose stop begins after another one has used up that time
 
 APP_STOP_ERROR_TEXT = (
     "there were errors during app stop. please check the quality of the scripts. continuing anyway."
@@ -214,7 +215,7 @@ class ActionExecutor:
         try:
             if verb == START and not self.options.dry_run:
                 self._stop_stray_apps()
-            self._resource_step = self._resource_step._replace(stop_by=self._stop_deadline(action))
+            self._set_stop_deadline(action)
             if self.options.grace_s is not None:
                 self._resource_step = self._resource_step._replace(kill_at=boottime() + self.options.grace_s)
             with_programs, the_rest = _split_after_programs(self._groups(groups))
@@ -249,12 +250,11 @@ class ActionExecutor:
             set_action_tag(START)
             early_processes.mark_resources_idle(stray_apps)
 
-    def _stop_deadline(self, action: str) -> Optional[float]:
-        """Return the deadline for stopped programs to exit; None if they get only a moment."""
-        if self.options.at_once:
-            return None
-        limit = "start_timeout" if action == START else "stop_timeout"
-        return boottime() + EXIT_SHARE * float(self.service.defaults[limit])
+    def _set_stop_deadline(self, action: str) -> None:
+        """Set the deadline for stopped programs to exit; without one they get only a moment."""
+        limit_s = float(self.service.defaults["start_timeout" if action == START else "stop_timeout"])
+        stop_by = None if self.options.at_once else boottime() + EXIT_SHARE * limit_s
+        self._resource_step = self._resource_step._replace(stop_by=stop_by, exit_min_s=LATE_SHARE * limit_s)
 
     def _run_group(self, action: str, verb: str, group: str, to_roll_back: list[ServiceResource]) -> None:
         """Act on a family, set by set in alphanumeric order, reversed for a stop.

@@ -34,6 +34,7 @@ class ResourceStep(NamedTuple):
     failed_rids: set[str]  # IDs of the resources whose driver has failed
     limits_s: Mapping[str, float]
     stop_by: Optional[float] = None
+    exit_min_s: float = 0.0  # each program gets this time to exit, even if another one has used up `stop_by`
     kill_at: Optional[float] = None
     patient_rids: frozenset[str] = frozenset()  # IDs of the resources to which `kill_at` does not apply
 
@@ -106,7 +107,7 @@ class ResourceStep(NamedTuple):
         was_down = False
         try:
             if verb == STOP:
-                resource.stop_by = self.stop_by
+                resource.stop_by = self._exit_time()
                 resource.kill_at = self._kill_time(member)
                 resource.stop()
                 return True
@@ -131,6 +132,9 @@ class ResourceStep(NamedTuple):
         if resource.activated or (resource.activated is None and not was_up):
             to_roll_back.append(member)
         return True
+
+    def _exit_time(self) -> Optional[float]:
+        return None if self.stop_by is None else max(self.stop_by, boottime() + self.exit_min_s)
 
     def _kill_time(self, member: ServiceResource) -> Optional[float]:
         if self.kill_at is None or member.rid in self.patient_rids:

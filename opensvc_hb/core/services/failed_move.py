@@ -26,6 +26,7 @@ from opensvc_hb.errors import NEEDS_A_PERSON, NOT_COPIED, ExitCode
 
 STOP_RETRY_S = 15.0  # how long a failed stop is tried again
 TRY_GAP_S = 2.0  # the pause before each try
+LAST_GRACE_S = 2.0  # after a stop has run into its time limit, the next try kills the programs so soon
 
 RULES = {
     "B1": "something would keep it busy, so nothing was stopped",
@@ -63,10 +64,12 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
     detail = event.detail or (f"it did not finish within {limit_s:g} s" if stop_hung else "")
     if turn.now < until:
         turn.journal(name, "action", RULES["B2"], detail, "B2")
+        has_used_its_time = instance.pending_stop.retry_until is None and turn.now >= instance.since + limit_s
+        options = {"pause_s": TRY_GAP_S, **({"grace_s": LAST_GRACE_S} if has_used_its_time else {})}
         instance = pending_stop.note_failure(instance, retry_until=until)
         # After a hung stop, retry only briefly: the service manager may yet finish it, and kill a restart.
         limit_s = STOP_RETRY_S if stop_hung else limit_s
-        turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, pause_s=TRY_GAP_S)
+        turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, None, **options)
         return True
     if not _may_start_again(turn, instance, may_stay):
         return False

@@ -33,13 +33,18 @@ def unit_wait_limit_s(unit: Unit, belongings: Belongings, svcname: str) -> float
 
 
 class LaunchRecord:
-    """Did a start script leave a process when it returned? Only then can the kernel show a program's end."""
+    """What the calls of a start script have left.
+
+    The kernel can show a program's end only if the start has left a process. A program that outlives a hung
+    stop may serve nobody.
+    """
 
     def __init__(self, runtime: str, svcname: str, rid: str) -> None:
         self._runtime = runtime
         self._svcname = svcname
         self._rid = rid
         self._path = f"{runtime}/{svcname}.{rid}.launched"
+        self._hung_stop_path = f"{runtime}/{svcname}.{rid}.stop-hung"
 
     @property
     def has_launched(self) -> bool:
@@ -58,6 +63,18 @@ class LaunchRecord:
     def remove(self) -> None:
         with contextlib.suppress(OSError):  # the record only shortens a wait
             run_file.remove(self._path)
+
+    @property
+    def has_hung_stop(self) -> bool:
+        return os.access(self._hung_stop_path, os.F_OK)
+
+    def note_hung_stop(self) -> None:
+        with contextlib.suppress(OSError):  # a full /run must not fail a stop
+            run_file.put(self._hung_stop_path, b"")
+
+    def forget_hung_stop(self) -> None:
+        with contextlib.suppress(OSError):  # the record only raises an alarm
+            run_file.remove(self._hung_stop_path)
 
 
 def is_allocated_between(pid: int, first_pid: int, last_pid: int) -> bool:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -9,9 +10,10 @@ from unittest import mock
 
 import pytest
 
-from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.resource import ActionError, Occasion, Severity, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
+from tests.lab.lab import TREE
 from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
@@ -472,3 +474,54 @@ def test_recovery_kills_a_program_that_ignores_its_stop(tmp_path, stop):
     resource.stop()
     assert resource.status() is Status.DOWN
     assert resource.held() == ()
+
+
+@pytest.mark.parametrize("stop", ["while runs; do sleep 0.02; done", "sleep 600"])
+def test_planned_stop_that_hangs_kills_the_program_at_its_limit(tmp_path, monkeypatch, stop):
+    path = script(tmp_path, STUBBORN.format(lock=tmp_path / "lock", stop=stop))
+    resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
+    monkeypatch.setattr(sys.modules[type(resource).__module__], "SCRIPT_END_S", 0.2)
+    resource.start()
+    wait_for(lambda: resource.status() is Status.UP, "the program runs")
+    resource.stop_by = boottime() + 0.1
+    resource.stop()
+    assert (resource.status(), resource.held()) == (Status.DOWN, ())
+
+
+def test_unknown_program_that_outlives_a_hung_stop_is_an_alarm_until_it_is_started_again(
+    tmp_path, monkeypatch
+):
+    flag = tmp_path / "flag"
+    cases = f"start) touch {flag} ;; stop) sleep 600 ;; status) test -e {flag} ;;"
+    path = script(tmp_path, f"#!/bin/sh\ncase $1 in {cases} esac\n")
+    resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
+    monkeypatch.setattr(sys.modules[type(resource).__module__], "SCRIPT_END_S", 0.1)
+    resource.exit_s = 0.1
+
+    def severities():
+        assert resource.status() is Status.UP
+        return [finding.severity for finding in resource.findings(Occasion.STATUS)]
+
+    flag.touch()
+    resource.stop_by = boottime()
+    with pytest.raises(ActionError, match="still says up"):
+        resource.stop()
+    resource.start()
+    assert severities() == [Severity.DANGER]
+    flag.unlink()
+    resource.start()
+    assert severities() == []
+
+
+def test_example_launcher_kills_a_program_that_was_started_by_hand_if_its_stop_hangs(tmp_path, monkeypatch):
+    example = (TREE / "conf.d/examples/launcher").read_text()
+    path = script(tmp_path, example.replace("/run/${here##*/}.pid", str(tmp_path / "pid")))
+    resource = app(tmp_path, Recorder(), script=str(path), start="10", stop="10", check="10")
+    monkeypatch.setattr(sys.modules[type(resource).__module__], "SCRIPT_END_S", 0.5)
+    # The shell reaps the program, as init does.
+    line = f"trap '' TERM; sleep 600 & echo $! > {tmp_path}/pid; wait"
+    with subprocess.Popen(["sh", "-c", line], env={"PATH": os.defpath}):
+        wait_for(lambda: resource.status() is Status.UP, "the program runs")
+        resource.stop_by = boottime()
+        resource.stop()
+    assert resource.status() is Status.DOWN

@@ -87,6 +87,7 @@ def test_failed_stop_during_switch_is_retried_while_service_stays_in_stopping_st
     state, effects = end(switching(), BUSY)
     (stop,) = only(effects, fx.RunAction)
     assert (stop.verb, stop.pause_s, stop.checks_first) == (ActionVerb.STOP, failed_move.TRY_GAP_S, False)
+    assert stop.grace_s is None
     assert (own(state).state, answers(effects)) == (State.STOPPING, [])
     assert announced(end(state, (ActionResult.DONE, Avail.DOWN))[1]) is State.STOPPED
 
@@ -113,6 +114,7 @@ def test_hung_stop_is_retried_with_short_timeout_and_reported():
     state, effects = end(state, hung)
     (again,) = only(effects, fx.RunAction)
     assert (again.verb, again.limit_s) == (ActionVerb.STOP, failed_move.STOP_RETRY_S)
+    assert (again.grace_s, again.failed_rids) == (failed_move.LAST_GRACE_S, None)
     state, effects = end(with_own(state, pending_stop.note_failure(own(state), retry_until=NOW)), hung)
     assert verbs(effects) == [ActionVerb.START]
     assert answers(end(state, WELL)[1])[0].text.endswith(f"it did not finish within {limit_s:g} s")
