@@ -190,6 +190,7 @@ class Components:
             lambda: self.board.loaded.holdings,
             self._on_interface_changed,
             lambda: {link.device for link in self.board.loaded.files.links},
+            lambda: self.board.state,
         )
         self._strays = StrayWatch(
             lambda: self.board.state,

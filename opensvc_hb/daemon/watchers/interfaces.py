@@ -1,8 +1,9 @@
-"""Which services have an address on an interface that has just lost its link, or got it back?
+"""Which services have just lost an address, or have one on an interface that has lost or got its link?
 
 The peers must learn at once on which node clients can reach these services, or a switch would choose a node
 without a cable. The kernel reports each change. Polling would miss a link that returns only briefly, and a
-status from that moment would stay in force.
+status from that moment would stay in force. A network manager removes the addresses that it does not know
+whenever it is restarted or reconfigured; the monitor then restores them.
 
 Runs in: a thread of its own.
 """
@@ -19,6 +20,7 @@ from opensvc_hb.daemon.workers.triggers import Readable
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.network.node_address import parse_ip
 from opensvc_hb.linux.network.uplinks import has_uplink, with_upper_interfaces
 from opensvc_hb.node.ownership import Holding, HoldingKind, names_of
 
@@ -42,13 +44,27 @@ def services_on(interfaces: Optional[AbstractSet[str]], holdings: HoldingsByServ
     return svcnames
 
 
+def services_with(addresses: AbstractSet[str], holdings: HoldingsByService) -> list[str]:
+    """Return the svcnames that have one of these addresses, or a name whose address only DNS knows."""
+    svcnames = []
+    for svcname, service_holdings in holdings.items() if addresses else ():
+        names = [address.partition(" on ")[0] for address in names_of(service_holdings, HoldingKind.ADDRESS)]
+        if names and (not addresses.isdisjoint(names) or not any(map(parse_ip, names))):
+            svcnames.append(svcname)
+    return svcnames
+
+
+def _running_svcnames(state: Optional[NodeState]) -> set[str]:
+    if state is None:
+        return set()
+    services = state.config.services
+    up_names = [name for name, instance in state.instances.items() if instance.state in UP]
+    return {services[name].svcname for name in up_names if name in services}
+
+
 def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[Recheck]:
     """Return the checks in their order: stopped services first, because the peers act on them."""
-    running = set()
-    if state is not None:
-        services = state.config.services
-        up_names = [name for name, instance in state.instances.items() if instance.state in UP]
-        running = {services[name].svcname for name in up_names if name in services}
+    running = _running_svcnames(state)
     # A running service keeps its current check, or a flapping link could silence its monitor.
     stopped_checks = [Recheck(svcname, True) for svcname in svcnames if svcname not in running]
     running_checks = [Recheck(svcname, False) for svcname in svcnames if svcname in running]
@@ -56,18 +72,20 @@ def plan_rechecks(svcnames: Sequence[str], state: Optional[NodeState]) -> list[R
 
 
 class InterfaceWatch(Worker):
-    """The thread; it calls `on_change` with the svcnames of the services whose interface has changed."""
+    """The thread; it calls `on_change` with the svcnames whose interface or address has changed."""
 
     def __init__(
         self,
         holdings: Callable[[], HoldingsByService],
         on_change: Callable[[list[str]], None],
         link_devices: Callable[[], AbstractSet[str]] = frozenset,
+        state: Callable[[], Optional[NodeState]] = lambda: None,
     ) -> None:
         # For each used interface without a link, the svcnames with an address on it. Any thread reads it.
         self.unplugged: Mapping[str, Sequence[str]] = {}
         self._has_looked = False
         self._link_devices = link_devices
+        self._state = state
         self._holdings = holdings
         self._on_change = on_change
         self._events: Optional[socket.socket] = None
@@ -76,12 +94,15 @@ class InterfaceWatch(Worker):
     def start(self) -> None:
         """Listen from now on. Call this before the first status, so that no change falls between them."""
         with contextlib.suppress(OSError):  # the first round tries again
-            self._events = netlink.open_link_events()
+            self._events = netlink.open_events()
         super().start()
 
     def work(self) -> None:
-        changed = self._changed_interfaces()
+        changes = self._read_changes()
+        changed = None if changes is None else with_upper_interfaces(changes.links)
         svcnames = services_on(changed, self._holdings())
+        if changes is not None:
+            svcnames += self._robbed_services(changes.removed_addresses)
         if svcnames:
             self._on_change(svcnames)
         # Each start of a container changes interfaces that are of no interest.
@@ -89,6 +110,11 @@ class InterfaceWatch(Worker):
         if svcnames or is_of_interest or not self._has_looked:
             self.unplugged = self._find_unplugged()
             self._has_looked = True
+
+    def _robbed_services(self, removed_addresses: AbstractSet[str]) -> list[str]:
+        """Return the running services that have lost an address; that of any other is removed by its stop."""
+        svcnames = services_with(removed_addresses, self._holdings())
+        return sorted(_running_svcnames(self._state()).intersection(svcnames)) if svcnames else []
 
     def _find_unplugged(self) -> dict[str, list[str]]:
         unplugged = {}
@@ -108,10 +134,10 @@ class InterfaceWatch(Worker):
             self._events.close()
             self._events = None
 
-    def _changed_interfaces(self) -> Optional[AbstractSet[str]]:
-        """Return the interfaces that have changed; None if any may have."""
+    def _read_changes(self) -> Optional[netlink.Changes]:
+        """Return what has changed; None if anything may have."""
         has_listened = self._events is not None
         if self._events is None:
-            self._events = netlink.open_link_events()
-        changed = netlink.changed_links(self._events)
-        return None if changed is None or not has_listened else with_upper_interfaces(changed)
+            self._events = netlink.open_events()
+        changes = netlink.read_changes(self._events)
+        return changes if has_listened else None

@@ -12,6 +12,7 @@ import logging
 import math
 import time
 from dataclasses import dataclass, replace
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
@@ -20,7 +21,13 @@ from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.status_record import UnreadableStatusError, read_status
 from opensvc_hb.daemon.alarms.services import resource_alarms
-from opensvc_hb.daemon.watchers.status_schedule import BATCH_MAX, MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
+from opensvc_hb.daemon.watchers.status_schedule import (
+    BATCH_MAX,
+    MONITOR_INTERVAL_S,
+    PARALLEL,
+    ProbeGroup,
+    StatusSchedule,
+)
 from opensvc_hb.daemon.workers.worker import Worker
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.finding.record import Finding
@@ -85,7 +92,6 @@ class StatusCache(Worker):
         self._name_by_svcname: Mapping[str, str] = {}
         self._probe_errors: dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._invalidated_at: dict[str, float] = {}  # when a change was reported, until the next answer
-        self._requested: set[str] = set()  # the services whose next check an event has asked for
         self._statuses: dict[str, _CachedStatus] = {}
         # The copy of the documents that other threads read. It is replaced once for each batch of answers,
         # before the event loop gets their reports.
@@ -112,7 +118,6 @@ class StatusCache(Worker):
         self.submit(lambda: self._probe_next(svcname, invalidate))
 
     def _probe_next(self, svcname: str, invalidate: bool) -> None:
-        self._requested.add(svcname)
         if invalidate:
             self._invalidated_at[svcname] = self.clock()
         self._schedule.probe_next(svcname, self.clock(), invalidate)
@@ -154,9 +159,9 @@ class StatusCache(Worker):
             if due_at > self.clock():
                 return due_at - self.clock()
             svcnames = self._schedule.take_due(self.clock())
-            is_urgent = not self._requested.isdisjoint(svcnames)
-            self._requested.difference_update(svcnames)
-            self.request_status(svcnames, self._on_answer, self.limit_s, is_urgent)
+            group = self._schedule.running_group(svcnames[0])
+            assert group is not None, "it has just begun"
+            self.request_status(svcnames, partial(self._on_answer, group), self.limit_s, group.is_awaited)
 
     def _set_service_names(self, names: Mapping[str, str]) -> None:
         self._name_by_svcname = names
@@ -166,10 +171,12 @@ class StatusCache(Worker):
         self._update_common_error()
         self._is_snapshot_stale = True
 
-    def _on_answer(self, answer: StatusAnswer) -> None:
-        self.submit(lambda: self._handle_answer(answer))
+    def _on_answer(self, group: ProbeGroup, answer: StatusAnswer) -> None:
+        self.submit(lambda: self._handle_answer(group, answer))
 
-    def _handle_answer(self, answer: StatusAnswer) -> None:
+    def _handle_answer(self, group: ProbeGroup, answer: StatusAnswer) -> None:
+        if self._schedule.running_group(answer.svcname) is not group:  # a later check has overtaken this one
+            return
         retry_alone = isinstance(answer, QueryFailed) and answer.was_in_batch
         began_at = self._schedule.on_result(answer.svcname, self.clock(), retry_alone)
         if began_at is None:

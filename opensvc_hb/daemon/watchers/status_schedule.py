@@ -17,11 +17,12 @@ _FIRST_PASS_STEP_S = 1.0  # the longest gap between groups in the first pass, so
 
 
 @dataclass(eq=False)
-class _ProbeGroup:
+class ProbeGroup:
     """Services that are checked together. `last_result_at` is `began_at` until the first result."""
 
+    svcnames: tuple[str, ...]
+    is_awaited: bool  # an event has asked for the check, so a recovery may wait for it
     began_at: float
-
     last_result_at: float
 
 
@@ -35,11 +36,15 @@ class StatusSchedule:
     action does not wait for others, and a service that may have kept its group from finishing is checked
     separately.
 
+    A check that an event has asked for waits only for others of its kind. If a periodic check of its service
+    is running, it overtakes that one, whose result is then ignored: a periodic check has a low priority, and
+    may wait for the very program that has failed.
+
     Pure: times come as arguments, seconds of one clock.
     """
 
     interval_s: float  # each service is evaluated once in this time
-    parallel: int = PARALLEL  # how many groups may be evaluated at once
+    parallel: int = PARALLEL  # how many groups may be evaluated at once, and as many awaited ones
     # the largest group of services with quick checks; groups of slow services are smaller
     group_max: int = BATCH_MAX
     # the interval for monitored services; never more than `interval_s`
@@ -51,10 +56,11 @@ class StatusSchedule:
         self._period_began_at = 0.0
         self._phase_s: dict[str, float] = {}
         self._due_at: dict[str, float] = {}
-        self._running_groups: dict[str, _ProbeGroup] = {}
+        self._running_groups: dict[str, ProbeGroup] = {}
         self._quick_names: set[str] = set()
         self._slow_once: set[str] = set()  # quick services whose last check was slow
         self._urgent: set[str] = set()
+        self._awaited: set[str] = set()  # the services whose next check an event has asked for
         self._run_alone: set[str] = set()
         self._in_action: set[str] = set()
         self._stale_names: set[str] = set()
@@ -75,6 +81,7 @@ class StatusSchedule:
         self._due_at = {name: self._due_at.get(name, first_due_at.get(name, now)) for name in names}
         for name_set in (self._in_action, self._urgent, self._run_alone, self._quick_names, self._slow_once):
             name_set &= set(names)
+        self._awaited &= set(names)
 
     def set_watched(self, svcnames: Iterable[str], now: float) -> None:
         """Set the services that are checked at the resource monitoring interval."""
@@ -87,6 +94,7 @@ class StatusSchedule:
         if svcname in self._phase_s:
             if invalidate:
                 self._mark_stale(svcname)
+            self._awaited.add(svcname)
             self._make_urgent(svcname, now)
 
     def action_began(self, svcname: str) -> None:
@@ -98,7 +106,9 @@ class StatusSchedule:
     def action_ended(self, svcname: str, now: float) -> None:
         """Record that an action has ended, and check its service next."""
         self._in_action.discard(svcname)
-        self.probe_next(svcname, now)
+        if svcname in self._phase_s:
+            self._mark_stale(svcname)
+            self._make_urgent(svcname, now)
 
     def _mark_stale(self, svcname: str) -> None:
         if svcname in self._running_groups:
@@ -114,16 +124,21 @@ class StatusSchedule:
         due_at = self.next_at()
         if due_at is None or due_at > now:
             return ()
-        busy_names = self._busy_names()
-        due_queue = sorted([(due, name) for name, due in self._due_at.items() if name not in busy_names])
+        awaited_names = self._free_awaited_names()
+        due_queue = sorted([(self._due_at[name], name) for name in awaited_names or self._free_names()])
         first_name = due_queue[0][1]
         selected_names = [first_name] if first_name in self._run_alone else self._pick_group(due_queue, now)
-        probe_group = _ProbeGroup(now, now)
+        probe_group = ProbeGroup(tuple(selected_names), bool(awaited_names), now, now)
         for name in selected_names:
             self._running_groups[name] = probe_group
             self._due_at[name] = self._next_periodic_probe_at(name, max(now, self._due_at[name]))
-            self._urgent.discard(name)
-        return tuple(selected_names)
+            for name_set in (self._urgent, self._awaited, self._stale_names):
+                name_set.discard(name)
+        return probe_group.svcnames
+
+    def running_group(self, svcname: str) -> Optional[ProbeGroup]:
+        """Return the group whose result for a service counts."""
+        return self._running_groups.get(svcname)
 
     def _pick_group(self, due_queue: Sequence[tuple[float, str]], now: float) -> list[str]:
         first_name = due_queue[0][1]
@@ -153,7 +168,7 @@ class StatusSchedule:
             return None
         return probe_group.began_at
 
-    def _record_speed(self, svcname: str, probe_group: _ProbeGroup, now: float, was_evaluated: bool) -> None:
+    def _record_speed(self, svcname: str, probe_group: ProbeGroup, now: float, was_evaluated: bool) -> None:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
         # A quick service counts as slow only after two slow checks in a row, because a single one may be
         # caused by a busy node, or by other services whose results arrived at the same time.
@@ -169,14 +184,22 @@ class StatusSchedule:
 
     def next_at(self) -> Optional[float]:
         """Return when the next check is due; None if no check can begin until an event occurs."""
-        if len(set(self._running_groups.values())) >= self.parallel:
-            return None
-        busy_names = self._busy_names()
-        return min([due_at for name, due_at in self._due_at.items() if name not in busy_names], default=None)
+        names = self._free_awaited_names() or self._free_names()
+        return min([self._due_at[name] for name in names], default=None)
 
-    def _busy_names(self) -> AbstractSet[str]:
-        """Return the services that cannot be checked now."""
-        return self._running_groups.keys() | self._in_action
+    def _free_awaited_names(self) -> AbstractSet[str]:
+        """Return the services whose awaited check can begin now."""
+        if not self._awaited:
+            return self._awaited
+        running = {name: group for name, group in self._running_groups.items() if group.is_awaited}
+        has_room = len(set(running.values())) < self.parallel
+        return self._awaited - running.keys() - self._in_action if has_room else set()
+
+    def _free_names(self) -> AbstractSet[str]:
+        """Return the services whose periodic check could begin now."""
+        if sum(not group.is_awaited for group in set(self._running_groups.values())) >= self.parallel:
+            return set()
+        return self._due_at.keys() - self._running_groups.keys() - self._in_action - self._awaited
 
     def _next_periodic_probe_at(self, svcname: str, now: float) -> float:
         """Return the time of the service's next regular check; missed checks are skipped."""

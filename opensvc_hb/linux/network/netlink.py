@@ -11,13 +11,13 @@ import errno
 import os
 import socket
 import struct
-from typing import Iterator, Optional
+from typing import Iterator, NamedTuple, Optional
 
 NEW_ADDRESS = 20
 DELETE_ADDRESS = 21
 GET_ADDRESS = 22
 GET_LINK = 18
-LINK_EVENTS_GROUP = 0x1
+EVENT_GROUPS = 0x1 | 0x10 | 0x100  # interfaces, IPv4 addresses, IPv6 addresses
 ERROR = 2
 DONE = 3
 REQUEST = 0x1
@@ -60,6 +60,13 @@ class InterruptedListing(NetlinkError):
     """Something changed while the kernel was listing."""
 
 
+class Changes(NamedTuple):
+    """What the kernel has reported."""
+
+    links: set[str]  # the names of the interfaces that have changed
+    removed_addresses: set[str]
+
+
 def links(within_s: float = REPLY_LIMIT_S) -> list[tuple[int, int, int, Attributes]]:
     """Return (index, flags, hardware type, attributes) of every interface, in the kernel's order."""
     interfaces = []
@@ -69,33 +76,38 @@ def links(within_s: float = REPLY_LIMIT_S) -> list[tuple[int, int, int, Attribut
     return interfaces
 
 
-def open_link_events() -> socket.socket:
-    """Return a socket that becomes readable when an interface changes; `changed_links` reads it."""
+def open_events() -> socket.socket:
+    """Return a socket that becomes readable when an interface or an address changes; see `read_changes`."""
     events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
     try:
-        events.bind((0, LINK_EVENTS_GROUP))
+        events.bind((0, EVENT_GROUPS))
     except OSError:
         events.close()
         raise
     return events
 
 
-def changed_links(events: socket.socket) -> Optional[set[str]]:
-    """Return the names of the interfaces that have changed; None if the kernel has dropped such events."""
-    names: set[str] = set()
+def read_changes(events: socket.socket) -> Optional[Changes]:
+    """Read all waiting events; return None if the kernel has dropped any."""
+    changes = Changes(set(), set())
     is_complete = True
     while True:
         try:
             datagram = events.recv(_RECEIVE_BYTES, socket.MSG_DONTWAIT)
         except BlockingIOError:
-            return names if is_complete else None
+            return changes if is_complete else None
         except OSError as error:
             if error.errno != errno.ENOBUFS:
                 raise
             is_complete = False
             continue
-        for _message_type, payload in _split_messages(datagram):
-            names.add(link_name(attributes(payload[_IFINFOMSG.size :])))
+        for message_type, payload in _split_messages(datagram):
+            if message_type == DELETE_ADDRESS:
+                family, _index, _prefix_length, _flags, attrs = parse_address(payload)
+                packed_ip = attrs.get(IFA_LOCAL) or attrs[IFA_ADDRESS]
+                changes.removed_addresses.add(socket.inet_ntop(family, packed_ip))
+            elif message_type != NEW_ADDRESS:
+                changes.links.add(link_name(attributes(payload[_IFINFOMSG.size :])))
 
 
 def link_name(link_attributes: Attributes) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import ipaddress
 import queue
 import socket
 import struct
@@ -15,6 +16,7 @@ from opensvc_hb.daemon.watchers.interfaces import (
     Recheck,
     plan_rechecks,
     services_on,
+    services_with,
 )
 from opensvc_hb.linux.network import netlink
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -34,6 +36,14 @@ def link_event(name):
     return struct.pack("=IHHII", 16 + len(body), NEW_LINK, 0, 0, 0) + body
 
 
+def address_event(kind, text):
+    address = ipaddress.ip_address(text)
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    body = struct.pack("=BBBBI", family, 24, 0, 0, 2)
+    body += netlink.pack_attribute(netlink.IFA_ADDRESS, address.packed)
+    return struct.pack("=IHHII", 16 + len(body), kind, 0, 0, 0) + body
+
+
 class Events:
     """A socket with these datagrams and errors, and nothing after them."""
 
@@ -49,7 +59,19 @@ class Events:
 
 def test_all_waiting_events_are_read_at_once():
     events = Events(link_event("eth0") + link_event("eth1"), link_event("eth0"))
-    assert netlink.changed_links(events) == {"eth0", "eth1"}
+    assert netlink.read_changes(events) == ({"eth0", "eth1"}, set())
+
+
+def test_removed_addresses_are_reported_and_new_ones_are_not():
+    removed = [address_event(netlink.DELETE_ADDRESS, address) for address in ("192.0.2.10", "2001:db8::a")]
+    events = Events(*removed, address_event(netlink.NEW_ADDRESS, "192.0.2.11"))
+    assert netlink.read_changes(events) == (set(), {"192.0.2.10", "2001:db8::a"})
+
+
+def test_removed_address_concerns_its_service_and_those_whose_address_is_unknown():
+    holdings = {**HOLDINGS, "named": (Holding(HoldingKind.ADDRESS, "www.example.com on eth0"),)}
+    assert services_with({"192.0.2.10"}, holdings) == ["web", "named"]
+    assert services_with(set(), holdings) == []
 
 
 def test_change_of_an_interface_concerns_only_services_with_an_address_there():
@@ -61,7 +83,8 @@ def test_change_of_an_interface_concerns_only_services_with_an_address_there():
 def test_dropped_events_concern_each_service_with_an_address():
     """If the socket's buffer ran over, any interface may have lost its link."""
     events = Events(OSError(errno.ENOBUFS, "No buffer space available"), link_event("eth0"))
-    assert services_on(netlink.changed_links(events), HOLDINGS) == ["web", "mail"]
+    assert netlink.read_changes(events) is None
+    assert services_on(None, HOLDINGS) == ["web", "mail"]
 
 
 def test_stopped_services_are_checked_first_and_running_ones_keep_their_check():
@@ -88,13 +111,13 @@ def test_broken_socket_is_replaced_and_all_services_are_checked(monkeypatch):
     good, good_kernel = socket.socketpair()
     checked = queue.Queue()
 
-    def changed_links(events):
+    def read_changes(events):
         if events is broken:
             raise OSError(errno.EIO, "Input/output error")
-        return set()
+        return netlink.Changes(set(), set())
 
-    monkeypatch.setattr(netlink, "open_link_events", [good, broken].pop)
-    monkeypatch.setattr(netlink, "changed_links", changed_links)
+    monkeypatch.setattr(netlink, "open_events", [good, broken].pop)
+    monkeypatch.setattr(netlink, "read_changes", read_changes)
     watch = InterfaceWatch(lambda: HOLDINGS, checked.put)
     with broken_kernel, good_kernel:
         watch.start()

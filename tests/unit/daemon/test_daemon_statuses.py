@@ -266,6 +266,28 @@ def test_only_a_check_that_was_asked_for_is_urgent(bench):
     assert bench.was_urgent
 
 
+def test_check_that_was_asked_for_overtakes_a_periodic_one_whose_result_is_ignored(bench):
+    bench.statuses.set_services(services("svc1"))
+    periodic = bench.next_question("svc1")
+    bench.statuses.probe_next("svc1", invalidate=False)
+    bench.next_question("svc1")(evaluated("svc1", DOWN))
+    assert bench.next_report() == ("hb-svc1", Avail.DOWN)
+    periodic(evaluated("svc1", UP))
+    bench.statuses.step()
+    assert (bench.reports, bench.statuses.fresh()["svc1"].document) == ([], DOWN)
+
+
+def test_checks_that_were_asked_for_wait_only_for_each_other():
+    schedule = StatusSchedule(60.0, parallel=1, group_max=1)
+    schedule.set_services(["a", "b", "c"], 0.0)
+    assert (schedule.take_due(5.0), schedule.take_due(5.0)) == (("a",), ())
+    for name in ("b", "c"):
+        schedule.probe_next(name, 6.0)
+    assert (schedule.take_due(6.0), schedule.take_due(6.0)) == (("b",), ())
+    schedule.on_result("b", 7.0)
+    assert schedule.take_due(7.0) == ("c",)
+
+
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
     bench.statuses.set_services(services("svc1"))
     callback = bench.next_question("svc1")
