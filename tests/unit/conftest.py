@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.linux.managers import package_manager
+from opensvc_hb.linux.network import gateways
 from tests import etcd_bed
 from tests.unit.driver_loader import RECORDERS
 
@@ -40,6 +41,12 @@ def transcripts_are_used_up(request):
 def packages_rest(monkeypatch):
     """Whoever installs something on this machine meanwhile is not asked for."""
     monkeypatch.setattr(package_manager, "LOCKS", {})
+
+
+@pytest.fixture(autouse=True)
+def no_gateway(monkeypatch):
+    """No test may send anything to this machine's gateway."""
+    monkeypatch.setattr(gateways, "ROUTE_TABLES", Path("/nonexistent"))
 
 
 @pytest.fixture

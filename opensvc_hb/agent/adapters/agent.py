@@ -20,6 +20,7 @@ from typing import Any, Callable, Optional, Sequence
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.monitoring.checks import SharedResults
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s
 from opensvc_hb.agent.service.healthy_programs import patient_rids
 from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, belongings_of, file_holdings, protect
@@ -60,6 +61,7 @@ class Agent(abc.ABC):
     def __init__(self, root: Root) -> None:
         self._root = root
         self.is_kept = False  # True if the last start left this worker process reusable
+        self._shared_results: dict[str, SharedResults] = {}  # for the next status of each service
 
     # -- how a file is read --------------------------------------------------------------
 
@@ -123,8 +125,9 @@ class Agent(abc.ABC):
     def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
         """Do in advance what a start only reads."""
 
-    def gather(self, svcnames: Sequence[str]) -> None:  # noqa: B027  # optional
+    def gather(self, svcnames: Sequence[str]) -> None:
         """Prepare the statuses of several services."""
+        self._shared_results = dict.fromkeys(svcnames, SharedResults())
 
     def guard(self, declarations: Declarations) -> None:  # noqa: B027  # optional
         """Tell the agent's own commands what belongs to the heartbeat's services; raises OSError."""

@@ -190,12 +190,14 @@ class EmbeddedAgent(Agent):
             return ProbeResult(Avail.UNKNOWN)
 
     def gather(self, svcnames: Sequence[str]) -> None:
+        super().gather(svcnames)
         self._hb_caches = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
 
     def status(self, svcname: str) -> dict[str, Any]:
         self._renew_loader()
         hb_cache = self._hb_caches.pop(svcname, None) or InstanceCache(self._loader.ask_daemon, (svcname,))
-        return background_status(self._loader.with_sender(hb_cache.request), svcname)
+        loader = self._loader.with_sender(hb_cache.request)
+        return background_status(loader, svcname, self._shared_results.pop(svcname, None))
 
     def _renew_loader(self) -> None:
         self._loader = self._loader.renewed()

@@ -399,7 +399,8 @@ class InstalledAdapter(Agent):
             with contextlib.suppress(*DRIVER_ERRORS):  # the node's round reports a bad driver
                 installed_recovery.add_causes(status_doc, service)
         status_doc = self._augment(service, status_doc)
-        complete_status(status_doc, loader, service, is_idle=not is_busy and not is_started)
+        is_idle = not is_busy and not is_started
+        complete_status(status_doc, loader, service, is_idle, self._shared_results.pop(svcname, None))
         return status_doc
 
     def _save_changed_file(self, service: Service) -> bool:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import Any
+from typing import Any, Optional
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.monitoring.checks import status_checks
+from opensvc_hb.agent.monitoring.checks import SharedResults, status_checks
 from opensvc_hb.agent.monitoring.hung_resources import mark_hung_resources, mark_unhealthy_containers
 from opensvc_hb.agent.monitoring.resource_monitor import (
     auto_restart_resources,
@@ -33,7 +33,7 @@ from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.ownership import comparable_names
 
 
-def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
+def background_status(loader: Loader, svcname: str, shared: Optional[SharedResults] = None) -> dict[str, Any]:
     """Return the status document of a service, with the keys `in_hand` and `lacks`; raises HbError."""
     started_at = time.time()  # taken before the file is read, so that a later edit makes this status stale
     root = loader.root
@@ -54,7 +54,7 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
     is_idle = not is_locked and service_status.totals.avail not in running_statuses
     if not is_idle and not is_locked and is_started(root, svcname):
         _remind_resources(loader, service)
-    complete_status(document, loader, service, is_idle)
+    complete_status(document, loader, service, is_idle, shared)
     return document
 
 
@@ -65,7 +65,13 @@ def _runs_here(loader: Loader, svcname: str) -> bool:
     return loader.ask_daemon({"request": "instance", "service": svcname}).get("state") == State.STARTED.name
 
 
-def complete_status(document: dict[str, Any], loader: Loader, service: Service, is_idle: bool) -> None:
+def complete_status(
+    document: dict[str, Any],
+    loader: Loader,
+    service: Service,
+    is_idle: bool,
+    shared: Optional[SharedResults] = None,
+) -> None:
     """Add what no agent's own status has: what a start would lack, the hangs, and the checks."""
     if is_idle:
         document.update(DaemonKeys(lacks=Prerequisites(loader, service).first_obstacle()))
@@ -73,7 +79,14 @@ def complete_status(document: dict[str, Any], loader: Loader, service: Service, 
     if not is_idle:
         mark_unhealthy_containers(document, service)
     if service.checks:
-        document.update(DaemonKeys(checks=status_checks(loader, service.name, service.checks)))
+        monitored = [
+            document["resources"].get(member.rid, {}) for member in service.enabled if member.monitor
+        ]
+        has_failed = any(resource.get("status") == Status.DOWN.text for resource in monitored)
+        is_recovery_due = has_failed and is_started(loader.root, service.name)
+        shared = {} if shared is None else shared
+        checks = status_checks(loader, service.name, service.checks, shared, is_recovery_due)
+        document.update(DaemonKeys(checks=checks))
 
 
 def holdings_fields(service: Service) -> DaemonKeys:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from functools import partial
-from typing import Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import arguments
 from opensvc_hb.agent.resource import TimedOutError
@@ -13,12 +14,20 @@ from opensvc_hb.agent.run_tool import start_tool
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Check
 from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.secret_words import without_quotations
 from opensvc_hb.linux.process.terminate import kill_offspring
 
 # The results by exit status; any other is "down". A shell reports with 126 and 127 that a program cannot run.
 _STATUS_BY_EXIT = {0: "up", 126: "unknown", 127: "unknown"}
 CALL_VARIABLE = "OPENSVC_HB_CHECK_CALL"  # marks the processes of one call, so that a timeout finds them all
+POSTPONE_S = 30.0  # while a monitored resource is down, the last results hold for so long
+
+# The results within one group of statuses, by command and time limit. Many services ask the same gateway,
+# and each call takes seconds while that is away.
+SharedResults = dict[tuple[tuple[str, ...], float], tuple[str, str]]
 
 _PGREP_CALL = re.compile(r"""\bp(?:grep|kill)\s((?:"[^"]*"|'[^']*'|[^|;&<>)`])*)""")
 _REDIRECTED_DESCRIPTOR = re.compile(r"\s\d(?=[<>])")
@@ -27,10 +36,25 @@ _SPARING_OPTION = re.compile(r"--exact|--ignore-ancestors|-[a-z]*[xA][a-z]*")
 _USER_OPTIONS = ("-u", "-U", "--euid", "--uid")
 
 
-def status_checks(loader: Loader, svcname: str, checks: Sequence[Check]) -> list[tuple[str, str, str]]:
-    """Return the key `checks` of a status document. The checks of a service that is off are not run."""
+def status_checks(
+    loader: Loader, svcname: str, checks: Sequence[Check], shared: SharedResults, is_recovery_due: bool
+) -> Optional[list[tuple[str, str, str]]]:
+    """Return the key `checks` of a status document. The checks of a service that is off are not run.
+
+    A recovery does not wait for them: the result is then None, and the last one holds.
+    """
+    stamp_path = f"{loader.root.run}/{svcname}.checked"
+    if is_recovery_due and boottime() < float(text_of(stamp_path) or "-inf") + POSTPONE_S:
+        return None
     target_state = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
-    return [] if target_state.get("word") == "off" else run_checks(checks)
+    if target_state.get("word") == "off":
+        return []
+    unknown = [check for check in checks if (check.argv, check.timeout_s) not in shared]
+    for check, (_rid, status, detail) in zip(unknown, run_checks(unknown)):
+        shared[check.argv, check.timeout_s] = (status, detail)
+    with contextlib.suppress(OSError):  # without the stamp, the checks are never postponed
+        run_file.put(stamp_path, str(boottime()).encode())
+    return [(check.rid, *shared[check.argv, check.timeout_s]) for check in checks]
 
 
 def run_checks(checks: Sequence[Check]) -> list[tuple[str, str, str]]:

@@ -21,6 +21,10 @@ def is_about_check(problem: str) -> bool:
     return problem.startswith("check#")
 
 
+def id_of_check(failed_check: str) -> str:
+    return failed_check.partition(" ")[0]
+
+
 def has_not_run(unproven_check: str) -> bool:
     return unproven_check.endswith(NO_RESULT)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from typing import Collection, NamedTuple, Optional
 
-from opensvc_hb.core.model.edge import has_not_run
+from opensvc_hb.core.model.edge import has_not_run, id_of_check
 from opensvc_hb.core.model.instance import is_switching
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.relations import HARD, RelationKind
@@ -17,7 +17,13 @@ from opensvc_hb.core.model.states import ACTIVE, RUNS_OR_CHANGES, State
 from opensvc_hb.core.queries.file_versions import awaits_file
 from opensvc_hb.core.queries.groups import Group, with_followers
 from opensvc_hb.core.queries.relations import describe, holds, nodes_in, unmet_preferences
-from opensvc_hb.core.queries.takeover_candidates import failed_check, node_obstacle, refusal, unproven_check
+from opensvc_hb.core.queries.takeover_candidates import (
+    failed_check,
+    is_no_worse,
+    node_obstacle,
+    refusal,
+    unproven_check,
+)
 
 
 class Fitness(enum.IntEnum):
@@ -70,15 +76,16 @@ def choose_node(
     force: bool = False,  # whether a node without passed checks or the new file will do, as a last resort
     after: str = "",  # as for `ranked_nodes`
     is_recovery: bool = False,  # whether a node without the new file will do, as a last resort
+    unfit_member: str = "",  # the member whose failing check is the reason of the move
 ) -> Choice:
-    """Return the best node that can start each member of a group, and where each one's checks have passed."""
+    """Return the best node that can start each member of a group, and where no further check fails."""
     last_resort = ""
     reasons = []
     for node in ranked_nodes(state, group, after):
         if node not in (state.peers if among is None else among):
             continue
         obstacle = _group_obstacle(state, group, node)
-        unfitness = obstacle or missing_pass(state, group, node)
+        unfitness = obstacle or missing_pass(state, group, node, unfit_member)
         reason = unfitness or _missing_file(state, group, node)
         if not reason:
             return Choice(node)
@@ -106,10 +113,14 @@ def nodes_before(state: NodeState, group: Group, node: str, ignores_checks: bool
     return nodes[: nodes.index(node)] if node in nodes else nodes
 
 
-def missing_pass(state: NodeState, group: Group, node: str) -> str:
-    """Return the first check of a group that has not passed on a node; "" if all have."""
+def missing_pass(state: NodeState, group: Group, node: str, unfit_member: str = "") -> str:
+    """Return the first check of a group that rules a node out; "" for none."""
     for name in group:
-        check = failed_check(state, name, node) or unproven_check(state, name, node)
+        must_pass = id_of_check(failed_check(state, name, state.config.node)) if name == unfit_member else ""
+        failure = failed_check(state, name, node)
+        if failure and is_no_worse(state, name, node, must_pass):
+            failure = ""
+        check = failure or unproven_check(state, name, node)
         if check:
             return _about_member(group, name, f"on {node} {check}")
     return ""

@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from typing import Mapping, Sequence
 
 from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.edge import id_of_check
 from opensvc_hb.core.model.instance import Instance, check_without_result, obstacle
 from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.model.states import FAILED, FROZEN, PERMISSIVE, State
+from opensvc_hb.core.model.states import FAILED, FROZEN, PERMISSIVE, UP, ProbeStatus, State
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.queries.groups import newest_target
-from opensvc_hb.core.queries.relations import excluded_by_relation
+from opensvc_hb.core.queries.relations import excluded_by_relation, nodes_in
 from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.summarise import start_delay
 
@@ -75,6 +76,31 @@ def failed_check(state: NodeState, name: str, node: str) -> str:
         return state.instances[name].health.failed_check if name in state.instances else ""
     peer_entry = state.peers[node].table.get(name) if node in state.peers else None
     return "" if peer_entry is None else peer_entry.failed_check
+
+
+def is_no_worse(state: NodeState, name: str, node: str, must_pass: str = "") -> bool:
+    """Tell whether each check that may fail on an unfit node also fails where the service runs.
+
+    Such a check is no reason against a move: a gateway that is away for all nodes stops nothing.
+    """
+    required = state.config.services[name].required_checks
+    first_id = id_of_check(failed_check(state, name, node))
+    if first_id not in required:
+        return False
+    if node == state.config.node:
+        may_fail = {first_id, *_known_failures(state, name, node)}
+    else:  # a peer reports only its first failure
+        may_fail = set(required[required.index(first_id) :])
+    owners = set(nodes_in(state, name, UP)) - {node}
+    return any(may_fail <= _known_failures(state, name, owner) - {must_pass} for owner in owners)
+
+
+def _known_failures(state: NodeState, name: str, node: str) -> set[str]:
+    if node != state.config.node:
+        return {id_of_check(failed_check(state, name, node))}
+    required = state.config.services[name].required_checks
+    checks = state.instances[name].health.checks
+    return {check.rid for check in checks if check.status is ProbeStatus.DOWN and check.rid in required}
 
 
 def unproven_check(state: NodeState, name: str, node: str) -> str:
@@ -216,9 +242,10 @@ def _rate_candidate(state: NodeState, service: Service, node: str, heeds_relatio
         reason = why_barred(state, service.name, node)
         if reason:
             return Candidate(node, TakeoverReadiness.EXCLUDED, reason)
-    if entry.state is State.STOPPED and entry.failed_check:
+    is_unfit = entry.state is State.STOPPED and entry.failed_check
+    if is_unfit and not is_no_worse(state, service.name, node):
         return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {entry.failed_check}")
-    if _cannot_start(entry) and entry.state not in _OWNING:
+    if _cannot_start(entry) and entry.state not in _OWNING and not is_unfit:
         command = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
         return Candidate(
             node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {why_unable(entry)}", command

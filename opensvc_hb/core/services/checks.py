@@ -135,7 +135,7 @@ def plan(state: NodeState, instance: Instance) -> Optional[Move]:
     if service.monitoring.action is MonitorAction.NONE:
         return Move("A2", f"{text}: it stays, because monitor_action is none", is_alarm=True)
     group = running_group(state, service.name, config.node)
-    choice = choose_node(state, group, is_recovery=True)
+    choice = choose_node(state, group, is_recovery=True, unfit_member=service.name)
     if not choice.node:
         reason = f"it stays on {config.node}, because no node is better: {choice.why_not}"
         return Move("A3", f"{text}: {reason}", is_alarm=True, lacked_better_node=True)

@@ -57,7 +57,10 @@ def plan(state: NodeState, instance: Instance) -> Optional[Move]:
         return None
     group = running_group(state, name, state.config.node, with_leaders=False)
     owed_nodes = instance.monitored.owed_to.intersection(nodes_before(state, group, state.config.node))
-    node = choose_node(state, group, owed_nodes).node
+    fit_nodes = [
+        node for node in owed_nodes if not any(failed_check(state, member, node) for member in group)
+    ]
+    node = choose_node(state, group, fit_nodes).node
     if not node:
         return None
     table = state.peers[node].table

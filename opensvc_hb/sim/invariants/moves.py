@@ -72,8 +72,13 @@ class MoveChecker:
         times.append(core.step_at)
 
     def _has_passed(self, core: NodeState, name: str, node: str) -> bool:
-        """Tell whether a peer reports a pass, which answers a recent request of this node."""
+        """Tell whether a peer reports a pass, which answers a recent request of this node.
+
+        If the check fails on both nodes, the move needs no pass.
+        """
         entry = core.peers[node].table[name]
+        if entry.failed_check and core.instances[name].health.failed_check:
+            return True
         check_round = core.instances[name].health.check_round
         if entry.failed_check or entry.unproven_check or not 0 < check_round.requested <= entry.check_answer:
             return False

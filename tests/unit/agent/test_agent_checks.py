@@ -10,10 +10,12 @@ import pytest
 from opensvc_hb.agent.adapters.declare import declare
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.monitoring import checks
 from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.monitoring.checks import run_checks
 from opensvc_hb.core.queries.status_record import read_status
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.runner.protocol.status_codec import service_report
 from tests.documented import TOP
 from tests.unit.agent_site import BASE, Site
@@ -138,3 +140,24 @@ def test_status_after_a_start_does_not_clear_a_failed_check(site):
     write(site, "[check#a]\ncheck = /bin/false\n")
     document = NodeAdapter(site.root, site.node, site.loader).examine("svc", True).document
     assert service_report("svc", read_status(document)).checks is None
+
+
+def test_services_of_one_group_share_the_call_of_an_equal_check(site, tmp_path):
+    """While a gateway is away, each call takes seconds."""
+    for name in ("one", "two"):
+        site.service(name, f"{BASE}{HEARTBEAT}[check#{name}]\ncheck = echo called >>{tmp_path}/calls\n")
+    adapter = NodeAdapter(site.root, site.node, site.loader)
+    for count in (1, 2):
+        adapter.gather(["one", "two"])
+        results = [adapter.status(name)["checks"][0][:2] for name in ("one", "two")]
+        assert results == [("check#one", "up"), ("check#two", "up")]
+        assert len((tmp_path / "calls").read_text().split()) == count
+
+
+def test_recovery_waits_for_no_check_that_has_run_lately(site, monkeypatch):
+    write(site, "[app#1]\nscript = /bin/false\ncheck = 1\nmonitor = true\n[check#a]\ncheck = /bin/true\n")
+    set_started(site.root, "svc")
+    assert background_status(site.loader, "svc")["checks"]
+    assert background_status(site.loader, "svc")["checks"] is None
+    monkeypatch.setattr(checks, "POSTPONE_S", 0.0)
+    assert background_status(site.loader, "svc")["checks"]

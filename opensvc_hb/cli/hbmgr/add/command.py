@@ -37,6 +37,7 @@ from opensvc_hb.cli.hbmgr.procedure import Procedure, Step, StepsFailed
 from opensvc_hb.cli.hbmgr.provisioning import installed
 from opensvc_hb.cli.hbmgr.provisioning.application import describe_stacks
 from opensvc_hb.cli.hbmgr.provisioning.directories import DirStats, run_ok, state_file
+from opensvc_hb.cli.hbmgr.provisioning.gateway_check import gateway_notes
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     Commands,
@@ -293,7 +294,7 @@ class AddCommand:
         plan = self._plan
         disk, disk_survey = self._recheck_plan() if is_resumed else self._make_plan()
         self._run.report(f"--- {self._svc}, on {' and '.join(self._clients)}\n{plan.text}")
-        for line in app_check.restart_notes(plan.text):
+        for line in (*app_check.restart_notes(plan.text), *gateway_notes(plan.text)):
             self._run.report(line)
         restarts = self._validate_nodes(is_final_check=True)
         plan.stacks = plan.stacks or describe_stacks(self._root, self._node, self._message)

@@ -21,6 +21,7 @@ from opensvc_hb.cli.hbmgr.add.stack_choice import StackChooser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
 from opensvc_hb.cli.hbmgr.provisioning import inventory
+from opensvc_hb.cli.hbmgr.provisioning.gateway_check import with_gateway_checks
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import REPLY_TIMEOUT_S, Client, SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     DataReport,
@@ -85,6 +86,7 @@ class AddRequest:
         self.left_behind: Sequence[DataPlace] = ()
         self.addresses: list[str] = options.ip
         self.node_facts: dict[str, NodeFacts] = {}
+        self._gateway_checks: list[Mapping[str, str]] = []  # for each network, the command by node
 
     @property
     def own_facts(self) -> NodeFacts:
@@ -177,6 +179,27 @@ class AddRequest:
         self._require_complete()
         self._require_units()
         self.check_disk(options.mkfs)
+        self._find_gateways()
+
+    def _find_gateways(self) -> None:
+        """Find the networks of the service's addresses in which a gateway answers each node."""
+        networks = {tuple(by_node.items()) for by_node in self._interfaces().values()}
+        for network in sorted(networks) if len(self._clients) > 1 else ():
+            commands = {}
+            for node, interface in network:
+                request = Request(self._options.service, may_exist=True, interface=interface)
+                commands[node] = query_node(self._clients[node], "look", request, NodeFacts).gateway_check
+                if not commands[node]:
+                    break
+            else:
+                self._gateway_checks.append(commands)
+
+    def _interfaces(self) -> dict[str, dict[str, str]]:
+        """Return each node's interface for each address."""
+        try:
+            return dict(interfaces_of(address, self.node_facts) for address in self.addresses)
+        except ValueError as error:
+            raise WrongInvocation(f"add --ip: {error}") from None
 
     def _choose_stacks(self, takes_all: bool) -> None:
         """Settle which stacks the service gets, and which services it follows."""
@@ -337,17 +360,13 @@ class AddRequest:
     def render(self) -> str:
         """Return the service's file."""
         facts = self.own_facts
-        try:
-            interfaces = dict(interfaces_of(address, self.node_facts) for address in self.addresses)
-        except ValueError as error:
-            raise WrongInvocation(f"add --ip: {error}") from None
         spec = ServiceSpec(
             nodes=tuple(self._clients),
             environment=facts.environment,
             kind="" if self.stacks else self.kind,
             program=self.program,
             keywords=self.existing_settings[0],
-            interfaces=interfaces,
+            interfaces=self._interfaces(),
             dialect=facts.dialect,
             stop_limit_s=facts.stops_within_s,
             further_units=self._further_programs,
@@ -364,7 +383,7 @@ class AddRequest:
         keyword_lines = self._options.kw
         if self.disk and not self.mount:  # a line for a disk without a section would make the file invalid
             keyword_lines = [line for line in keyword_lines if not line.startswith("fs#")]
-        return self._apply_keywords(text, keyword_lines)
+        return with_gateway_checks(self._apply_keywords(text, keyword_lines), self._gateway_checks)
 
     @cached_property
     def _engine_check(self) -> str:

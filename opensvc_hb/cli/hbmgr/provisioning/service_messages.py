@@ -44,6 +44,7 @@ class Request:
     starts: bool = False  # True on the node that will start the service
     keep: bool = False  # True to keep a copy of a removed file
     limit_s: float = COMMAND_LIMIT_S
+    interface: str = ""  # the interface whose gateway is to be asked
 
 
 @dataclass(frozen=True)
@@ -103,6 +104,7 @@ class NodeFacts:
     disk_problem: str = ""
     file_system: tuple[Optional[str], Optional[str]] = (None, None)
     missing_units: tuple[str, ...] = ()  # the requested units that systemd does not know
+    gateway_check: str = ""  # the command that the gateway of the requested interface has answered
 
 
 @dataclass(frozen=True)

@@ -40,6 +40,7 @@ from opensvc_hb.cli.hbmgr.provisioning.directories import (
     trusted_path,
 )
 from opensvc_hb.cli.hbmgr.provisioning.discovery import addresses_here
+from opensvc_hb.cli.hbmgr.provisioning.gateway_check import passing_check
 from opensvc_hb.cli.hbmgr.provisioning.service_judgement import judge_service
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import (
     Contents,
@@ -150,6 +151,7 @@ def _discover_node(root: Root, node: str, request: Request) -> NodeFacts:
         disk_problem=disk.problem,
         file_system=(disk.uuid, disk.type),
         missing_units=() if agent_choice.active else tuple(filter(inventory.is_unit_missing, units)),
+        gateway_check=passing_check(request.interface) if request.interface else "",
     )
 
 

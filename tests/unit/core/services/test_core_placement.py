@@ -2,8 +2,12 @@
 
 import pytest
 
+from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.services import failback
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.core.services import checks, failback
+from opensvc_hb.core.writers.instance_health import note_checks
 from opensvc_hb.daemon.control.documents import _placement_status
 from tests.conversation import Play
 
@@ -101,6 +105,35 @@ def test_switch_to_node_with_failed_health_check_requires_force():
     assert "REFUSED" in cluster.answer()
     assert "on deb2 check#1 fails" in cluster.answer()
     assert cluster.do("switch svc1 on deb1 force", "run 1.5s").where() == "deb2"
+
+
+@pytest.mark.parametrize(
+    "order", ["switch svc1 on deb1", "switch svc1 on deb2", "standby deb1 on deb1 entering"]
+)
+def test_check_that_fails_on_all_nodes_prevents_no_planned_move(order):
+    cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
+    assert cluster.do(order, "run 40s").where() == "deb2"
+    assert len(cluster.stops()) == 1
+
+
+def test_check_that_fails_on_all_nodes_leaves_the_monitor_a_spare_node():
+    cluster = Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s")
+    assert not could_take(cluster.core("deb1"), "svc1", "deb2")
+    assert could_take(cluster.do("check svc1 on deb1 fails", "run 10s").core("deb1"), "svc1", "deb2")
+
+
+@pytest.mark.parametrize(("fails_there", "node"), [("check#1", "deb2"), ("check#0", "")])
+def test_check_that_fails_on_all_nodes_does_not_hide_one_that_fails_only_here(fails_there, node):
+    core = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s").core("deb1")
+    service = replace(core.config.services["svc1"], required_checks=("check#0", "check#1"))
+    instance = core.instances["svc1"]
+    reports = [ResourceReport(rid, ProbeStatus.DOWN) for rid in service.required_checks]
+    instance = note_checks(instance, tuple(reports), "check#0 fails", None)
+    peer = core.peers["deb2"]
+    peer = replace(peer, table={"svc1": replace(peer.table["svc1"], problem=f"{fails_there} fails")})
+    config = replace(core.config, services={"svc1": service})
+    core = replace(core, config=config, instances={"svc1": instance}, peers={"deb2": peer})
+    assert checks.plan(core, instance).to == node
 
 
 @pytest.mark.parametrize(("scene", "rule"), [("max_moves=0", "A1"), ("monitor=none", "A2")])

@@ -2,6 +2,8 @@
 
 import io
 import json
+import socket
+import sys
 
 import pytest
 
@@ -10,7 +12,7 @@ from opensvc_hb.cli.hbmgr.add import app_check, command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure, StepsFailed
-from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_steps
+from opensvc_hb.cli.hbmgr.provisioning import gateway_check, node_steps, service_steps
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.provisioning.service_messages import NodeFacts
 from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
@@ -21,6 +23,7 @@ from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
     shared_networks,
 )
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.linux.network import gateways
 from opensvc_hb.node.paths import Root
 
 NODES = {"n1": [("eth0", "10.0.0.1", 24, False)], "n2": [("eth5", "10.0.0.2", 24, False)]}
@@ -328,3 +331,53 @@ def test_each_unit_gets_its_own_section_in_the_given_order():
     installed = file_text(spec._replace(dialect="2.1"))
     assert "a.service\nstart = 10\nstop = 11\n" in installed
     assert "b.service\nstart = 11\nstop = 10\n" in installed
+
+
+PING = "/bin/true 10.0.0.254"
+
+
+@pytest.mark.slow
+def test_add_proposes_a_last_check_for_a_gateway_that_answers_each_node(cluster):
+    cluster.seen["n1"]["gateway_check"] = PING
+    words = ("--script", cluster.script, "--ip", "10.0.0.5", "--check", "/bin/true")
+    assert "gateway" not in cluster.add(*words, "--dry-run")[1]
+    cluster.seen["n2"]["gateway_check"] = "/bin/true fe80::1%eth5"
+    assert "check#gateway" not in cluster.add(*words, "--check", PING, "--dry-run")[1]
+    assert "to do without: --kw check#gateway.disable=true" in cluster.add(*words)[1]
+    for node, gateway in (("n1", "10.0.0.254"), ("n2", "fe80::1%eth5")):
+        checks = Loader(cluster.roots[node], node).service("web").checks
+        assert [(check.rid, check.argv[-1]) for check in checks][1:] == [("check#gateway", gateway)]
+    assert "nothing to do" in cluster.add(*words)[1]
+
+
+@pytest.mark.slow
+def test_option_that_the_plan_names_turns_the_gateway_check_off(cluster):
+    for seen in cluster.seen.values():
+        seen["gateway_check"] = PING
+    _, output = cluster.add("--ip", "10.0.0.5", "--kw", "check#gateway.disable=true")
+    assert "to do without" not in output
+    assert Loader(cluster.roots["n1"], "n1").service("web").checks == ()
+
+
+@pytest.mark.parametrize(
+    ("interface", "program", "gateway"),
+    [
+        ("eth0", "true", "10.0.0.254"),
+        ("eth1", "true", "fe80::1%eth1"),
+        ("eth0", "false", ""),
+        ("eth2", "true", ""),
+    ],
+)
+def test_gateway_of_the_default_route_counts_if_it_answers(
+    tmp_path, monkeypatch, interface, program, gateway
+):
+    def hexadecimal(address):
+        return f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}"
+
+    rows = [("10.9.0.0", "10.0.0.9", "255.255.0.0"), ("0.0.0.0", "10.0.0.254", "0.0.0.0")]
+    lines = ["eth0 {} {} 0003 0 0 0 {} 0 0 0".format(*map(hexadecimal, row)) for row in rows]
+    (tmp_path / "route").write_text("\n".join(["Iface Destination Gateway", *lines]))
+    (tmp_path / "ipv6_route").write_text(f"{0:032} 00 {0:032} 00 fe80{1:028} 00000400 1 0 3 eth1\n")
+    monkeypatch.setattr(gateways, "ROUTE_TABLES", tmp_path)
+    monkeypatch.setattr(gateway_check.shutil, "which", lambda *_, **__: f"/bin/{program}")
+    assert gateway_check.passing_check(interface).rpartition(" ")[2] == gateway
